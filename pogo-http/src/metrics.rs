@@ -1,16 +1,13 @@
 //! `/metrics`: the member's metrics in Prometheus text format.
 
-use std::{
-    fmt::Write as _,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::{
     extract::State,
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use pogo_core::runtime::EventItem;
+use pogo_core::runtime::{EventItem, MetricKind, MetricsRegistry};
 
 use super::{Interface, error::ApiError};
 
@@ -27,13 +24,12 @@ impl Missed {
 }
 
 pub(super) async fn show(State(api): State<Interface>) -> Result<Response, ApiError> {
-    let supervisor = api.supervisor()?;
-    let mut text = supervisor.metrics().await?.to_string();
-    let (metric, help) =
-        ("pogo_events_missed_total", "Events that the HTTP API missed because it lagged.");
-    let missed = api.missed().0.load(Ordering::Relaxed);
-    // Writing to a `String` cannot fail.
-    let _ = writeln!(text, "# HELP {metric} {help}\n# TYPE {metric} counter\n{metric} {missed}");
+let registry = MetricsRegistry::default();
+api.supervisor()?.metrics().await?.register(&registry);
+let help = "Events that the HTTP API missed because it lagged.";
+let missed = api.missed().0.load(Ordering::Relaxed);
+registry.add(MetricKind::Counter, "pogo_events_missed_total", help, missed);
+let mut text = registry.to_string();
     if let Some(extra_metrics) = api.extra_metrics() {
         text.push_str(&extra_metrics().await);
     }

@@ -48,7 +48,7 @@ pub use pogo_core::spec::limits;
 
 pub use self::{
     backends::AllBackends,
-    metrics::{metrics_text, traffic_text},
+    metrics::{metrics_text, traffic_metrics, traffic_text},
 };
 
 /// The etcd backend: configuration and the fencing token epoch.

@@ -1,6 +1,6 @@
 //! Renders metrics in the Prometheus text format.
 
-use pogo_core::runtime::{Stopped, Supervisor};
+use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 
 /// Returns the member's [`Metrics`](crate::Metrics) and the process's [`traffic_text`] in the
 /// Prometheus text format. Serve it as `text/plain; version=0.0.4`.
@@ -22,16 +22,24 @@ use pogo_core::runtime::{Stopped, Supervisor};
 /// ```
 #[doc(alias = "prometheus")]
 pub async fn metrics_text<B>(member: &Supervisor<B>) -> Result<String, Stopped> {
-    Ok(member.metrics().await?.to_string() + &traffic_text())
+    let (metrics, registry) = (member.metrics().await?, traffic_metrics());
+metrics.register(&registry);
+Ok(registry.to_string())
 }
 
 /// Returns traffic and failure detection metrics for all gossip and libp2p endpoints of this
 /// process, in the Prometheus text format. The result is empty if there are no endpoints.
 pub fn traffic_text() -> String {
-    #[cfg(not(any(feature = "gossip", feature = "libp2p")))]
-    return String::new();
+traffic_metrics().to_string()
+}
+
+/// Returns a new registry with the metrics of [`traffic_text`]. Reserved for the agent.
+#[doc(hidden)]
+pub fn traffic_metrics() -> MetricsRegistry {
+#[cfg(not(any(feature = "gossip", feature = "libp2p")))]
+return MetricsRegistry::default();
     #[cfg(any(feature = "gossip", feature = "libp2p"))]
-    render::text(&[
+    traffic::collect(&[
         #[cfg(feature = "gossip")]
         ("gossip", crate::gossip::endpoints().into_iter().map(|it| it.traffic).collect()),
         #[cfg(feature = "libp2p")]
@@ -40,72 +48,59 @@ pub fn traffic_text() -> String {
 }
 
 #[cfg(any(feature = "gossip", feature = "libp2p"))]
-mod render {
-    use std::fmt::Write as _;
-
-    use pogo_core::runtime::Histogram;
+mod traffic {
+use pogo_core::runtime::{Histogram, MetricKind::{self, Counter, Gauge}, MetricsRegistry};
 
     #[cfg(feature = "gossip")]
     use crate::gossip::Traffic;
     #[cfg(not(feature = "gossip"))]
     use crate::libp2p::Traffic;
 
-    /// A metric's name, Prometheus type, help text and value accessor.
-    type Metric = (&'static str, &'static str, &'static str, fn(&Traffic) -> u64);
+    /// A metric's name, kind, help text and value accessor.
+    type Metric = (&'static str, MetricKind, &'static str, fn(&Traffic) -> u64);
 
     const METRICS: [Metric; 5] = [
-        ("sent_bytes_total", "counter", "Bytes sent, excluding UDP and TCP headers.", |it| {
+        ("sent_bytes_total", Counter, "Bytes sent, excluding UDP and TCP headers.", |it| {
             it.bytes_sent
         }),
         (
             "received_bytes_total",
-            "counter",
+            Counter,
             "Bytes received, excluding UDP and TCP headers.",
             |it| it.bytes_received,
         ),
         (
             "refused_datagrams_total",
-            "counter",
+            Counter,
             "Datagrams dropped because they were corrupt or had the wrong key, cluster or version.",
             |it| it.refused_datagrams.total(),
         ),
         (
             "refused_streams_total",
-            "counter",
+            Counter,
             "Connections closed because the peer sent invalid or unauthenticated data.",
             |it| it.refused_streams.total(),
         ),
-        ("links", "gauge", "Open peer connections.", |it| it.links),
+        ("links", Gauge, "Open peer connections.", |it| it.links),
     ];
 
-    /// Renders each backend's traffic, followed by one combined histogram of failure detection
-    /// times.
-    pub(super) fn text(backends: &[(&str, Vec<Traffic>)]) -> String {
-        let (mut text, mut detections) = (String::new(), Histogram::default());
-        for (backend, endpoints) in backends {
-            traffic(&mut text, backend, endpoints);
-            for endpoint in endpoints {
-                detections.add(&endpoint.detections);
-            }
-        }
-        if !text.is_empty() {
+/// Collects each backend's traffic, summed over its endpoints, and one combined histogram of
+/// failure detection times. Backends without endpoints are omitted.
+pub(super) fn collect(backends: &[(&str, Vec<Traffic>)]) -> MetricsRegistry {
+let (registry, mut detections) = (MetricsRegistry::default(), None::<Histogram>);
+for (backend, endpoints) in backends.iter().filter(|(_, it)| !it.is_empty()) {
+for (metric, kind, help, count) in METRICS {
+let name = format!("pogo_{backend}_{metric}");
+registry.add(kind, &name, help, endpoints.iter().map(count).sum());
+}
+for endpoint in endpoints {
+detections.get_or_insert_default().add(&endpoint.detections);
+}
+}
+if let Some(detections) = detections {
             let help = "Time a member was silent before it was declared failed; 0 if its exit was detected directly.";
-            // Writing to a `String` cannot fail.
-            let _ = detections.write(&mut text, "pogo_detection_seconds", help);
-        }
-        text
-    }
-
-    /// Appends a backend's traffic, summed over its endpoints. Does nothing if it has none.
-    fn traffic(text: &mut String, backend: &str, endpoints: &[Traffic]) {
-        if endpoints.is_empty() {
-            return;
-        }
-        for (metric, kind, help, count) in METRICS {
-            let (name, value) = (format!("pogo_{backend}_{metric}"), endpoints.iter().map(count));
-            let value: u64 = value.sum();
-            // Writing to a `String` cannot fail.
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
-        }
-    }
+registry.add_histogram("pogo_detection_seconds", help, &detections);
+}
+registry
+}
 }

@@ -1,15 +1,13 @@
 //! Agent metrics beyond the supervisor's own: service monitors, schedules and network traffic.
 
-use std::{
-    fmt::Write as _,
-    sync::{Arc, OnceLock},
-};
+use std::sync::{Arc, OnceLock};
 
 use pogo::{Listing, Supervisor, http::Figures};
+use pogo_core::runtime::{MetricKind, MetricsRegistry};
 
 use crate::kinds::{
-    command::{Command, ScheduleMetrics, Tally},
-    service_monitor::{Board, write_metrics},
+    command::{Command, ScheduleMetrics},
+    service_monitor::{Board, register_metrics},
 };
 
 /// The sources of the agent's extra metrics. Clones share the same state.
@@ -35,32 +33,31 @@ impl AgentMetrics {
         let shown = self.clone();
         Arc::new(move || {
             let shown = shown.clone();
-            Box::pin(async move { shown.write().await })
+            Box::pin(async move { shown.collect().await.to_string() })
         })
     }
 
-    pub(super) async fn write(&self) -> String {
-        let mut page = pogo::traffic_text();
-        if let Some(supervisor) = self.supervisor.get() {
-            // A stopped supervisor has no local children.
-            let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
-            write_metrics(&mut page, &self.board, &local);
-        }
-        if let Some(punctuality) = &self.punctuality {
-            write_schedules(&mut page, &punctuality.read());
-        }
-        page
-    }
+/// Returns a new registry with the current values.
+pub(super) async fn collect(&self) -> MetricsRegistry {
+let registry = pogo::traffic_metrics();
+if let Some(supervisor) = self.supervisor.get() {
+// A stopped supervisor has no local children.
+let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
+register_metrics(&registry, &self.board, &local);
+}
+if let Some(schedules) = &self.punctuality {
+register_schedules(&registry, schedules);
+}
+registry
+}
 }
 
-fn write_schedules(page: &mut String, tally: &Tally) {
-    let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
-    // Writing to a `String` cannot fail.
-    let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} counter");
-    for (outcome, count) in [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)]
-    {
-        let _ = writeln!(page, "{name}{{outcome=\"{outcome}\"}} {count}");
-    }
-    let help = "Delay between the scheduled and actual start of a run.";
-    let _ = tally.delays.write(page, "pogo_schedule_delay_seconds", help);
+fn register_schedules(registry: &MetricsRegistry, schedules: &ScheduleMetrics) {
+let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
+let tally = schedules.read();
+let outcomes = [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)];
+let series = outcomes.map(|(outcome, count)| ([outcome], count));
+registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);
+let help = "Delay between the scheduled and actual start of a run.";
+registry.add_histogram("pogo_schedule_delay_seconds", help, &tally.delays);
 }

@@ -12,9 +12,10 @@ use super::process::{Agent, pogo};
 #[test]
 fn configured_collector_receives_all_metrics() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = format!("http://{}", collector.local_addr().unwrap());
+    let endpoint = format!("http://{}/otlp", collector.local_addr().unwrap());
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "solo"]);
     command.args(["--backend", "memory://x"]).env("OTEL_METRIC_EXPORT_INTERVAL", "50");
+command.env("OTEL_EXPORTER_OTLP_HEADERS", "x-tenant=a%20b").env("OTEL_SERVICE_NAME", "shop");
     let agent = Agent::spawn(command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint));
 
     let (mut stream, _) = collector.accept().unwrap();
@@ -32,14 +33,15 @@ fn configured_collector_receives_all_metrics() {
         }
         head.push(line);
     }
-    assert_eq!(head[0], "post /v1/metrics http/1.1");
+    assert_eq!(head[0], "post /otlp/v1/metrics http/1.1");
+assert!(head.contains(&"x-tenant: a b".to_owned()), "{head:?}");
     let mut body = vec![0; length];
     request.read_exact(&mut body).unwrap();
     stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").unwrap();
     let reported: Value = serde_json::from_slice(&body).unwrap();
     let of_member = &reported["resourceMetrics"][0];
     let attributes = of_member["resource"]["attributes"].to_string();
-    assert!(attributes.contains("\"solo\""), "{attributes}");
+    assert!(attributes.contains("\"solo\"") && attributes.contains("\"shop\""), "{attributes}");
     let reported = of_member["scopeMetrics"][0]["metrics"].as_array().unwrap();
     let page = agent.get("/metrics").body;
     let names: Vec<_> =

@@ -2,25 +2,29 @@
 
 use std::{fmt, time::Duration};
 
+use prometheus::proto::{self, MetricFamily, MetricType};
+
+use super::registry::{encode, family};
+
 /// Upper bounds of the buckets. They cover fast failovers, failure detection windows and long
 /// outages.
-const BOUNDS: [(Duration, &str); 16] = [
-    (Duration::from_micros(500), "0.0005"),
-    (Duration::from_millis(1), "0.001"),
-    (Duration::from_micros(2_500), "0.0025"),
-    (Duration::from_millis(5), "0.005"),
-    (Duration::from_millis(10), "0.01"),
-    (Duration::from_millis(25), "0.025"),
-    (Duration::from_millis(50), "0.05"),
-    (Duration::from_millis(100), "0.1"),
-    (Duration::from_millis(250), "0.25"),
-    (Duration::from_millis(500), "0.5"),
-    (Duration::from_secs(1), "1"),
-    (Duration::from_millis(2_500), "2.5"),
-    (Duration::from_secs(5), "5"),
-    (Duration::from_secs(15), "15"),
-    (Duration::from_secs(60), "60"),
-    (Duration::from_secs(300), "300"),
+const BOUNDS: [Duration; 16] = [
+    Duration::from_micros(500),
+    Duration::from_millis(1),
+    Duration::from_micros(2_500),
+    Duration::from_millis(5),
+    Duration::from_millis(10),
+    Duration::from_millis(25),
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(250),
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_millis(2_500),
+    Duration::from_secs(5),
+    Duration::from_secs(15),
+    Duration::from_secs(60),
+    Duration::from_secs(300),
 ];
 
 /// A histogram of durations with fixed buckets.
@@ -36,7 +40,7 @@ impl Histogram {
     /// Records one duration.
     #[doc(alias("observe", "record"))]
     pub fn take(&mut self, time: Duration) {
-        let at = BOUNDS.iter().position(|(bound, _)| time <= *bound);
+        let at = BOUNDS.iter().position(|bound| time <= *bound);
         if let Some(bucket) = at.and_then(|at| self.buckets.get_mut(at)) {
             *bucket += 1;
         }
@@ -66,17 +70,28 @@ impl Histogram {
     /// Writes the histogram in the Prometheus text format. `name` should end in `_seconds`.
     ///
     /// # Errors
-    /// Returns any error from `out`.
+    /// Fails if `name` is empty or `out` returns an error.
     pub fn write(&self, out: &mut impl fmt::Write, name: &str, help: &str) -> fmt::Result {
-        writeln!(out, "# HELP {name} {help}\n# TYPE {name} histogram")?;
-        let mut below = 0;
-        for (count, (_, bound)) in self.buckets.iter().zip(BOUNDS) {
-            below += count;
-            writeln!(out, "{name}_bucket{{le=\"{bound}\"}} {below}")?;
-        }
-        writeln!(out, "{name}_bucket{{le=\"+Inf\"}} {}", self.count)?;
-        writeln!(out, "{name}_sum {}\n{name}_count {}", self.sum.as_secs_f64(), self.count)
-    }
+encode(out, &[self.to_family(name, help)])
+}
+
+pub(super) fn to_family(&self, name: &str, help: &str) -> MetricFamily {
+let mut total = 0;
+let buckets = self.buckets.iter().zip(BOUNDS).map(|(count, bound)| {
+total += count;
+let mut bucket = proto::Bucket::default();
+bucket.set_upper_bound(bound.as_secs_f64());
+bucket.set_cumulative_count(total);
+bucket
+});
+let mut histogram = proto::Histogram::default();
+histogram.set_bucket(buckets.collect());
+histogram.set_sample_count(self.count);
+histogram.set_sample_sum(self.sum.as_secs_f64());
+let mut series = proto::Metric::default();
+series.set_histogram(histogram);
+family(MetricType::HISTOGRAM, name, help, vec![series])
+}
 }
 
 #[cfg(test)]
@@ -101,7 +116,9 @@ mod tests {
         ] {
             assert!(text.lines().any(|it| it == line), "{line}: {text}");
         }
-        assert!(BOUNDS.iter().all(|(bound, text)| text.parse::<f64>() == Ok(bound.as_secs_f64())));
+let bounds: Vec<_> = text.lines().filter_map(|line| line.split('"').nth(1)).collect();
+let released = "0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 15 60 300 +Inf";
+assert_eq!(bounds.join(" "), released);
         assert!(BOUNDS.is_sorted());
     }
 }

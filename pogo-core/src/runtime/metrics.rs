@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use rustc_hash::FxHashMap;
 
-use super::histogram::Histogram;
+use super::{histogram::Histogram, registry::{MetricKind::{Counter, Gauge}, MetricsRegistry}};
 use crate::{
     id::{ChildId, MemberName},
     membership::{DownReason, Health, MemberStatus},
@@ -44,6 +44,8 @@ pub struct Metrics {
     pub runs_ended: u64,
     /// Runs on this member that failed, panicked, were aborted or could not start.
     pub runs_failed: u64,
+    /// Children that failed on this member and will not be restarted, such as one-off jobs.
+    pub jobs_failed: u64,
     /// Tasks of children on this member that panicked or returned an error without failing their run.
     pub tasks_failed: u64,
     /// Casts that this member accepted, but that the child never read.
@@ -84,9 +86,10 @@ impl MetricsCollector {
             counted.restarts += u64::from(*attempt > 1);
         } else if let Event::RunStopping { reason: StopReason::Moving { .. }, .. } = event {
             counted.moves_away += 1;
-        } else if let Event::RunExited { reason, .. } = event {
+        } else if let Event::RunExited { reason, completed, .. } = event {
             let is_normal = *reason == ExitReason::Normal;
             *(if is_normal { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
+counted.jobs_failed += u64::from(*completed && !is_normal);
         } else if let Event::Superseded { .. } = event {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
@@ -148,7 +151,7 @@ impl MetricsCollector {
             *members.entry(of_member(member.status)).or_default() += 1;
         }
         // Report every status, even if its count is zero.
-        let mut children: BTreeMap<_, _> = Status::NAMES.map(|status| (status, 0)).into();
+        let mut children: BTreeMap<_, _> = Status::ALL_NAMES.map(|status| (status, 0)).into();
         let (mut local_children, mut children_unhealthy) = (0, 0);
         for (child, is_here) in node.each() {
             local_children += u64::from(is_here);
@@ -178,86 +181,62 @@ const fn of_member(status: MemberStatus) -> &'static str {
     }
 }
 
+impl Metrics {
+/// Adds these metrics to `registry`. Reserved for Pogo's own crates.
+#[doc(hidden)]
+pub fn register(&self, registry: &MetricsRegistry) {
+self.register_gauges(registry);
+self.register_counters(registry);
+let help = "Downtime of children before they resumed running on this member.";
+registry.add_histogram("pogo_gap_seconds", help, &self.gaps);
+let help = "Time that superseded instances on this member overlapped with another instance.";
+registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
+let help = "Latency of this member's backend requests.";
+registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
+}
+
+fn register_gauges(&self, registry: &MetricsRegistry) {
+for (name, help, counts) in [
+("pogo_members", "Members of the cluster as this one sees them.", &self.members),
+("pogo_children", "Children of the cluster as this member sees it.", &self.children),
+] {
+let series = counts.iter().map(|(status, count)| ([*status], *count));
+registry.add_counts(Gauge, name, help, ["status"], series);
+}
+let help = "Members that failed within the last hour and are not back.";
+registry.add(Gauge, "pogo_members_missing", help, self.members_missing);
+let help = "Children of the cluster that report themselves unhealthy.";
+registry.add(Gauge, "pogo_children_unhealthy", help, self.children_unhealthy);
+let help = "Children that this member runs.";
+registry.add(Gauge, "pogo_local_children", help, self.local_children);
+let help = "1 if the backend is healthy, otherwise 0.";
+registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
+}
+
+fn register_counters(&self, registry: &MetricsRegistry) {
+for (name, help, value) in [
+("pogo_runs_started_total", "Runs that this member started.", self.runs_started),
+("pogo_restarts_total", "Restarts of children on this member.", self.restarts),
+("pogo_moves_away_total", "Runs stopped to move to another member.", self.moves_away),
+("pogo_runs_ended_total", "Runs that exited normally on this member.", self.runs_ended),
+("pogo_runs_failed_total", "Runs that exited abnormally on this member.", self.runs_failed),
+("pogo_jobs_failed_total", "Children that failed on this member and will not be restarted.", self.jobs_failed),
+("pogo_superseded_total", "Duplicate instances stopped on this member.", self.superseded),
+("pogo_members_failed_total", "Member failures observed.", self.members_failed),
+("pogo_casts_dropped_total", "Casts dropped on this member.", self.casts_dropped),
+("pogo_tasks_failed_total", "Subtasks that failed without failing their run.", self.tasks_failed),
+] {
+registry.add(Counter, name, help, value);
+}
+}
+}
+
 impl fmt::Display for Metrics {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let help = "Members of the cluster as this one sees them.";
-        by_status(f, "pogo_members", help, &self.members)?;
-        let help = "Members that failed within the last hour and are not back.";
-        one(f, "pogo_members_missing", "gauge", help, self.members_missing)?;
-        let help = "Children of the cluster as this member sees it.";
-        by_status(f, "pogo_children", help, &self.children)?;
-        let help = "Children that this member runs.";
-        one(f, "pogo_local_children", "gauge", help, self.local_children)?;
-        for (name, help, value) in [
-            ("pogo_runs_started_total", "Runs that this member started.", self.runs_started),
-            ("pogo_restarts_total", "Restarts of children on this member.", self.restarts),
-            ("pogo_moves_away_total", "Runs stopped to move to another member.", self.moves_away),
-            ("pogo_runs_ended_total", "Runs that exited normally on this member.", self.runs_ended),
-            (
-                "pogo_runs_failed_total",
-                "Runs that exited abnormally on this member.",
-                self.runs_failed,
-            ),
-            (
-                "pogo_superseded_total",
-                "Duplicate instances stopped on this member.",
-                self.superseded,
-            ),
-            ("pogo_members_failed_total", "Member failures observed.", self.members_failed),
-        ] {
-            one(f, name, "counter", help, value)?;
-        }
-        let healthy = u64::from(self.backend_healthy);
-        one(
-            f,
-            "pogo_backend_healthy",
-            "gauge",
-            "1 if the backend is healthy, otherwise 0.",
-            healthy,
-        )?;
-        for (name, help, times) in [
-            (
-                "pogo_gap_seconds",
-                "Downtime of children before they resumed running on this member.",
-                &self.gaps,
-            ),
-            (
-                "pogo_overlap_seconds",
-                "Time that superseded instances on this member overlapped with another instance.",
-                &self.overlaps,
-            ),
-            (
-                "pogo_backend_request_seconds",
-                "Latency of this member's backend requests.",
-                &self.backend_requests,
-            ),
-        ] {
-            times.write(f, name, help)?;
-        }
-        Ok(())
-    }
+fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+let registry = MetricsRegistry::default();
+self.register(&registry);
+registry.fmt(f)
 }
-
-fn one(
-    f: &mut fmt::Formatter<'_>,
-    metric: &str,
-    kind: &str,
-    help: &str,
-    value: u64,
-) -> fmt::Result {
-    writeln!(f, "# HELP {metric} {help}\n# TYPE {metric} {kind}\n{metric} {value}")
-}
-
-fn by_status(
-    f: &mut fmt::Formatter<'_>,
-    metric: &str,
-    help: &str,
-    counts: &BTreeMap<&'static str, u64>,
-) -> fmt::Result {
-    writeln!(f, "# HELP {metric} {help}\n# TYPE {metric} gauge")?;
-    counts
-        .iter()
-        .try_for_each(|(status, count)| writeln!(f, "{metric}{{status=\"{status}\"}} {count}"))
 }
 
 #[cfg(test)]

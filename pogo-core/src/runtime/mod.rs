@@ -34,6 +34,7 @@ mod listing;
 mod metrics;
 mod preflight;
 mod problem_log;
+mod registry;
 mod run;
 mod runs;
 mod session;
@@ -49,6 +50,8 @@ mod tests;
 pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
 #[doc(hidden)]
 pub use self::filter::{EventFilter, EventFilter as Sieve};
+#[doc(hidden)]
+pub use self::registry::{MetricKind, MetricsRegistry};
 /// Used by a [`Builder`] to open a backend from a URL.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,

@@ -29,6 +29,7 @@ async fn service_that_embeds_pogo_has_the_metrics_of_the_agent() {
         "pogo_children{status=\"stuck\"} 0",
         "pogo_members{status=\"active\"} 1",
         "pogo_runs_failed_total 1",
+        "pogo_jobs_failed_total 1",
         "pogo_backend_healthy 1",
     ] {
         assert!(text.lines().any(|it| it == line), "{line} is not in {text}");
