@@ -13,6 +13,7 @@ mod interrupts;
 pub mod keygen;
 pub mod kinds;
 pub mod local_cluster;
+mod log_backlog;
 pub mod program;
 pub mod run_log;
 pub mod run_tracker;

@@ -1,7 +1,8 @@
 //! Non-blocking logging to stderr from a dedicated thread.
 //!
 //! Logging never blocks or crashes the agent. If stderr is slow or broken, lines are dropped, and
-//! their count is logged once writing succeeds again.
+//! their count is logged once writing succeeds again. Program output first waits for the queue to
+//! drain; see [`crate::log_backlog`].
 
 use std::{
     io::{self, Write},
@@ -20,6 +21,7 @@ use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
 use crate::{
     kinds::command::OUTPUT,
+log_backlog::{Backlog, STDERR_BACKLOG},
     text::{log_filter, log_line},
 };
 
@@ -43,9 +45,9 @@ pub(super) struct Log {
     capacity: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Counts {
-    waiting: AtomicUsize,
+    backlog: Backlog,
     dropped: AtomicUsize,
 }
 
@@ -59,7 +61,7 @@ enum Item {
 impl Log {
     /// Installs the global logger and a panic hook. The filter comes from `POGO_LOG` or `RUST_LOG`.
     pub(super) fn begin() -> Self {
-        let log = Self::to(io::stderr());
+        let log = Self::to(io::stderr(), STDERR_BACKLOG.clone());
         // An invalid `POGO_LOG` is reported when the settings are loaded, which aborts startup.
         let filter =
             log_filter(DEFAULT_FILTER).unwrap_or_else(|_refused| EnvFilter::new(DEFAULT_FILTER));
@@ -71,9 +73,9 @@ impl Log {
         log
     }
 
-    fn to(mut out: impl Write + Send + 'static) -> Self {
+    fn to(mut out: impl Write + Send + 'static, backlog: Backlog) -> Self {
         let (lines, items) = mpsc::channel();
-        let counts = Arc::new(Counts::default());
+        let counts = Arc::new(Counts { backlog, dropped: AtomicUsize::new(0) });
         let log = Self { lines, counts: Arc::clone(&counts), capacity: QUEUE_BYTES };
         let write = move || {
             for item in items {
@@ -88,7 +90,7 @@ impl Log {
                         if notice.and_then(|()| out.write_all(&log_line(&line))).is_err() {
                             counts.dropped.fetch_add(dropped + 1, Ordering::Relaxed);
                         }
-                        counts.waiting.fetch_sub(line.len(), Ordering::Relaxed);
+                        counts.backlog.release(line.len());
                     }
                     // The waiter may have timed out.
                     Item::Flush(written) => drop(written.send(())),
@@ -112,12 +114,11 @@ impl Log {
 /// Each `write` call produces exactly one log line, even if it contains line breaks.
 impl Write for Log {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-        let waiting = self.counts.waiting.fetch_add(buf.len(), Ordering::Relaxed);
-        if waiting + buf.len() > self.capacity || self.lines.send(Item::Line(buf.to_vec())).is_err()
-        {
-            self.counts.waiting.fetch_sub(buf.len(), Ordering::Relaxed);
-            self.counts.dropped.fetch_add(1, Ordering::Relaxed);
-        }
+if !self.counts.backlog.reserve(buf.len(), self.capacity) {
+self.counts.dropped.fetch_add(1, Ordering::Relaxed);
+} else if self.lines.send(Item::Line(buf.to_vec())).is_err() {
+self.counts.backlog.release(buf.len());
+}
         Ok(buf.len())
     }
 
@@ -174,7 +175,7 @@ mod tests {
     #[test]
     fn lines_are_dropped_and_counted_while_output_blocks() {
         let gate = Gate::default();
-        let mut log = Log::to(gate.clone());
+        let mut log = Log::to(gate.clone(), Backlog::default());
         let closed = gate.0.lock().unwrap();
         let line = [b'x'; 1024];
         for _ in 0..QUEUE_BYTES / 1024 + 7 {
@@ -192,7 +193,7 @@ mod tests {
     #[test]
     fn program_output_cannot_crowd_out_agent_messages() {
         let gate = Gate::default();
-        let log = Log::to(gate.clone());
+        let log = Log::to(gate.clone(), Backlog::default());
         let closed = gate.0.lock().unwrap();
         let mut of_programs = Log { capacity: QUEUE_BYTES / 2, ..log.clone() };
         for _ in 0..QUEUE_BYTES / 1024 {
@@ -216,12 +217,12 @@ mod tests {
                 Ok(())
             }
         }
-        let mut log = Log::to(Full);
+        let mut log = Log::to(Full, Backlog::default());
         for _ in 0..10 {
             log.write_all(b"line\n").unwrap();
         }
         log.finish();
         assert_eq!(log.counts.dropped.load(Ordering::Relaxed), 10);
-        assert_eq!(log.counts.waiting.load(Ordering::Relaxed), 0);
+        assert!(log.counts.backlog.reserve(QUEUE_BYTES, QUEUE_BYTES), "the queue is empty");
     }
 }

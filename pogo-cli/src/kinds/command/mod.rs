@@ -19,6 +19,7 @@ mod error;
 #[cfg(target_os = "linux")]
 mod orphans;
 mod output_capture;
+mod output_lines;
 mod policy;
 #[cfg(target_os = "linux")]
 mod process;

@@ -9,12 +9,14 @@ use pogo::{
     ChildContext, ChildId,
     http::{Output, Pen},
 };
-use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
+use tokio::{io::AsyncRead, task::coop::consume_budget};
+use tracing::Level;
+
+use super::output_lines::LineReader;
+use crate::log_backlog::STDERR_BACKLOG;
 
 /// The log target of program output.
 pub(crate) const OUTPUT: &str = "output";
-/// Maximum line length in bytes. Longer lines are split.
-const MAX_LINE_BYTES: usize = 16 * 1024;
 /// Maximum number of lines that [`OutputCapture::last_lines`] returns.
 const TAIL_LINES: usize = 20;
 /// Maximum length of each of those lines, in bytes.
@@ -72,49 +74,29 @@ impl OutputCapture {
 
     /// Captures lines from a stream until it ends.
     pub(super) async fn copy(self, pen: Pen, from: impl AsyncRead + Unpin) {
-        let mut from = BufReader::new(from);
-        let mut waiting = Vec::new();
-        // Treat a read error as the end of the stream.
-        while from.read_buf(&mut waiting).await.is_ok_and(|read| read > 0) {
-            while let Some(line) = first_line(&mut waiting) {
-                self.write(pen, line);
-            }
-        }
-        if !waiting.is_empty() {
-            self.write(pen, text(&waiting));
-        }
-    }
+let mut lines = LineReader::new(from);
+while let Some(line) = lines.next_line().await {
+// One read can return thousands of lines, so let other tasks run in between.
+consume_budget().await;
+if tracing::enabled!(target: OUTPUT, Level::INFO) {
+STDERR_BACKLOG.ready().await;
 }
-
-/// Removes and returns the first line of `waiting` if it is complete or has reached the maximum
-/// length.
-fn first_line(waiting: &mut Vec<u8>) -> Option<String> {
-    let end = waiting.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
-    let taken = end
-        .map(|end| end + 1)
-        .or_else(|| (waiting.len() >= MAX_LINE_BYTES).then_some(MAX_LINE_BYTES))?;
-    let rest = waiting.split_off(taken);
-    Some(text(&std::mem::replace(waiting, rest)))
+self.write(pen, line);
 }
-
-fn text(line: &[u8]) -> String {
-    let line = line.strip_suffix(b"\n").unwrap_or(line);
-    String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(line)).into_owned()
+}
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+use super::*;
 
-    #[test]
-    fn output_is_split_at_newlines_and_at_the_length_limit() {
-        let mut waiting = b"one\r\n\ntwo".to_vec();
-        assert_eq!(first_line(&mut waiting).as_deref(), Some("one"));
-        assert_eq!(first_line(&mut waiting).as_deref(), Some(""));
-        assert_eq!((first_line(&mut waiting), waiting.as_slice()), (None, &b"two"[..]));
-        let mut waiting = vec![b'x'; MAX_LINE_BYTES + 3];
-        assert_eq!(first_line(&mut waiting).unwrap().len(), MAX_LINE_BYTES);
-        assert_eq!(waiting.len(), 3);
-        assert_eq!(text(b"\xff\n"), "\u{fffd}");
-    }
+#[tokio::test]
+async fn last_lines_are_bounded_and_only_from_the_program() {
+let capture = OutputCapture { output: Output::default(), child: "job".parse().unwrap(), member: "a".to_owned(), run: 1, tail: Arc::default() };
+let text = "line\n".repeat(30) + &"日".repeat(100);
+capture.clone().copy(Pen::Stderr, text.as_bytes()).await;
+capture.write(Pen::Pogo, "ended".to_owned());
+let lines = capture.last_lines();
+assert_eq!((lines.len(), lines.last()), (TAIL_LINES, Some(&"日".repeat(66))));
+}
 }
