@@ -7,7 +7,7 @@ use std::{
 };
 
 use pogo_core::id::ChildId;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
 use super::display::rfc3339;
@@ -22,7 +22,7 @@ const ALL_BYTES: usize = 64 * 1024 * 1024;
 const FOLLOW_QUEUE: usize = 1_024;
 
 /// The output stream that a line came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[doc(alias = "stream")]
 pub enum Pen {
@@ -35,7 +35,7 @@ pub enum Pen {
 }
 
 /// One line of a child's output.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Line {
     /// When the line was captured, in RFC 3339 format.
     pub at: String,
@@ -82,7 +82,11 @@ impl Output {
 
     /// Returns a child's latest lines, oldest first, or `None` if it has no output on this member.
     pub(super) fn last(&self, child: &ChildId, max: usize) -> Option<Vec<Arc<Line>>> {
-        self.lock().by_child.get(child).map(|buffer| buffer.last(max))
+        self.lock()
+            .by_child
+            .get(child)
+            .filter(|it| !it.lines.is_empty())
+            .map(|buffer| buffer.last(max))
     }
 
     /// Returns a child's latest lines and a receiver for all later lines.
@@ -92,6 +96,10 @@ impl Output {
         max: usize,
     ) -> (Vec<Arc<Line>>, broadcast::Receiver<Arc<Line>>) {
         let mut all = self.lock();
+        // Empty buffers are never evicted, so remove those whose followers have disconnected.
+        all.by_child.retain(|_, it| {
+            !it.lines.is_empty() || it.readers.as_ref().is_some_and(|it| it.receiver_count() > 0)
+        });
         let buffer = all.buffer(child);
         let last = buffer.last(max);
         let readers = buffer.readers.get_or_insert_with(|| broadcast::Sender::new(FOLLOW_QUEUE));

@@ -62,7 +62,7 @@ impl ApiError {
 
     pub(super) fn no_logs(id: &ChildId) -> Self {
         let error = format!(
-            "no logs for {id:?} on this member: only `command` children that have run have logs"
+            "no live member has output of {id:?}: only `command` children that have run have logs"
         );
         Self::new(StatusCode::NOT_FOUND, "no_logs", error)
     }

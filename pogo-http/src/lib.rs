@@ -24,6 +24,7 @@ mod batch;
 mod calls;
 mod child_output;
 mod children;
+mod cluster_logs;
 mod concurrency;
 mod connection;
 mod dashboard;

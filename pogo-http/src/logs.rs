@@ -1,4 +1,4 @@
-//! `/v1/children/{id}/logs`: a child's recent output, fetched from its member if necessary.
+//! `/v1/children/{id}/logs`: a child's recent output, from every member that has run it.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -6,7 +6,10 @@ use axum::{
     Json,
     body::{Body, Bytes},
     extract::State,
-    http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName},
+    http::{
+        StatusCode,
+        header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName},
+    },
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
@@ -25,15 +28,17 @@ use super::{
     Interface,
     child_output::{LINES, Line},
     children::absent,
+    cluster_logs,
     connection::with_guard,
     error::ApiError,
     extract::{ChildPath, QueryParams},
     limits,
-    member_logs::{self, LogRequest},
-    proxy,
+    member_logs::LogRequest,
     stream::json,
 };
 
+/// The kind whose output can be followed before its first line, such as a job that is not due yet.
+const PROGRAM_KIND: &str = "command";
 /// Keep-alive interval. It stops proxies from closing an idle stream and detects disconnects.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// The headers of a response that follows the output.
@@ -60,40 +65,74 @@ pub(super) async fn show(
     ChildPath(id): ChildPath,
     QueryParams(query): QueryParams<LogQuery>,
 ) -> Result<Response, ApiError> {
-    let supervisor = api.supervisor()?;
-    let request = LogRequest { child: id, lines: query.lines, follow: query.follow };
-    if query.at.is_none()
-        && let Some(child) = supervisor.lookup(&request.child).await?
-        && let Some(holder) = child.member
-        && holder != supervisor.me().await?.id.name
-    {
-        return remote(&api, &holder, &request).await;
+    let me = api.supervisor()?.me().await?.id.name;
+    let request = LogRequest { child: id, lines: query.lines.min(LINES), follow: query.follow };
+    match &query.at {
+        Some(at) if at != me.as_str() => Err(ApiError::misdirected(at)),
+        Some(_) => local(&api, &request).await,
+        None => cluster(&api, &me, &request).await,
     }
-    if let Some(at) = &query.at
-        && supervisor.me().await?.id.name.as_str() != at.as_str()
-    {
-        return Err(ApiError::misdirected(at));
-    }
-    local(&api, &request).await
 }
 
-/// Fetches output from another member. Falls back to HTTP, which a store without `calls` and a
-/// 0.1.0 member need.
-async fn remote(
+/// Returns the output of all members.
+async fn cluster(
     api: &Interface,
-    member: &MemberName,
+    me: &MemberName,
     request: &LogRequest,
 ) -> Result<Response, ApiError> {
-    let direct = match member_logs::fetch(api.supervisor()?, member, request).await {
-        Ok(response) => return Ok(response),
-        Err(error) => error,
-    };
-    let path = proxy::logs_path(&request.child, request.lines, request.follow, member);
+    let child = api.supervisor()?.lookup(&request.child).await?;
+    // If the child has no holder, a follower waits on this member until it has one.
+    let holder = child.map(|child| child.member.unwrap_or_else(|| me.clone()));
+    let collected = cluster_logs::collect(api, request, holder.as_ref()).await?;
+    let warning = collected.warning_line(me, request.lines);
+    let lines = collected.lines.iter().flatten();
+    if request.follow
+        && let Some(holder) = &holder
+    {
+        // The holder sends its own lines again, so that none is lost between the two requests.
+        let earlier = lines.clone().filter(|line| line.member != holder.as_str());
+        let earlier: Vec<_> = warning.iter().chain(earlier).map(event).collect();
+        if let Some(response) = follow_holder(api, holder, request, earlier).await? {
+            return Ok(response);
+        }
+    }
+    if collected.lines.is_none() {
+        let mut error = no_output_error(api, &request.child).await;
+        error.error.extend(collected.warning().map(|warning| format!("; {warning}")));
+        return Err(error);
+    }
+    let lines = warning.iter().chain(lines);
+    Ok(if request.follow {
+        (STREAM_HEADERS, lines.map(event).collect::<Vec<_>>().concat()).into_response()
+    } else {
+        Json(lines.collect::<Vec<_>>()).into_response()
+    })
+}
+
+/// Streams the `earlier` events and then the holder's output. Returns `None` if the holder has no
+/// output to follow.
+async fn follow_holder(
+    api: &Interface,
+    holder: &MemberName,
+    request: &LogRequest,
+    earlier: Vec<Bytes>,
+) -> Result<Option<Response>, ApiError> {
+    let request =
+        LogRequest { lines: request.lines.saturating_sub(earlier.len()), ..request.clone() };
     let members = api.supervisor()?.members().await?;
-    let peer = members.iter().find(|it| it.id.name == *member);
-    let peer = peer.ok_or_else(|| ApiError::unreachable(member, "it has left"))?;
-    proxy::forward(api, peer, &path).await.map_err(|http| {
-        ApiError::unreachable(member, format!("through the backend: {direct}; over HTTP: {http}"))
+    let response = match members.iter().find(|it| it.id.name == *holder) {
+        Some(peer) if !peer.is_me => cluster_logs::fetch(api, peer, &request).await?,
+        Some(_) => local(api, &request).await.into_response(),
+        None => return Err(ApiError::unreachable(holder, "it has left")),
+    };
+    Ok(match response.status() {
+        StatusCode::OK => {
+            let events =
+                stream::iter(earlier).map(Ok).chain(response.into_body().into_data_stream());
+            Some((STREAM_HEADERS, Body::from_stream(events)).into_response())
+        }
+        StatusCode::NOT_FOUND => None,
+        _ => Some(response),
     })
 }
 
@@ -112,7 +151,7 @@ pub(super) async fn local(api: &Interface, request: &LogRequest) -> Result<Respo
     }
 }
 
-/// Returns the error for a child that has no captured output on this member.
+/// Returns the error for a child that has no captured output.
 async fn no_output_error(api: &Interface, id: &ChildId) -> ApiError {
     let Ok(supervisor) = api.supervisor() else { return ApiError::joining() };
     match supervisor.lookup(id).await {
@@ -123,7 +162,10 @@ async fn no_output_error(api: &Interface, id: &ChildId) -> ApiError {
 }
 
 async fn follow(api: &Interface, id: &ChildId, max: usize) -> Result<Response, ApiError> {
-    if api.output().last(id, 0).is_none() {
+    let supervisor = api.supervisor()?;
+    let (me, child) = (supervisor.me().await?.id.name, supervisor.watch(id).await?);
+    let is_program = child.latest().is_some_and(|it| it.kind.as_str() == PROGRAM_KIND);
+    if !is_program && api.output().last(id, 0).is_none() {
         return Err(no_output_error(api, id).await);
     }
     let Some(permit) = api.streams().try_acquire() else {
@@ -132,8 +174,6 @@ async fn follow(api: &Interface, id: &ChildId, max: usize) -> Result<Response, A
             format!("too many open log and event streams (limit {max}): close one and retry");
         return Err(ApiError::busy(error));
     };
-    let supervisor = api.supervisor()?;
-    let (me, child) = (supervisor.me().await?.id.name, supervisor.watch(id).await?);
     let (last, more) = api.output().follow(id, max);
     let last = stream::iter(last).map(|line| event(&line));
     let more = stream::unfold((more, child), move |(mut more, mut child)| {
@@ -160,13 +200,9 @@ async fn follow(api: &Interface, id: &ChildId, max: usize) -> Result<Response, A
 
 /// Waits until the child is removed or moves to another member.
 async fn leaves(child: &mut ChildWatch, me: &MemberName) {
+    let is_here = |child: ChildInfo| child.member.is_none_or(|holder| holder == *me);
     // The loop also ends if the supervisor stops.
-    while child.changed().await {
-        let is_here = |child: ChildInfo| child.member.is_none_or(|holder| holder == *me);
-        if !child.latest().is_some_and(is_here) {
-            return;
-        }
-    }
+    while child.latest().is_some_and(is_here) && child.changed().await {}
 }
 
 fn body(

@@ -41,12 +41,12 @@ const IDLE_TIMEOUT: Duration = logs::KEEP_ALIVE.saturating_mul(3);
 /// Maximum number of requests served at once. It leaves capacity for requests that do not follow.
 const MAX_REQUESTS: usize = limits::EVENT_STREAMS + 64;
 /// Maximum size of a JSON response. It fits a child's whole output even if every byte is escaped.
-const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
+pub(super) const MAX_JSON_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of one read, in bytes.
 const READ_BYTES: usize = 16 * 1024;
 
 /// A request for a child's output. This is part of the wire format: new fields need defaults.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct LogRequest {
     pub(super) child: ChildId,
     pub(super) lines: usize,

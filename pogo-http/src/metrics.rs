@@ -24,12 +24,12 @@ impl Missed {
 }
 
 pub(super) async fn show(State(api): State<Interface>) -> Result<Response, ApiError> {
-let registry = MetricsRegistry::default();
-api.supervisor()?.metrics().await?.register(&registry);
-let help = "Events that the HTTP API missed because it lagged.";
-let missed = api.missed().0.load(Ordering::Relaxed);
-registry.add(MetricKind::Counter, "pogo_events_missed_total", help, missed);
-let mut text = registry.to_string();
+    let registry = MetricsRegistry::default();
+    api.supervisor()?.metrics().await?.register(&registry);
+    let help = "Events that the HTTP API missed because it lagged.";
+    let missed = api.missed().0.load(Ordering::Relaxed);
+    registry.add(MetricKind::Counter, "pogo_events_missed_total", help, missed);
+    let mut text = registry.to_string();
     if let Some(extra_metrics) = api.extra_metrics() {
         text.push_str(&extra_metrics().await);
     }

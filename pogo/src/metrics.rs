@@ -23,21 +23,21 @@ use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 #[doc(alias = "prometheus")]
 pub async fn metrics_text<B>(member: &Supervisor<B>) -> Result<String, Stopped> {
     let (metrics, registry) = (member.metrics().await?, traffic_metrics());
-metrics.register(&registry);
-Ok(registry.to_string())
+    metrics.register(&registry);
+    Ok(registry.to_string())
 }
 
 /// Returns traffic and failure detection metrics for all gossip and libp2p endpoints of this
 /// process, in the Prometheus text format. The result is empty if there are no endpoints.
 pub fn traffic_text() -> String {
-traffic_metrics().to_string()
+    traffic_metrics().to_string()
 }
 
 /// Returns a new registry with the metrics of [`traffic_text`]. Reserved for the agent.
 #[doc(hidden)]
 pub fn traffic_metrics() -> MetricsRegistry {
-#[cfg(not(any(feature = "gossip", feature = "libp2p")))]
-return MetricsRegistry::default();
+    #[cfg(not(any(feature = "gossip", feature = "libp2p")))]
+    return MetricsRegistry::default();
     #[cfg(any(feature = "gossip", feature = "libp2p"))]
     traffic::collect(&[
         #[cfg(feature = "gossip")]
@@ -49,7 +49,11 @@ return MetricsRegistry::default();
 
 #[cfg(any(feature = "gossip", feature = "libp2p"))]
 mod traffic {
-use pogo_core::runtime::{Histogram, MetricKind::{self, Counter, Gauge}, MetricsRegistry};
+    use pogo_core::runtime::{
+        Histogram,
+        MetricKind::{self, Counter, Gauge},
+        MetricsRegistry,
+    };
 
     #[cfg(feature = "gossip")]
     use crate::gossip::Traffic;
@@ -63,12 +67,9 @@ use pogo_core::runtime::{Histogram, MetricKind::{self, Counter, Gauge}, MetricsR
         ("sent_bytes_total", Counter, "Bytes sent, excluding UDP and TCP headers.", |it| {
             it.bytes_sent
         }),
-        (
-            "received_bytes_total",
-            Counter,
-            "Bytes received, excluding UDP and TCP headers.",
-            |it| it.bytes_received,
-        ),
+        ("received_bytes_total", Counter, "Bytes received, excluding UDP and TCP headers.", |it| {
+            it.bytes_received
+        }),
         (
             "refused_datagrams_total",
             Counter,
@@ -84,23 +85,23 @@ use pogo_core::runtime::{Histogram, MetricKind::{self, Counter, Gauge}, MetricsR
         ("links", Gauge, "Open peer connections.", |it| it.links),
     ];
 
-/// Collects each backend's traffic, summed over its endpoints, and one combined histogram of
-/// failure detection times. Backends without endpoints are omitted.
-pub(super) fn collect(backends: &[(&str, Vec<Traffic>)]) -> MetricsRegistry {
-let (registry, mut detections) = (MetricsRegistry::default(), None::<Histogram>);
-for (backend, endpoints) in backends.iter().filter(|(_, it)| !it.is_empty()) {
-for (metric, kind, help, count) in METRICS {
-let name = format!("pogo_{backend}_{metric}");
-registry.add(kind, &name, help, endpoints.iter().map(count).sum());
-}
-for endpoint in endpoints {
-detections.get_or_insert_default().add(&endpoint.detections);
-}
-}
-if let Some(detections) = detections {
+    /// Collects each backend's traffic, summed over its endpoints, and one combined histogram of
+    /// failure detection times. Backends without endpoints are omitted.
+    pub(super) fn collect(backends: &[(&str, Vec<Traffic>)]) -> MetricsRegistry {
+        let (registry, mut detections) = (MetricsRegistry::default(), None::<Histogram>);
+        for (backend, endpoints) in backends.iter().filter(|(_, it)| !it.is_empty()) {
+            for (metric, kind, help, count) in METRICS {
+                let name = format!("pogo_{backend}_{metric}");
+                registry.add(kind, &name, help, endpoints.iter().map(count).sum());
+            }
+            for endpoint in endpoints {
+                detections.get_or_insert_default().add(&endpoint.detections);
+            }
+        }
+        if let Some(detections) = detections {
             let help = "Time a member was silent before it was declared failed; 0 if its exit was detected directly.";
-registry.add_histogram("pogo_detection_seconds", help, &detections);
-}
-registry
-}
+            registry.add_histogram("pogo_detection_seconds", help, &detections);
+        }
+        registry
+    }
 }

@@ -21,7 +21,7 @@ use tracing_subscriber::{EnvFilter, fmt::MakeWriter};
 
 use crate::{
     kinds::command::OUTPUT,
-log_backlog::{Backlog, STDERR_BACKLOG},
+    log_backlog::{Backlog, STDERR_BACKLOG},
     text::{log_filter, log_line},
 };
 
@@ -114,11 +114,11 @@ impl Log {
 /// Each `write` call produces exactly one log line, even if it contains line breaks.
 impl Write for Log {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
-if !self.counts.backlog.reserve(buf.len(), self.capacity) {
-self.counts.dropped.fetch_add(1, Ordering::Relaxed);
-} else if self.lines.send(Item::Line(buf.to_vec())).is_err() {
-self.counts.backlog.release(buf.len());
-}
+        if !self.counts.backlog.reserve(buf.len(), self.capacity) {
+            self.counts.dropped.fetch_add(1, Ordering::Relaxed);
+        } else if self.lines.send(Item::Line(buf.to_vec())).is_err() {
+            self.counts.backlog.release(buf.len());
+        }
         Ok(buf.len())
     }
 

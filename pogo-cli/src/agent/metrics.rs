@@ -37,27 +37,27 @@ impl AgentMetrics {
         })
     }
 
-/// Returns a new registry with the current values.
-pub(super) async fn collect(&self) -> MetricsRegistry {
-let registry = pogo::traffic_metrics();
-if let Some(supervisor) = self.supervisor.get() {
-// A stopped supervisor has no local children.
-let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
-register_metrics(&registry, &self.board, &local);
-}
-if let Some(schedules) = &self.punctuality {
-register_schedules(&registry, schedules);
-}
-registry
-}
+    /// Returns a new registry with the current values.
+    pub(super) async fn collect(&self) -> MetricsRegistry {
+        let registry = pogo::traffic_metrics();
+        if let Some(supervisor) = self.supervisor.get() {
+            // A stopped supervisor has no local children.
+            let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
+            register_metrics(&registry, &self.board, &local);
+        }
+        if let Some(schedules) = &self.punctuality {
+            register_schedules(&registry, schedules);
+        }
+        registry
+    }
 }
 
 fn register_schedules(registry: &MetricsRegistry, schedules: &ScheduleMetrics) {
-let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
-let tally = schedules.read();
-let outcomes = [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)];
-let series = outcomes.map(|(outcome, count)| ([outcome], count));
-registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);
-let help = "Delay between the scheduled and actual start of a run.";
-registry.add_histogram("pogo_schedule_delay_seconds", help, &tally.delays);
+    let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
+    let tally = schedules.read();
+    let outcomes = [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)];
+    let series = outcomes.map(|(outcome, count)| ([outcome], count));
+    registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);
+    let help = "Delay between the scheduled and actual start of a run.";
+    registry.add_histogram("pogo_schedule_delay_seconds", help, &tally.delays);
 }

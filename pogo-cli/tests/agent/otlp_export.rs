@@ -15,7 +15,7 @@ fn configured_collector_receives_all_metrics() {
     let endpoint = format!("http://{}/otlp", collector.local_addr().unwrap());
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "solo"]);
     command.args(["--backend", "memory://x"]).env("OTEL_METRIC_EXPORT_INTERVAL", "50");
-command.env("OTEL_EXPORTER_OTLP_HEADERS", "x-tenant=a%20b").env("OTEL_SERVICE_NAME", "shop");
+    command.env("OTEL_EXPORTER_OTLP_HEADERS", "x-tenant=a%20b").env("OTEL_SERVICE_NAME", "shop");
     let agent = Agent::spawn(command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint));
 
     let (mut stream, _) = collector.accept().unwrap();
@@ -34,7 +34,7 @@ command.env("OTEL_EXPORTER_OTLP_HEADERS", "x-tenant=a%20b").env("OTEL_SERVICE_NA
         head.push(line);
     }
     assert_eq!(head[0], "post /otlp/v1/metrics http/1.1");
-assert!(head.contains(&"x-tenant: a b".to_owned()), "{head:?}");
+    assert!(head.contains(&"x-tenant: a b".to_owned()), "{head:?}");
     let mut body = vec![0; length];
     request.read_exact(&mut body).unwrap();
     stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").unwrap();

@@ -72,26 +72,26 @@ impl Histogram {
     /// # Errors
     /// Fails if `name` is empty or `out` returns an error.
     pub fn write(&self, out: &mut impl fmt::Write, name: &str, help: &str) -> fmt::Result {
-encode(out, &[self.to_family(name, help)])
-}
+        encode(out, &[self.to_family(name, help)])
+    }
 
-pub(super) fn to_family(&self, name: &str, help: &str) -> MetricFamily {
-let mut total = 0;
-let buckets = self.buckets.iter().zip(BOUNDS).map(|(count, bound)| {
-total += count;
-let mut bucket = proto::Bucket::default();
-bucket.set_upper_bound(bound.as_secs_f64());
-bucket.set_cumulative_count(total);
-bucket
-});
-let mut histogram = proto::Histogram::default();
-histogram.set_bucket(buckets.collect());
-histogram.set_sample_count(self.count);
-histogram.set_sample_sum(self.sum.as_secs_f64());
-let mut series = proto::Metric::default();
-series.set_histogram(histogram);
-family(MetricType::HISTOGRAM, name, help, vec![series])
-}
+    pub(super) fn to_family(&self, name: &str, help: &str) -> MetricFamily {
+        let mut total = 0;
+        let buckets = self.buckets.iter().zip(BOUNDS).map(|(count, bound)| {
+            total += count;
+            let mut bucket = proto::Bucket::default();
+            bucket.set_upper_bound(bound.as_secs_f64());
+            bucket.set_cumulative_count(total);
+            bucket
+        });
+        let mut histogram = proto::Histogram::default();
+        histogram.set_bucket(buckets.collect());
+        histogram.set_sample_count(self.count);
+        histogram.set_sample_sum(self.sum.as_secs_f64());
+        let mut series = proto::Metric::default();
+        series.set_histogram(histogram);
+        family(MetricType::HISTOGRAM, name, help, vec![series])
+    }
 }
 
 #[cfg(test)]
@@ -116,9 +116,10 @@ mod tests {
         ] {
             assert!(text.lines().any(|it| it == line), "{line}: {text}");
         }
-let bounds: Vec<_> = text.lines().filter_map(|line| line.split('"').nth(1)).collect();
-let released = "0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 15 60 300 +Inf";
-assert_eq!(bounds.join(" "), released);
+        let bounds: Vec<_> = text.lines().filter_map(|line| line.split('"').nth(1)).collect();
+        let released =
+            "0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 15 60 300 +Inf";
+        assert_eq!(bounds.join(" "), released);
         assert!(BOUNDS.is_sorted());
     }
 }

@@ -4,7 +4,13 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use rustc_hash::FxHashMap;
 
-use super::{histogram::Histogram, registry::{MetricKind::{Counter, Gauge}, MetricsRegistry}};
+use super::{
+    histogram::Histogram,
+    registry::{
+        MetricKind::{Counter, Gauge},
+        MetricsRegistry,
+    },
+};
 use crate::{
     id::{ChildId, MemberName},
     membership::{DownReason, Health, MemberStatus},
@@ -89,7 +95,7 @@ impl MetricsCollector {
         } else if let Event::RunExited { reason, completed, .. } = event {
             let is_normal = *reason == ExitReason::Normal;
             *(if is_normal { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
-counted.jobs_failed += u64::from(*completed && !is_normal);
+            counted.jobs_failed += u64::from(*completed && !is_normal);
         } else if let Event::Superseded { .. } = event {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
@@ -182,61 +188,78 @@ const fn of_member(status: MemberStatus) -> &'static str {
 }
 
 impl Metrics {
-/// Adds these metrics to `registry`. Reserved for Pogo's own crates.
-#[doc(hidden)]
-pub fn register(&self, registry: &MetricsRegistry) {
-self.register_gauges(registry);
-self.register_counters(registry);
-let help = "Downtime of children before they resumed running on this member.";
-registry.add_histogram("pogo_gap_seconds", help, &self.gaps);
-let help = "Time that superseded instances on this member overlapped with another instance.";
-registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
-let help = "Latency of this member's backend requests.";
-registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
-}
+    /// Adds these metrics to `registry`. Reserved for Pogo's own crates.
+    #[doc(hidden)]
+    pub fn register(&self, registry: &MetricsRegistry) {
+        self.register_gauges(registry);
+        self.register_counters(registry);
+        let help = "Downtime of children before they resumed running on this member.";
+        registry.add_histogram("pogo_gap_seconds", help, &self.gaps);
+        let help =
+            "Time that superseded instances on this member overlapped with another instance.";
+        registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
+        let help = "Latency of this member's backend requests.";
+        registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
+    }
 
-fn register_gauges(&self, registry: &MetricsRegistry) {
-for (name, help, counts) in [
-("pogo_members", "Members of the cluster as this one sees them.", &self.members),
-("pogo_children", "Children of the cluster as this member sees it.", &self.children),
-] {
-let series = counts.iter().map(|(status, count)| ([*status], *count));
-registry.add_counts(Gauge, name, help, ["status"], series);
-}
-let help = "Members that failed within the last hour and are not back.";
-registry.add(Gauge, "pogo_members_missing", help, self.members_missing);
-let help = "Children of the cluster that report themselves unhealthy.";
-registry.add(Gauge, "pogo_children_unhealthy", help, self.children_unhealthy);
-let help = "Children that this member runs.";
-registry.add(Gauge, "pogo_local_children", help, self.local_children);
-let help = "1 if the backend is healthy, otherwise 0.";
-registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
-}
+    fn register_gauges(&self, registry: &MetricsRegistry) {
+        for (name, help, counts) in [
+            ("pogo_members", "Members of the cluster as this one sees them.", &self.members),
+            ("pogo_children", "Children of the cluster as this member sees it.", &self.children),
+        ] {
+            let series = counts.iter().map(|(status, count)| ([*status], *count));
+            registry.add_counts(Gauge, name, help, ["status"], series);
+        }
+        let help = "Members that failed within the last hour and are not back.";
+        registry.add(Gauge, "pogo_members_missing", help, self.members_missing);
+        let help = "Children of the cluster that report themselves unhealthy.";
+        registry.add(Gauge, "pogo_children_unhealthy", help, self.children_unhealthy);
+        let help = "Children that this member runs.";
+        registry.add(Gauge, "pogo_local_children", help, self.local_children);
+        let help = "1 if the backend is healthy, otherwise 0.";
+        registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
+    }
 
-fn register_counters(&self, registry: &MetricsRegistry) {
-for (name, help, value) in [
-("pogo_runs_started_total", "Runs that this member started.", self.runs_started),
-("pogo_restarts_total", "Restarts of children on this member.", self.restarts),
-("pogo_moves_away_total", "Runs stopped to move to another member.", self.moves_away),
-("pogo_runs_ended_total", "Runs that exited normally on this member.", self.runs_ended),
-("pogo_runs_failed_total", "Runs that exited abnormally on this member.", self.runs_failed),
-("pogo_jobs_failed_total", "Children that failed on this member and will not be restarted.", self.jobs_failed),
-("pogo_superseded_total", "Duplicate instances stopped on this member.", self.superseded),
-("pogo_members_failed_total", "Member failures observed.", self.members_failed),
-("pogo_casts_dropped_total", "Casts dropped on this member.", self.casts_dropped),
-("pogo_tasks_failed_total", "Subtasks that failed without failing their run.", self.tasks_failed),
-] {
-registry.add(Counter, name, help, value);
-}
-}
+    fn register_counters(&self, registry: &MetricsRegistry) {
+        for (name, help, value) in [
+            ("pogo_runs_started_total", "Runs that this member started.", self.runs_started),
+            ("pogo_restarts_total", "Restarts of children on this member.", self.restarts),
+            ("pogo_moves_away_total", "Runs stopped to move to another member.", self.moves_away),
+            ("pogo_runs_ended_total", "Runs that exited normally on this member.", self.runs_ended),
+            (
+                "pogo_runs_failed_total",
+                "Runs that exited abnormally on this member.",
+                self.runs_failed,
+            ),
+            (
+                "pogo_jobs_failed_total",
+                "Children that failed on this member and will not be restarted.",
+                self.jobs_failed,
+            ),
+            (
+                "pogo_superseded_total",
+                "Duplicate instances stopped on this member.",
+                self.superseded,
+            ),
+            ("pogo_members_failed_total", "Member failures observed.", self.members_failed),
+            ("pogo_casts_dropped_total", "Casts dropped on this member.", self.casts_dropped),
+            (
+                "pogo_tasks_failed_total",
+                "Subtasks that failed without failing their run.",
+                self.tasks_failed,
+            ),
+        ] {
+            registry.add(Counter, name, help, value);
+        }
+    }
 }
 
 impl fmt::Display for Metrics {
-fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-let registry = MetricsRegistry::default();
-self.register(&registry);
-registry.fmt(f)
-}
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let registry = MetricsRegistry::default();
+        self.register(&registry);
+        registry.fmt(f)
+    }
 }
 
 #[cfg(test)]

@@ -75,7 +75,8 @@ impl MetricsRegistry {
         labels: [&str; N],
         series: impl IntoIterator<Item = ([&'a str; N], f64)>,
     ) {
-        let series = series.into_iter().map(|(values, value)| sample(kind, &labels, &values, value));
+        let series =
+            series.into_iter().map(|(values, value)| sample(kind, &labels, &values, value));
         let metric_type = match kind {
             MetricKind::Counter => MetricType::COUNTER,
             MetricKind::Gauge => MetricType::GAUGE,

@@ -35,12 +35,18 @@ pub(super) struct Config {
 impl Config {
     /// Reads the settings through `variable`. Returns `None` if no collector is set.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
-        let first_of = |names: [&'static str; 2]| names.into_iter().find_map(|name| Some((name, variable(name)?)));
+        let first_of = |names: [&'static str; 2]| {
+            names.into_iter().find_map(|name| Some((name, variable(name)?)))
+        };
         let Some((name, url)) = first_of([METRICS_ENDPOINT, ENDPOINT]) else { return Ok(None) };
-        let (address, path) = endpoint(&url, name == ENDPOINT).map_err(|reason| format!("invalid {name}: {reason}"))?;
+        let (address, path) = endpoint(&url, name == ENDPOINT)
+            .map_err(|reason| format!("invalid {name}: {reason}"))?;
         let mut headers = HeaderMap::new();
         headers.extend(HeaderValue::from_str(&address).map(|host| (HOST, host)));
-        headers.insert(USER_AGENT, HeaderValue::from_static(concat!("pogo/", env!("CARGO_PKG_VERSION"))));
+        headers.insert(
+            USER_AGENT,
+            HeaderValue::from_static(concat!("pogo/", env!("CARGO_PKG_VERSION"))),
+        );
         if let Some((name, list)) = first_of([METRICS_HEADERS, HEADERS]) {
             for (entry, position) in list.split(',').filter(|it| !it.trim().is_empty()).zip(1..) {
                 let (key, value) = header(entry).ok_or_else(|| {
@@ -76,7 +82,8 @@ fn endpoint(url: &str, is_base: bool) -> Result<(String, String), &'static str> 
     let host = authority.host();
     let port = if authority.as_str() == host { 80 } else { url.port_u16().ok_or(MALFORMED)? };
     let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let (path, suffix) = if is_base { (url.path().trim_end_matches('/'), "/v1/metrics") } else { (url.path(), "") };
+    let (path, suffix) =
+        if is_base { (url.path().trim_end_matches('/'), "/v1/metrics") } else { (url.path(), "") };
     Ok((format!("{host}:{port}"), format!("{path}{suffix}{query}")))
 }
 

@@ -9,7 +9,12 @@ use serde_json::{Value, json};
 const CUMULATIVE: u8 = 2;
 
 /// Builds the body of an export request. `period` holds the member's start time and the current time.
-pub(super) fn request(families: &[MetricFamily], service: &str, member: &str, period: [SystemTime; 2]) -> Value {
+pub(super) fn request(
+    families: &[MetricFamily],
+    service: &str,
+    member: &str,
+    period: [SystemTime; 2],
+) -> Value {
     let period = period.map(|time| {
         time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().to_string()
     });
@@ -26,11 +31,16 @@ fn metric(family: &MetricFamily, period: &[String; 2]) -> Option<Value> {
     let series = family.get_metric().iter();
     let (kind, data) = match family.get_field_type() {
         MetricType::COUNTER => {
-            let points: Value = series.map(|it| number_point(it, it.get_counter().get_value(), period)).collect();
-            ("sum", json!({"dataPoints": points, "aggregationTemporality": CUMULATIVE, "isMonotonic": true}))
+            let points: Value =
+                series.map(|it| number_point(it, it.get_counter().get_value(), period)).collect();
+            (
+                "sum",
+                json!({"dataPoints": points, "aggregationTemporality": CUMULATIVE, "isMonotonic": true}),
+            )
         }
         MetricType::GAUGE => {
-            let points: Value = series.map(|it| number_point(it, it.get_gauge().get_value(), period)).collect();
+            let points: Value =
+                series.map(|it| number_point(it, it.get_gauge().get_value(), period)).collect();
             ("gauge", json!({"dataPoints": points}))
         }
         MetricType::HISTOGRAM => {
@@ -64,7 +74,8 @@ fn histogram_point(series: &Metric, [began, now]: &[String; 2]) -> Value {
     let bounds: Value = buckets.iter().map(Bucket::upper_bound).collect();
     let totals = buckets.iter().map(Bucket::cumulative_count).chain([count]);
     let previous = std::iter::once(0).chain(totals.clone());
-    let counts: Value = totals.zip(previous).map(|(total, below)| (total - below).to_string()).collect();
+    let counts: Value =
+        totals.zip(previous).map(|(total, below)| (total - below).to_string()).collect();
     json!({
         "attributes": attributes(series), "startTimeUnixNano": began, "timeUnixNano": now,
         "count": count.to_string(), "sum": histogram.get_sample_sum(),

@@ -44,7 +44,8 @@ async fn run(config: &Config, supervisor: &Supervisor, extra: &AgentMetrics) {
         let registry = extra.collect().await;
         metrics.register(&registry);
         let (member, period) = (me.id.name.as_str(), [began, SystemTime::now()]);
-        let body = encoding::request(&registry.gather(), &config.service, member, period).to_string();
+        let body =
+            encoding::request(&registry.gather(), &config.service, member, period).to_string();
         let exported = timeout(EXPORT_TIMEOUT, post(config, body)).await;
         let exported = exported.unwrap_or_else(|_elapsed| Err("the request timed out".into()));
         if let (Err(error), true) = (&exported, is_ok) {
@@ -64,5 +65,9 @@ async fn post(config: &Config, body: String) -> Result<(), Box<dyn Error + Send 
     let mut request = Request::post(&config.path).body(body)?;
     request.headers_mut().clone_from(&config.headers);
     let status = sender.send_request(request).await?.status();
-    if status.is_success() { Ok(()) } else { Err(format!("the collector returned {status}").into()) }
+    if status.is_success() {
+        Ok(())
+    } else {
+        Err(format!("the collector returned {status}").into())
+    }
 }

@@ -74,29 +74,35 @@ impl OutputCapture {
 
     /// Captures lines from a stream until it ends.
     pub(super) async fn copy(self, pen: Pen, from: impl AsyncRead + Unpin) {
-let mut lines = LineReader::new(from);
-while let Some(line) = lines.next_line().await {
-// One read can return thousands of lines, so let other tasks run in between.
-consume_budget().await;
-if tracing::enabled!(target: OUTPUT, Level::INFO) {
-STDERR_BACKLOG.ready().await;
-}
-self.write(pen, line);
-}
-}
+        let mut lines = LineReader::new(from);
+        while let Some(line) = lines.next_line().await {
+            // One read can return thousands of lines, so let other tasks run in between.
+            consume_budget().await;
+            if tracing::enabled!(target: OUTPUT, Level::INFO) {
+                STDERR_BACKLOG.ready().await;
+            }
+            self.write(pen, line);
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-use super::*;
+    use super::*;
 
-#[tokio::test]
-async fn last_lines_are_bounded_and_only_from_the_program() {
-let capture = OutputCapture { output: Output::default(), child: "job".parse().unwrap(), member: "a".to_owned(), run: 1, tail: Arc::default() };
-let text = "line\n".repeat(30) + &"日".repeat(100);
-capture.clone().copy(Pen::Stderr, text.as_bytes()).await;
-capture.write(Pen::Pogo, "ended".to_owned());
-let lines = capture.last_lines();
-assert_eq!((lines.len(), lines.last()), (TAIL_LINES, Some(&"日".repeat(66))));
-}
+    #[tokio::test]
+    async fn last_lines_are_bounded_and_only_from_the_program() {
+        let capture = OutputCapture {
+            output: Output::default(),
+            child: "job".parse().unwrap(),
+            member: "a".to_owned(),
+            run: 1,
+            tail: Arc::default(),
+        };
+        let text = "line\n".repeat(30) + &"日".repeat(100);
+        capture.clone().copy(Pen::Stderr, text.as_bytes()).await;
+        capture.write(Pen::Pogo, "ended".to_owned());
+        let lines = capture.last_lines();
+        assert_eq!((lines.len(), lines.last()), (TAIL_LINES, Some(&"日".repeat(66))));
+    }
 }

@@ -85,7 +85,8 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
 fn complete_length(bytes: &[u8]) -> usize {
     let is_incomplete = |rest: &[u8]| {
         let is_partial_character = rest.len() < 4
-            && str::from_utf8(rest).is_err_and(|it| it.valid_up_to() == 0 && it.error_len().is_none());
+            && str::from_utf8(rest)
+                .is_err_and(|it| it.valid_up_to() == 0 && it.error_len().is_none());
         is_partial_character || matches!(escape(rest), Some(Escape::Incomplete))
     };
     let mut starts = bytes.len().saturating_sub(MAX_ESCAPE_BYTES)..bytes.len();

@@ -15,9 +15,13 @@ type Count = (MetricKind, &'static str, &'static str, fn(&Reading) -> u64);
 
 const LABELS: [&str; 2] = ["child", "service"];
 const COUNTS: [Count; 3] = [
-    (Gauge, "pogo_service_up", "1 if the last probe succeeded, otherwise 0.", |it| it.outcome.is_ok().into()),
+    (Gauge, "pogo_service_up", "1 if the last probe succeeded, otherwise 0.", |it| {
+        it.outcome.is_ok().into()
+    }),
     (Counter, "pogo_service_probes_total", "Probes of the service.", |it| it.tally.probes),
-    (Counter, "pogo_service_failures_total", "Failed probes of the service.", |it| it.tally.failures),
+    (Counter, "pogo_service_failures_total", "Failed probes of the service.", |it| {
+        it.tally.failures
+    }),
 ];
 
 /// Registers the metrics of all local monitors, labelled by child and service.
