@@ -25,6 +25,8 @@ mod elixir_parity;
 #[cfg(test)]
 mod failing_children;
 #[cfg(test)]
+mod on_demand;
+#[cfg(test)]
 mod scale;
 #[cfg(test)]
 mod strict;

@@ -121,7 +121,7 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
-    /// A run has received no request for its idle timeout, and is about to exit.
+    /// A run has received no request for its idle timeout and has closed its mailbox. The node stops it.
     ChildSuspends {
         /// The child's id.
         child: ChildId,

@@ -63,7 +63,7 @@ pub(super) enum Notice {
     Busy(RunId, u64),
     /// The child dropped its last busy guard.
     Idle(RunId),
-    /// The child is about to exit because it has received no requests.
+    /// The child has closed its mailbox for lack of requests, and waits to be stopped.
     Suspends(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
     Checked(Arc<ChildSpec>, Result<(), String>),

@@ -26,6 +26,7 @@ mod replaced_members;
 mod requests;
 mod starting;
 mod stopping;
+mod suspension;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

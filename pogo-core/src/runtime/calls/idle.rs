@@ -1,17 +1,21 @@
 //! Detects that a run is idle, and closes its mailbox before it stops (R32).
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    pin::{Pin, pin},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep};
+use futures_util::future::select;
+use tokio::{
+    sync::futures::Notified,
+    time::{Instant, sleep},
+};
 
 use crate::{
-    node::{Feature, StopReason},
+    node::Feature,
     runtime::{
         ChildContext,
-        driver::Command,
         run::{Notice, Run},
     },
     spec::Restart,
@@ -23,93 +27,100 @@ const FIRST_REQUEST: Duration = Duration::from_secs(1);
 /// The minimum delay before a child that could not stop is checked again.
 const RECHECK: Duration = Duration::from_millis(100);
 
-/// The number of requests that a run had received at the last check, and when that number was first seen.
-///
-/// Every unanswered request holds a reference, so the reference count shows whether there are any.
-pub(super) struct IdleTimer(Mutex<(u64, Instant)>);
+impl<S> ChildContext<S> {
+    /// Makes this run stop once it has received no request for `timeout`. It waits at least one
+    /// second for its first request. Call this before reading requests, and again to change the timeout.
+    ///
+    /// The child gets an ordinary stop request with [`StopReason::Idle`](crate::node::StopReason::Idle), and should
+    /// [hand over](Self::hand_over) its state. The next call or cast starts it again with that state.
+    ///
+    /// A child becomes idle only while it waits in [`next_request`](Self::next_request) or
+    /// [`called`](Self::called), and holds no [`ReplyTo`](super::ReplyTo) or [busy guard](Self::busy).
+    /// It keeps running if it is temporary, if the cluster is simulated, or while any member runs release 0.1.0.
+    #[doc(alias("passivate", "deactivate", "idle_timeout"))]
+    pub fn stop_when_idle(&self, timeout: Duration) {
+        if self.spec().restart != Restart::Temporary && self.supervisor().is_ok() {
+            let activity = Activity { timeout, received: 0, since: Instant::now() };
+            self.run
+                .mailbox
+                .idle
+                .get_or_init(|| Arc::new(IdleTimer(Mutex::new(activity))))
+                .lock()
+                .timeout = timeout;
+        }
+    }
+}
+
+/// The idle timeout of a run. Every unanswered request holds a reference, so the reference count
+/// shows whether there are any.
+pub(super) struct IdleTimer(Mutex<Activity>);
+
+struct Activity {
+    timeout: Duration,
+    /// The number of requests that the run had received at the last check.
+    received: u64,
+    /// When that number was first seen.
+    since: Instant,
+}
 
 impl IdleTimer {
-    /// Returns for how long the number of requests has been `received`.
-    fn unchanged_for(&self, received: u64) -> Duration {
-        let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        if seen.0 != received {
-            *seen = (received, now);
-        }
-        now.saturating_duration_since(seen.1)
-    }
-}
-
-impl<S> ChildContext<S> {
-    /// Like [`stopping`](Self::stopping), but also returns [`StopReason::Idle`] once the child has
-    /// received no request for `timeout`. A run waits at least one second for its first request.
-    ///
-    /// The child must then [hand over](Self::hand_over) its state and return, as for any other stop.
-    /// The next call or cast starts it again with that state. Use this method in the same
-    /// `select!` as [`called`](Self::called), so that it cannot return while a request is being handled.
-    ///
-    /// A child does not become idle while it holds a [`ReplyTo`](super::ReplyTo) or a
-    /// [busy guard](Self::busy), if it is temporary, or while any member runs release 0.1.0.
-    ///
-    /// # Cancel safety
-    /// This method is cancel safe. Calling it again does not restart the timeout.
-    #[doc(alias("passivate", "deactivate", "idle_timeout"))]
-    pub fn stopping_or_idle(&self, timeout: Duration) -> impl Future<Output = StopReason> + Send {
-        // This precedes the first poll, because `select!` may read a request without polling this future.
-        let timer = self
-            .run
-            .mailbox
-            .idle
-            .get_or_init(|| Arc::new(IdleTimer(Mutex::new((0, Instant::now())))));
-        async move {
-            tokio::select! {
-                biased;
-                reason = self.stopping() => reason,
-                reason = stop_when_idle(&self.run, timer, timeout) => reason,
-            }
-        }
-    }
-}
-
-async fn stop_when_idle(run: &Run, timer: &Arc<IdleTimer>, timeout: Duration) -> StopReason {
-    loop {
-        let received = run.mailbox.received();
-        let limit = if received == 0 { timeout.max(FIRST_REQUEST) } else { timeout };
-        let left = limit.saturating_sub(timer.unchanged_for(received));
-        if !left.is_zero() {
-            sleep(left).await;
-        } else if is_supported(run).await
-            && !has_work(run, timer)
-            && run.mailbox.close_if_unused(received)
-        {
-            // Nothing is awaited from here on, so a closed mailbox always leads to a stop.
-            run.notify(Notice::Suspends(run.start.run));
-            let mut reason = StopReason::Idle;
-            run.update(|control| reason = control.stop.get_or_insert(StopReason::Idle).clone());
-            return reason;
-        } else {
-            sleep(timeout.max(RECHECK)).await;
-        }
-    }
-}
-
-fn has_work(run: &Run, timer: &Arc<IdleTimer>) -> bool {
-    let guards = run.control().guards.clone();
-    Arc::strong_count(timer) > 1 || guards.is_some_and(|it| it.is_held())
-}
-
-/// Returns whether every member could wake the child. A simulated cluster has no driver that could.
-async fn is_supported(run: &Run) -> bool {
-    if run.start.spec.restart == Restart::Temporary {
-        return false;
-    }
-    let response = run.supervisor.as_ref().map(|supervisor| {
-        supervisor.inner.ask::<bool>(|reply| {
-            Command::Read(Box::new(move |node| {
-                let _is_awaited = reply.send(node.all_support(Feature::Suspension));
-            }))
+    /// Waits for `arrived`, and requests the stop of the run if the timeout expires first. The future
+    /// is boxed, so that it takes no space in children without a timeout.
+    pub(super) fn wait<'a>(
+        self: &'a Arc<Self>,
+        run: &'a Run,
+        arrived: Notified<'a>,
+    ) -> Pin<Box<impl Future<Output = ()> + 'a>> {
+        Box::pin(async move {
+            let stop = async {
+                self.close_when_idle(run).await;
+                run.notify(Notice::Suspends(run.start.run));
+                std::future::pending::<()>().await;
+            };
+            select(pin!(arrived), pin!(stop)).await;
         })
-    });
-    let Some(response) = response else { return false };
-    response.await.unwrap_or(false)
+    }
+
+    /// Returns in the same poll in which it closes the mailbox, so cancellation cannot leave a running child unreachable.
+    async fn close_when_idle(self: &Arc<Self>, run: &Run) {
+        loop {
+            let received = run.mailbox.received();
+            let mut left = self.time_left(received);
+            if left.is_zero() {
+                if all_members_can_wake(run).await
+                    && !self.has_work(run)
+                    && run.mailbox.close_if_unused(received)
+                {
+                    return;
+                }
+                left = self.lock().timeout.max(RECHECK);
+            }
+            sleep(left).await;
+        }
+    }
+
+    /// Returns the time until the timeout, which restarts if the number of requests has changed.
+    fn time_left(&self, received: u64) -> Duration {
+        let (mut activity, now) = (self.lock(), Instant::now());
+        if activity.received != received {
+            (activity.received, activity.since) = (received, now);
+        }
+        let timeout =
+            if received == 0 { activity.timeout.max(FIRST_REQUEST) } else { activity.timeout };
+        timeout.saturating_sub(now.saturating_duration_since(activity.since))
+    }
+
+    fn has_work(self: &Arc<Self>, run: &Run) -> bool {
+        let guards = run.control().guards.clone();
+        Arc::strong_count(self) > 1 || guards.is_some_and(|it| it.is_held())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Activity> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn all_members_can_wake(run: &Run) -> bool {
+    let Some(supervisor) = &run.supervisor else { return false };
+    supervisor.read(|node| node.all_support(Feature::Suspension)).await.unwrap_or(false)
 }

@@ -162,7 +162,10 @@ impl Mailbox {
                         return read;
                     }
                 }
-                None => self.arrived.notified().await,
+                None => match self.idle.get() {
+                    Some(idle) => idle.wait(run, self.arrived.notified()).await,
+                    None => self.arrived.notified().await,
+                },
             }
         }
     }
@@ -191,7 +194,10 @@ impl Mailbox {
                 None if is_stopping => return None,
                 None => {}
             }
-            arrived.await;
+            match self.idle.get() {
+                Some(idle) => idle.wait(run, arrived).await,
+                None => arrived.await,
+            }
         }
     }
 

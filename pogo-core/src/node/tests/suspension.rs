@@ -1,0 +1,210 @@
+//! Idle and paused children (R32).
+
+use super::{requests::without_cas, *};
+use crate::spec::Restart;
+
+const SPEC: &str = "spec/x";
+const STATE: &str = "state/x";
+
+fn time_out(solo: &mut TestNode) {
+    solo.input(Input::ChildSuspends { child: id("x"), run: solo.run_of("x") });
+}
+
+fn go_idle(solo: &mut TestNode, state: &'static [u8]) {
+    time_out(solo);
+    solo.leaves("x", state);
+}
+
+fn wake(solo: &mut TestNode) {
+    solo.request(Request::Activate { id: id("x"), spec: None });
+}
+
+fn replace() -> Request {
+    Request::Start {
+        specs: vec![with_other_args(spec("x"))],
+        mode: StartMode::Replace,
+        all_or_nothing: false,
+    }
+}
+
+fn inherited(solo: &TestNode) -> Option<&[u8]> {
+    solo.started.last().unwrap().inherited.as_deref()
+}
+
+fn deliver(from: &TestNode, to: &mut TestNode, key: &str) {
+    let (key, record) = from.store.get_key_value(&Key::new(key)).unwrap();
+    to.store.insert(key.clone(), record.clone());
+    to.event(membership::Event::Shared(vec![(key.clone(), record.clone())]));
+}
+
+/// Returns two gossip replicas of an idle child. The second one's clock is later.
+fn replicas() -> (TestNode, TestNode) {
+    let (mut left, mut right) = (without_cas(), without_cas());
+    left.running("x");
+    go_idle(&mut left, b"1");
+    deliver(&left, &mut right, SPEC);
+    deliver(&left, &mut right, STATE);
+    right.advance(Duration::from_secs(10));
+    (left, right)
+}
+
+#[test]
+fn child_is_idle_only_after_its_state_is_stored() {
+    let mut solo = TestNode::new();
+    solo.running("x");
+    solo.answers_put = false;
+    go_idle(&mut solo, b"1");
+    assert_eq!(solo.status("x"), Some(Status::Stopping));
+    solo.answers_put = true;
+    solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Put(vec![PutOutcome::Applied])));
+    assert_eq!((solo.status("x"), solo.published("x")), (Some(Status::Idle), None));
+    assert_eq!(solo.started.len(), 1);
+}
+
+#[test]
+fn idle_state_outlives_the_retention_and_a_crash_after_waking() {
+    let mut solo =
+        TestNode::with(&Config { retention: Duration::from_secs(60), ..Config::default() });
+    solo.running("x");
+    go_idle(&mut solo, b"1");
+    (0..10).for_each(|_| solo.advance(Duration::from_secs(60)));
+    wake(&mut solo);
+    solo.ready("x");
+    assert_eq!((solo.started.len(), inherited(&solo)), (2, Some(&b"1"[..])));
+    let mut successor = TestNode::new();
+    deliver(&solo, &mut successor, STATE);
+    deliver(&solo, &mut successor, SPEC);
+    assert_eq!(inherited(&successor), Some(&b"1"[..]));
+}
+
+#[test]
+fn stop_pause_and_replace_win_against_any_number_of_concurrent_wakes() {
+    for request in [Request::Terminate(id("x")), Request::Pause(id("x")), replace()] {
+        let (mut left, mut right) = replicas();
+        left.request(request);
+        let requested = left.node.inspect().record(&id("x"));
+        for _ in 0..20 {
+            wake(&mut right);
+            go_idle(&mut right, b"2");
+        }
+        wake(&mut right);
+        assert!(left.store[&Key::new(SPEC)].supersedes(&right.store[&Key::new(SPEC)]));
+        deliver(&left, &mut right, SPEC);
+        right.leaves("x", b"3");
+        assert_eq!(right.node.inspect().record(&id("x")), requested);
+        assert_eq!(right.status("x"), left.status("x"));
+        if right.status("x").is_some() {
+            right.request(Request::Resume(id("x")));
+            assert_eq!(inherited(&right), Some(&b"3"[..]));
+        }
+    }
+}
+
+#[test]
+fn concurrent_wakes_write_the_same_record() {
+    let (mut left, mut right) = replicas();
+    wake(&mut left);
+    wake(&mut right);
+    assert_eq!(left.store[&Key::new(SPEC)], right.store[&Key::new(SPEC)]);
+}
+
+#[test]
+fn wake_through_a_lagging_member_finds_the_pause_in_the_store() {
+    let (mut left, mut lagging) = (replicas().0, TestNode::new());
+    deliver(&left, &mut lagging, SPEC);
+    left.request(Request::Pause(id("x")));
+    (lagging.store, lagging.enforces_cas) = (left.store, true);
+    wake(&mut lagging);
+    assert_eq!((lagging.status("x"), lagging.started.len()), (Some(Status::Paused), 0));
+}
+
+#[test]
+fn woken_child_waits_for_late_state_and_reports_lost_state() {
+    for arrives in [true, false] {
+        let (mut left, mut right) = replicas();
+        wake(&mut left);
+        go_idle(&mut left, b"2");
+        deliver(&left, &mut right, SPEC);
+        wake(&mut right);
+        assert!(right.started.is_empty());
+        if arrives {
+            deliver(&left, &mut right, STATE);
+        } else {
+            right.advance(Config::default().handover_timeout);
+        }
+        assert_eq!(inherited(&right).unwrap(), if arrives { b"2" } else { b"1" });
+        assert_eq!(
+            right.events.iter().any(|it| matches!(it, Event::HandoverLost { .. })),
+            !arrives
+        );
+    }
+}
+
+#[test]
+fn request_during_the_idle_stop_takes_effect() {
+    let cases = [
+        (Request::Terminate(id("x")), None),
+        (Request::Pause(id("x")), Some(Status::Paused)),
+        (replace(), Some(Status::Starting)),
+    ];
+    for (request, status) in cases {
+        let mut solo = TestNode::new();
+        solo.running("x");
+        time_out(&mut solo);
+        solo.request(request);
+        solo.leaves("x", b"1");
+        assert_eq!(solo.status("x"), status);
+        assert_eq!(solo.store.contains_key(&Key::new(STATE)), status.is_some());
+    }
+}
+
+#[test]
+fn only_resume_starts_a_paused_child() {
+    let mut solo = TestNode::new();
+    solo.running("x");
+    solo.request(Request::Pause(id("x")));
+    assert_eq!(solo.stopped[0].2, StopReason::Paused);
+    solo.leaves("x", b"1");
+    let on_demand = Request::Activate { id: id("x"), spec: Some(spec("x").into()) };
+    for request in [on_demand, Request::Restart(id("x")), replace()] {
+        solo.request(request);
+        assert_eq!(solo.status("x"), Some(Status::Paused));
+    }
+    solo.request(Request::Resume(id("x")));
+    assert_eq!((solo.started.len(), inherited(&solo)), (2, Some(&b"1"[..])));
+}
+
+#[test]
+fn temporary_child_and_mixed_cluster_refuse_a_pause() {
+    let mut solo = TestNode::new();
+    solo.start(spec("job").restart(Restart::Temporary)).unwrap();
+    solo.running("x");
+    solo.join("b");
+    for (child, remedy) in [("job", "let it finish"), ("x", "upgrade")] {
+        solo.request(Request::Pause(id(child)));
+        let Some((_, Reply::Restarted(Err(error)))) = solo.replies.pop() else {
+            panic!("accepted")
+        };
+        assert!(error.to_string().contains(remedy), "{error}");
+    }
+}
+
+#[test]
+fn draining_member_still_wakes_children() {
+    let (mut solo, _) = replicas();
+    solo.running("caller");
+    solo.join("b");
+    solo.drain_me();
+    wake(&mut solo);
+    assert!(matches!(solo.status("x"), Some(Status::Pending { .. })));
+}
+
+#[test]
+fn suspended_statuses_use_a_json_state_that_earlier_clients_know() {
+    for status in [Status::Idle, Status::Paused] {
+        let json = json!({"state": "stopping", "suspended": status.name()});
+        assert_eq!(json!(status), json);
+        assert_eq!(serde_json::from_value::<Status>(json).unwrap(), status);
+    }
+    assert_eq!(json!(Status::Stopping), json!({"state": "stopping"}));
+}

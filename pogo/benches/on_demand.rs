@@ -1,0 +1,160 @@
+//! Measures the first call to an on-demand child, and the rate of checkpoints.
+//!
+//! ```text
+//! cargo bench -p pogo --features full --bench on_demand -- [BACKEND_URL...]
+//! ```
+//!
+//! Three members run in this process. The default backends are `memory://` and gossip on loopback.
+//! Use port 0 for listeners, and add `calls=127.0.0.1:0` to an etcd or Redis URL.
+
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
+
+use std::time::{Duration, Instant};
+
+use pogo::{Callable, Child, ChildContext, ChildId, ChildSpec, Exit, Listing, Status, Supervisor};
+use tokio::{task::JoinSet, time::timeout};
+
+/// Number of children per latency measurement.
+const SAMPLES: usize = 300;
+/// Duration of each checkpoint measurement.
+const KEEP_TIME: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// A child whose argument is the size of its state in bytes. It writes checkpoints for the requested
+/// time, and replies with their number.
+struct Entity;
+
+impl Child for Entity {
+    const KIND: &'static str = "entity";
+    type Args = usize;
+    type State = String;
+
+    async fn run(&self, size: usize, cx: ChildContext<String>) -> Exit {
+        let state = cx.inherited()?.unwrap_or_else(|| "x".repeat(size));
+        cx.stop_when_idle(Duration::from_millis(5));
+        cx.ready();
+        while let Some((time, reply)) = cx.next_request::<Self>().await {
+            let (began, mut checkpoints) = (Instant::now(), 0);
+            while began.elapsed() < time {
+                cx.keep(&state).await?;
+                checkpoints += 1;
+            }
+            reply.send(checkpoints);
+        }
+        Ok(cx.hand_over(&state)?)
+    }
+}
+
+impl Callable for Entity {
+    type Request = Duration;
+    type Reply = u32;
+}
+
+#[tokio::main]
+async fn main() -> Outcome {
+    let mut urls: Vec<_> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
+    if urls.is_empty() {
+        urls = vec!["memory://bench".to_owned(), "gossip://127.0.0.1:0".to_owned()];
+    }
+    for url in urls {
+        measure(&url).await?;
+    }
+    Ok(())
+}
+
+async fn join(name: &str, url: &str) -> Outcome<Supervisor> {
+    let scope = format!("on-demand-{}", std::process::id());
+    let member = Supervisor::builder(scope).backend(url).name(name).kind(Entity).start().await?;
+    member.ready().await?;
+    Ok(member)
+}
+
+async fn measure(url: &str) -> Outcome {
+    let first = join("a", url).await?;
+    let scheme = url.split(':').next().unwrap_or_default();
+    let seed = first.me().await?.address.filter(|_| matches!(scheme, "gossip" | "libp2p"));
+    let parameter = if scheme == "libp2p" { "bootstrap" } else { "seeds" };
+    let separator = if url.contains('?') { '&' } else { '?' };
+    let url =
+        seed.map_or_else(|| url.to_owned(), |seed| format!("{url}{separator}{parameter}={seed}"));
+    let others = [join("b", &url).await?, join("c", &url).await?];
+    println!("{scheme}, {} members", first.members().await?.len());
+    first_calls(&first).await?;
+    for (children, size) in [(1, 100), (50, 100), (1, 100_000)] {
+        checkpoints(&first, children, size).await?;
+    }
+    let ids = first.which_children(Listing::Global).await?.into_iter().map(|it| it.id);
+    for result in first.terminate_children(ids).await {
+        result?;
+    }
+    for member in others.into_iter().chain([first]) {
+        member.shutdown().await;
+    }
+    Ok(())
+}
+
+/// Waits until a child is idle and its last write has had time to finish.
+async fn idle(member: &Supervisor, id: &ChildId) -> Outcome {
+    let mut child = member.watch(id).await?;
+    while timeout(TIMEOUT, child.changed()).await?
+        && child.latest().is_none_or(|it| it.status != Status::Idle)
+    {}
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    Ok(())
+}
+
+/// Alternates between the three ways to reach a stopped child, so that noise affects them equally.
+async fn first_calls(member: &Supervisor) -> Outcome {
+    let (mut explicit, mut woken, mut created) = (Vec::new(), Vec::new(), Vec::new());
+    for number in 0..SAMPLES {
+        let spec = ChildSpec::new::<Entity>(number, &100)?;
+        let existing = member.on_demand_with::<Entity>(spec.clone())?;
+        let began = Instant::now();
+        member.start_child(spec).await?;
+        member.call::<Entity>(existing.id(), &Duration::ZERO).await?;
+        explicit.push(began.elapsed());
+        idle(member, existing.id()).await?;
+
+        let new = member.on_demand::<Entity>(SAMPLES + number, &100)?;
+        for (child, latencies) in [(existing, &mut woken), (new, &mut created)] {
+            let began = Instant::now();
+            child.call(&Duration::ZERO).await?;
+            latencies.push(began.elapsed());
+            idle(member, child.id()).await?;
+        }
+    }
+    let baseline = percentile(&mut explicit, 50);
+    for (what, mut latencies) in [
+        ("start and call", explicit),
+        ("call to an idle child", woken),
+        ("call to a new child", created),
+    ] {
+        let [median, p99] = [50, 99].map(|rank| percentile(&mut latencies, rank));
+        println!(
+            "  {what}: median {median:.2?} ({:.2} times), p99 {p99:.2?}",
+            median.div_duration_f64(baseline)
+        );
+    }
+    Ok(())
+}
+
+fn percentile(latencies: &mut [Duration], rank: usize) -> Duration {
+    latencies.sort_unstable();
+    latencies.get(latencies.len() * rank / 100).copied().unwrap_or_default()
+}
+
+async fn checkpoints(member: &Supervisor, children: u32, size: usize) -> Outcome {
+    let mut callers = JoinSet::new();
+    let began = Instant::now();
+    for number in 0..children {
+        let child =
+            member.on_demand::<Entity>(format!("keep-{children}-{size}-{number}"), &size)?;
+        callers.spawn(async move { child.call(&KEEP_TIME).within(TIMEOUT).await });
+    }
+    let total = callers.join_all().await.into_iter().sum::<Result<u32, _>>()?;
+    let rate = f64::from(total) / began.elapsed().as_secs_f64();
+    println!("  keep, {children} x {size} bytes: {rate:.0} a second");
+    Ok(())
+}
