@@ -46,7 +46,10 @@ groups:
             With gossip, check whether the disk of the data directory is full or failing.
 
       - alert: PogoChildrenNotRunning
-        expr: max by (job, status) (pogo_children{status=~"pending|quarantined|stuck"}) > 0
+        # A quarantined child briefly runs at each retry, which must not reset `for`.
+        expr: >-
+          max by (job, status) (pogo_children{status=~"pending|stuck"}) > 0
+          or max by (job, status) (max_over_time(pogo_children{status="quarantined"}[3m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -54,6 +57,26 @@ groups:
           description: >-
             List them with `pogo children` and run `pogo explain ID`. They may have no eligible member, keep failing,
             or be unable to stop. `pogo restart ID` ends a quarantine.
+
+      - alert: PogoChildrenFailing
+        # The counter also covers failures between scrapes, and children that run too long to be quarantined.
+        expr: sum by (job) (increase(pogo_runs_failed_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Children of {{ $labels.job }} keep failing
+          description: >-
+            Runs have failed at least every 5 minutes. The agents log each failure with the child's id.
+            See `pogo logs ID` for a program's output.
+
+      - alert: PogoChildrenUnhealthy
+        # Every run starts healthy, so a restart or move must not reset `for`.
+        expr: max by (job) (max_over_time(pogo_children_unhealthy[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} children of {{ $labels.job }} are unhealthy"
+          description: "`pogo status` lists them with their reasons."
 
       - alert: PogoServiceDown
         expr: max by (job, child, service) (pogo_service_up) == 0
@@ -65,8 +88,16 @@ groups:
             Probes by {{ $labels.child }} are failing. See `pogo children` for the error, then check the service.
 
       - alert: PogoScheduleFailed
-        expr: sum by (job, instance) (increase(pogo_schedule_runs_total{outcome="failed"}[1h])) > 0
+        # `failed` includes the runs that timed out.
+        expr: sum by (job, instance) (increase(pogo_schedule_runs_total{outcome=~"failed|interrupted"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Scheduled runs on {{ $labels.instance }} failed within the last hour"
-          description: "See `pogo children --kind command` for the last results and `pogo logs ID` for the output."
+          summary: "Scheduled runs on {{ $labels.instance }} failed or were interrupted within the last hour"
+          description: "The agent's log names the job. `pogo history ID` shows its runs and the output of the last failure."
+
+      - alert: PogoJobFailed
+        expr: sum by (job, instance) (increase(pogo_jobs_failed_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A one-off job on {{ $labels.instance }} failed within the last hour"
+          description: "The job will not be restarted. The agent's log names it, and `pogo logs ID` shows its output."

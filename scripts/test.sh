@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 PATH+=:/usr/sbin:/sbin
 
 QUICK_STAGES=(fmt rules scripts clippy pure test)
-STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api)
+STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api alerts)
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -47,6 +47,7 @@ stages:
   containers  the container image, the Compose files and the Debian package
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document
+  alerts      every Prometheus alert fires when it should
 
 soak tier only:
   versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases

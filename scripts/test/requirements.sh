@@ -35,6 +35,7 @@ REQUIREMENTS=(
     "docker-compose|compose_works|install_package docker-compose|containers"
     "Chromium|command -v chromium|install_package chromium|browser"
     "schemathesis|python_tool schemathesis --version|install_python_tool schemathesis 4.32.5|api"
+    "promtool|run_promtool --version|install_promtool|alerts"
     "script(1)|command -v script|install_package bsdutils|containers"
 )
 
@@ -121,6 +122,23 @@ install_current_servers() {
             --override-channels --channel conda-forge "$server" || return 1
     done
 }
+
+run_promtool() {
+    PATH=$PATH:$TARGET/tools/promtool/usr/bin promtool "$@"
+}
+
+# Unpacks promtool from Debian's package. Installing the package `prometheus` would start a server.
+install_promtool() (
+    if ! command -v apt-get >/dev/null; then
+        echo "no apt-get here: install promtool, which is part of Prometheus" >&2
+        return 1
+    fi
+    mkdir -p "$TARGET/tools/promtool" && cd "$TARGET/tools/promtool" && rm -f ./*.deb || return 1
+    as_root apt-get update -qq
+    # Newer releases have a separate package.
+    apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus || return 1
+    dpkg-deb --fsys-tarfile ./*.deb | tar -x ./usr/bin/promtool && rm ./*.deb
+)
 
 # Runs the tool $1 from its own Python virtual environment.
 python_tool() {

@@ -244,6 +244,21 @@ stage_api() {
     return "$status"
 }
 
+stage_alerts() {
+    local rules=packaging/alerts.yaml tests=packaging/alerts.test.yaml alert count=0
+    while IFS= read -r alert; do
+        if ! grep -qE "^ *- \{labels: '\{alertname=\"$alert\"" "$tests"; then
+            echo "no test in $tests expects the alert $alert to fire"
+            return 1
+        fi
+        count=$((count + 1))
+    done < <(sed -nE 's/^[ -]*alert: *//p' "$rules")
+    # Comparing the counts detects an alert that the search above missed.
+    run_promtool check rules "$rules" | grep " $count rules found"
+    run_promtool test rules "$tests"
+    echo "summary: $count alerts"
+}
+
 stage_latency() {
     export_store_images
     export POGO_LATENCY=1

@@ -20,6 +20,8 @@ mod limits;
 mod log;
 mod option_parsing;
 mod otlp_export;
+#[cfg(target_os = "linux")]
+mod output;
 mod packaging;
 pub(crate) mod process;
 #[cfg(target_os = "linux")]

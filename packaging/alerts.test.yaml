@@ -1,0 +1,205 @@
+# Tests of alerts.yaml: `scripts/test.sh alerts`. Series have one sample per minute. Each check lists all alerts that
+# are firing, so it also fails if an unrelated alert fires.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: paused and idle children and routine job outcomes fire nothing
+    interval: 1m
+    input_series:
+      - &member
+        series: 'pogo_members{job="pogo", instance="a", status="active"}'
+        values: 2x90
+      - series: 'pogo_children{job="pogo", instance="a", status="paused"}'
+        values: 3x30
+      - series: 'pogo_children{job="pogo", instance="a", status="idle"}'
+        values: 100+10x30
+      - series: 'pogo_children{job="pogo", instance="a", status="pending"}'
+        values: 0x30
+      - series: 'pogo_children_unhealthy{job="pogo", instance="a"}'
+        values: 0x30
+      - series: 'pogo_runs_ended_total{job="pogo", instance="a"}'
+        values: 0+10x30
+      - series: 'pogo_runs_failed_total{job="pogo", instance="a"}'
+        values: 7x30
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="ok"}'
+        values: 0+1x30
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="skipped"}'
+        values: 0+1x30
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="delayed"}'
+        values: 0+1x30
+    promql_expr_test:
+      - expr: &firing sum without (alertstate, job, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples: []
+
+  - name: no agent responds
+    interval: 1m
+    input_series:
+      - series: 'pogo_members{job="pogo", instance="a", status="active"}'
+        values: 2 stale
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="PogoGone"}', value: 1}
+
+  - name: a member fails and rejoins
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_members_missing{job="pogo", instance="a"}'
+        values: 1x6 0
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoMemberMissing"}', value: 1}
+      - {expr: *firing, eval_time: 7m, exp_samples: []}
+
+  - name: members disagree on the cluster size
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_members{job="pogo", instance="b", status="active"}'
+        values: 1x3 2
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="PogoClusterDivided"}', value: 1}
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+
+  - name: the backend fails and recovers
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_backend_healthy{job="pogo", instance="a"}'
+        values: 0 0 1
+    promql_expr_test:
+      - {expr: *firing, eval_time: 0m, exp_samples: []}
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="PogoBackendUnhealthy", instance="a"}', value: 1}
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+
+  - name: children stay pending or stuck
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_children{job="pogo", instance="a", status="pending"}'
+        values: 1x5 0
+      - series: 'pogo_children{job="pogo", instance="a", status="stuck"}'
+        values: 1x5 0
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoChildrenNotRunning", status="pending"}', value: 1}
+          - {labels: '{alertname="PogoChildrenNotRunning", status="stuck"}', value: 1}
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+
+  - name: retries do not hide a quarantine
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_children{job="pogo", instance="a", status="quarantined"}'
+        values: 1 1 0 1 1 0 1 1 0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoChildrenNotRunning", status="quarantined"}', value: 1}
+      - {expr: *firing, eval_time: 12m, exp_samples: []}
+
+  - name: a program fails 25 times in 24 minutes but is running at every scrape
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_children{job="pogo", instance="a", status="running"}'
+        values: 1x40
+      - series: 'pogo_runs_failed_total{job="pogo", instance="a"}'
+        values: 1+1x24 25x15
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="PogoChildrenFailing"}', value: 1}
+      - expr: *firing
+        eval_time: 24m
+        exp_samples:
+          - {labels: '{alertname="PogoChildrenFailing"}', value: 1}
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  - name: one burst of failures is not a crash loop
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_runs_failed_total{job="pogo", instance="a"}'
+        values: 0 100x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+
+  - name: a child stays unhealthy across a restart
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_children_unhealthy{job="pogo", instance="a"}'
+        values: 1 1 1 0 1 1 0x10
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoChildrenUnhealthy"}', value: 1}
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+
+  - name: a service goes down and its monitor is then paused
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_service_up{job="pogo", instance="a", child="m", service="db"}'
+        values: 0 0 0 stale
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="PogoServiceDown", child="m", service="db"}', value: 1}
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+
+  - name: scheduled runs fail or are interrupted
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="a", outcome="failed"}'
+        values: 0 0 1x70
+      - series: 'pogo_schedule_runs_total{job="pogo", instance="b", outcome="interrupted"}'
+        values: 0 0 1x70
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="PogoScheduleFailed", instance="a"}', value: 1}
+          - {labels: '{alertname="PogoScheduleFailed", instance="b"}', value: 1}
+      - {expr: *firing, eval_time: 63m, exp_samples: []}
+
+  - name: a one-off job fails
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_jobs_failed_total{job="pogo", instance="a"}'
+        values: 0 0 1x70
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="PogoJobFailed", instance="a"}', value: 1}
+      - {expr: *firing, eval_time: 63m, exp_samples: []}
