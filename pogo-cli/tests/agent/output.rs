@@ -64,7 +64,10 @@ fn output_of_a_moved_program_is_shown_once_and_in_order() {
     let [a, b] = pair(dir.path());
     let move_to = |host: &str, step: usize| {
         let args = shell(&format!("echo step {step} on $HOST; exec tail -f /dev/null"));
-        put_job(&a, &json!({"kind": "command", "args": args, "placement": {"require": {"host": host}}}));
+        put_job(
+            &a,
+            &json!({"kind": "command", "args": args, "placement": {"require": {"host": host}}}),
+        );
     };
     move_to("a", 1);
     wait_for_output(&a, "step 1");
@@ -104,7 +107,9 @@ fn burst_reaches_the_log_whole() {
     // Each step has its own deadline, because the whole burst is slow on a busy machine.
     let mut text = String::new();
     while !text.contains("finished") {
-        text = wait_for("the log grows", || fs::read_to_string(&log).ok().filter(|it| it.len() > text.len()));
+        text = wait_for("the log grows", || {
+            fs::read_to_string(&log).ok().filter(|it| it.len() > text.len())
+        });
     }
     let logged: Vec<_> = text.split(' ').filter(|word| word.starts_with("file-")).collect();
     assert_eq!(logged.len(), BURST_LINES);

@@ -92,7 +92,8 @@ fn alerts_and_dashboard_use_existing_metrics_and_labels() {
     let shown = shown();
     // Prometheus adds these labels to every metric.
     let is_given = |label: &str| label == "job" || label == "instance";
-    for expression in &asked {
+    // Each operand of a sum has its own grouping.
+    for expression in asked.iter().flat_map(|it| it.split(" + ")) {
         for (name, labels) in metrics(expression) {
             let known = shown.get(&name).unwrap_or_else(|| panic!("no {name}: {expression}"));
             for label in groups(expression).into_iter().filter(|it| !is_given(it)) {
@@ -103,6 +104,26 @@ fn alerts_and_dashboard_use_existing_metrics_and_labels() {
                 assert!(there, "{name} has no {label} of {values:?}: {expression}");
             }
         }
+    }
+}
+
+#[test]
+fn paused_monitor_exports_nothing_that_fires_an_alert() {
+    let agent = Agent::alone();
+    let args = json!({"name": "db", "http": format!("http://{}/missing", agent.address), "interval": "100ms"});
+    agent.run_child("m", &json!({"kind": "service_monitor", "args": args}));
+    let page_with = |line: &str| {
+        wait_for(line, || {
+            Some(agent.get("/metrics").body).filter(|page| page.lines().any(|it| it == line))
+        })
+    };
+    page_with(r#"pogo_service_up{child="m",service="db"} 0"#);
+    page_with("pogo_children_unhealthy 1");
+    agent.done(&["pause", "m"]);
+    let page = page_with(r#"pogo_children{status="paused"} 1"#);
+    assert!(!page.contains("pogo_service_up"), "{page}");
+    for name in ["children_unhealthy", r#"children{status="pending"}"#, "runs_failed_total"] {
+        assert!(page.contains(&format!("\npogo_{name} 0\n")), "{name}: {page}");
     }
 }
 

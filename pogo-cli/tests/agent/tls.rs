@@ -64,32 +64,39 @@ fn https_works_for_clients_and_between_agents() {
 
 /// Starts a member that closes all log streams from its peers, as version 0.1.0 does.
 async fn https_only_member(name: &str, [cert, key]: &[String; 2]) -> (String, http::Server) {
-let mut settings = http::Settings::default();
-settings.certificates = Some(http::Certificates::read(cert.as_ref(), key.as_ref(), None).unwrap());
-settings.output.write(&"job".parse().unwrap(), (name, 1), http::Pen::Stdout, format!("from {name}"));
-let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-let address = listener.local_addr().unwrap();
-let url = format!("https://{address}");
-let builder = Supervisor::builder("logs").backend("memory://https-logs").name(name);
-let supervisor = builder.http(url.clone()).start().await.unwrap();
-supervisor.ready().await.unwrap();
-// The first acceptor receives every stream.
-let mut streams = supervisor.accept_raw_streams();
-tokio::spawn(async move { while streams.recv().await.is_some() {} });
-let interface = http::Interface::new(address, settings);
-interface.open(supervisor.over());
-(url, interface.serve(listener))
+    let mut settings = http::Settings::default();
+    settings.certificates =
+        Some(http::Certificates::read(cert.as_ref(), key.as_ref(), None).unwrap());
+    settings.output.write(
+        &"job".parse().unwrap(),
+        (name, 1),
+        http::Pen::Stdout,
+        format!("from {name}"),
+    );
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let url = format!("https://{address}");
+    let builder = Supervisor::builder("logs").backend("memory://https-logs").name(name);
+    let supervisor = builder.http(url.clone()).start().await.unwrap();
+    supervisor.ready().await.unwrap();
+    // The first acceptor receives every stream.
+    let mut streams = supervisor.accept_raw_streams();
+    tokio::spawn(async move { while streams.recv().await.is_some() {} });
+    let interface = http::Interface::new(address, settings);
+    interface.open(supervisor.over());
+    (url, interface.serve(listener))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_fall_back_to_https_and_verify_the_peer() {
-let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-let [shared, other] = dirs.each_ref().map(|dir| certificate(dir.path(), "127.0.0.1"));
-let _peers = [https_only_member("trusted", &shared).await, https_only_member("untrusted", &other).await];
-let (url, _server) = https_only_member("reader", &shared).await;
-let text = wait_for("both peers are queried", || {
-let (_, text) = ask(&url, &["logs", "job", "--http-ca", &shared[0]]);
-(text.contains("from trusted") && text.contains("cannot reach untrusted")).then_some(text)
-});
-assert!(!text.contains("from untrusted"), "{text}");
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [shared, other] = dirs.each_ref().map(|dir| certificate(dir.path(), "127.0.0.1"));
+    let _peers =
+        [https_only_member("trusted", &shared).await, https_only_member("untrusted", &other).await];
+    let (url, _server) = https_only_member("reader", &shared).await;
+    let text = wait_for("both peers are queried", || {
+        let (_, text) = ask(&url, &["logs", "job", "--http-ca", &shared[0]]);
+        (text.contains("from trusted") && text.contains("cannot reach untrusted")).then_some(text)
+    });
+    assert!(!text.contains("from untrusted"), "{text}");
 }
