@@ -149,19 +149,18 @@ impl Runs {
         let Some(live) = self.live.get_mut(&id) else { return };
         // Another instance may be running, so this one must not begin new work.
         let is_replaced = matches!(reason, StopReason::OwnershipLost | StopReason::Superseded);
-        live.run.update(|control| {
-            control.stop.get_or_insert(reason);
-        });
         let grace = match shutdown {
             Shutdown::Grace(grace) if !is_replaced => grace,
             Shutdown::Unbounded if !is_replaced => Duration::MAX,
             Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
         };
-        {
+        // Both change under one lock, so a child that sees the stop in one place also sees it in the other.
+        live.run.update(|control| {
+            control.stop.get_or_insert(reason);
             // The mailbox measures time on the clock of the child's runtime, which a test may have paused.
             let _runtime = self.runtime.enter();
             live.run.mailbox.begin_stop(grace);
-        }
+        });
         match shutdown {
             Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
             Shutdown::Immediate => return self.abort(now, id),

@@ -32,10 +32,10 @@ impl Child for Locator {
     type State = ();
 
     async fn run(&self, (): (), cx: ChildContext) -> Exit {
-        loop {
-            let ((), reply) = cx.called::<Self>().await;
+        while let Some(((), reply)) = cx.next_request::<Self>().await {
             reply.send(cx.member().to_string());
         }
+        Ok(())
     }
 }
 
@@ -148,6 +148,22 @@ async fn unread_call_reaches_the_successor_if_news_of_the_move_arrives_first() {
     assert_pending(&mut call).await;
     test.stop_old();
     assert_eq!(call.await.unwrap(), "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_child_finishes_its_mailbox_unless_another_instance_may_run() {
+    for (reason, member) in [
+        (StopReason::Draining, "old"),
+        (StopReason::OwnershipLost, "new"),
+        (StopReason::Superseded, "new"),
+    ] {
+        let mut test = Move::new();
+        let call = test.queued_call().await;
+        test.old.stop(Timestamp::ZERO, RUN, reason, Shutdown::Unbounded);
+        test.announce_move();
+        test.old.set_paused(false);
+        assert_eq!(call.await.unwrap(), member);
+    }
 }
 
 #[tokio::test(start_paused = true)]
