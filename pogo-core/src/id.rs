@@ -167,6 +167,10 @@ text_id!(
     /// An independent namespace of children in a cluster.
     Scope, "scope", limits::SCOPE_BYTES
 );
+text_id!(
+    /// The name of a declared set of children.
+    SetName, "set name", limits::SET_BYTES
+);
 
 /// A random 128-bit id that identifies one start of a member's process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -59,7 +59,8 @@ impl fmt::Debug for Key {
 /// against concurrent updates without compare-and-set. Older releases compare versions in the same way, so they
 /// converge on the same record.
 ///
-/// When a child becomes idle or wakes up, only `hash` is raised (R32).
+/// When a child becomes idle or wakes up, only `hash` is raised. A tombstone that a declared set writes
+/// has the revision in `author` and the set in `hash`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// Hybrid logical clock in milliseconds. See also [`written_at`](Self::written_at).

@@ -22,6 +22,10 @@ pub mod limits {
     pub const CLUSTER_BYTES: usize = 64;
     /// Maximum length of a scope name, in UTF-8 bytes.
     pub const SCOPE_BYTES: usize = 64;
+    /// Maximum length of a set name, in UTF-8 bytes.
+    pub const SET_BYTES: usize = 128;
+    /// Maximum number of children in a list with a revision. One record holds 16 bytes for each.
+    pub const SET_CHILDREN: usize = 50_000;
     /// Maximum length of a member's application version, in UTF-8 bytes.
     pub const VERSION_BYTES: usize = 128;
     /// Maximum size of a child's arguments, in bytes of canonical JSON.

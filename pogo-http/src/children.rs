@@ -1,4 +1,4 @@
-//! Handlers for `/v1/children`: list, start, replace, stop and restart.
+//! Handlers for `/v1/children`: list, start, replace, stop, restart, pause and resume.
 
 use std::sync::Arc;
 
@@ -312,11 +312,25 @@ pub(super) async fn restart(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Outcome<'static>>, ApiError> {
-    if api.supervisor()?.restart_child(&id).await? {
-        Ok(Json(Outcome::done(&id, "accepted")))
-    } else {
-        Err(absent(&id))
-    }
+    accepted_if(api.supervisor()?.restart_child(&id).await?, &id)
+}
+
+pub(super) async fn pause(
+    State(api): State<Interface>,
+    ChildPath(id): ChildPath,
+) -> Result<Json<Outcome<'static>>, ApiError> {
+    accepted_if(api.supervisor()?.pause_child(&id).await?, &id)
+}
+
+pub(super) async fn resume(
+    State(api): State<Interface>,
+    ChildPath(id): ChildPath,
+) -> Result<Json<Outcome<'static>>, ApiError> {
+    accepted_if(api.supervisor()?.resume_child(&id).await?, &id)
+}
+
+fn accepted_if(exists: bool, id: &ChildId) -> Result<Json<Outcome<'static>>, ApiError> {
+    if exists { Ok(Json(Outcome::done(id, "accepted"))) } else { Err(absent(id)) }
 }
 
 #[cfg(test)]

@@ -62,6 +62,8 @@ POST   /v1/children?all_or_nothing=true       start children from a JSON array o
                                               dry_run=true only validates them;
                                               replace=true also replaces existing children
 POST   /v1/check                              find the specs that no live member can run
+POST   /v1/apply?set=NAME&prune=true          make children equal to the body's `specs`;
+                                              also takes revision and dry_run
 POST   /v1/stop                               stop children from a JSON array of ids
 GET    /v1/children/{id}                      get a child's status and spec
 PUT    /v1/children/{id}?replace=true         start or replace a child from a spec without an id
@@ -71,6 +73,8 @@ GET    /v1/children/{id}/explain              explain a child's placement
 GET    /v1/children/{id}/history              get a child's status changes and downtime
 GET    /v1/children/{id}/logs?follow=false    get or follow a program's recent output
 POST   /v1/children/{id}/restart              restart a child on its current member
+POST   /v1/children/{id}/pause                stop a child and keep its spec and state
+POST   /v1/children/{id}/resume               start a paused child again
 GET    /v1/children/{id}/spec                 get a child's spec
 GET    /v1/children/{id}/ending               get the final outcome of a removed child
 GET    /v1/specs                              list the specs of all children

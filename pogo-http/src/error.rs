@@ -165,6 +165,9 @@ impl From<StartChildError> for ApiError {
                 error.child = Some(present);
                 error
             }
+            StartChildError::InOtherSet { .. } => {
+                Self::new(StatusCode::CONFLICT, "in_other_set", text)
+            }
             StartChildError::NotFound { .. } => Self::not_found(text),
             StartChildError::RefusedTogether { .. } => {
                 Self::new(StatusCode::CONFLICT, "refused_together", text)

@@ -19,6 +19,7 @@ pub mod words {
     pub use crate::display::*;
 }
 
+mod apply;
 mod auth;
 mod batch;
 mod calls;

@@ -22,7 +22,7 @@ pub use pogo_core::{id, membership, record, time};
 pub use pogo_core::{
     id::{
         BootId, ChildId, ClusterName, FencingToken, Generation, IdError, Incarnation, Kind,
-        MemberId, MemberName, RunId, Scope,
+        MemberId, MemberName, RunId, Scope, SetName,
     },
     membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
     node::{
@@ -31,12 +31,13 @@ pub use pogo_core::{
         StartChildError, Started, Status, StopReason, Terminated,
     },
     runtime::{
-        Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, BusyGuard,
-        CallError, Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildRef,
-        ChildWatch, ClusterSnapshot, DrainOutcome, EventItem, Events, Exit, HandOverError,
-        Histogram, KeepError, MemoryOnly, Metrics, Naming, Replied, ReplyTo, RestoreOptions,
-        RestoreReport, Snapshot, SnapshotError, SnapshotFormatError, SnapshotSummary, StartError,
-        StateError, StopDeadline, Stopped, Supervisor as SupervisorOver, WaitError,
+        ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,
+        Builder as BuilderOver, BusyGuard, CallError, Callable, Calling, Child, ChildContext,
+        ChildError, ChildKinds, ChildRef, ChildWatch, ClusterSnapshot, DrainOutcome, EventItem,
+        Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming, Replied,
+        ReplyTo, RestoreOptions, RestoreReport, Snapshot, SnapshotError, SnapshotFormatError,
+        SnapshotSummary, StartError, StateError, StopDeadline, Stopped,
+        Supervisor as SupervisorOver, WaitError,
     },
     spec::{
         Args, ChildSpec, Exclusivity, Finding, FindingError, Handover, Labels, PlacementRules,

@@ -13,6 +13,7 @@ mod events;
 mod logs;
 mod members;
 mod options;
+mod pause;
 pub(crate) mod snapshot;
 mod specs;
 pub(crate) mod status;
@@ -219,6 +220,8 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
             let client = Client::about(&ids, &target)?;
             each(&ids, async |id| children::restart(&client, id).await).await
         }
+        C::Pause { ids, target } => pause::run("pause", &ids, &target).await,
+        C::Resume { ids, target } => pause::run("resume", &ids, &target).await,
         C::Lookup { ids, spec, target } => {
             let client = Client::about(&ids, &target)?;
             each(&ids, async |id| specs::lookup(&client, id, spec).await).await

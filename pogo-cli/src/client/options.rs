@@ -89,6 +89,24 @@ pub enum ClientCommand {
         #[command(flatten)]
         target: Target,
     },
+    /// Stops children until `pogo resume`, keeping their specs and state
+    Pause {
+        /// Child ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Starts paused children again with their stored state
+    Resume {
+        /// Child ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
     /// Prints the output of a `command` child (up to the last 1,000 lines) from any member
     Logs {
         /// Child id

@@ -28,6 +28,7 @@ pub(crate) mod process;
 mod process_cleanup;
 #[cfg(target_os = "linux")]
 mod schedules;
+mod sets;
 mod settings;
 #[cfg(unix)]
 mod signals;

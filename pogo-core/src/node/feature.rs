@@ -38,6 +38,8 @@ features! {
     LongAllowLists => "long-allow-lists",
     /// Placement skips members that cannot run a child, so that failed moves are undone.
     Rejections => "rejections",
+    /// Children stay in their declared set, and an older list cannot undo a newer one.
+    Sets => "sets",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
 }

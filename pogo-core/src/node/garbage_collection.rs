@@ -174,6 +174,7 @@ impl Node {
             (is_stopped(child) && it.stage == Stage::Done)
                 || (!is_stopped(child) && it.version.is_declared())
                 || self.requests.initial.contains(id)
+                || child.desired().and_then(Desired::declaration).is_some()
         };
         batch.extend(state.map(|it| (state_key(id), it)));
         batch.extend(crashes.map(|it| (crashes_key(id), it)));
@@ -230,7 +231,7 @@ impl Node {
             SharedKey::State(id) => (id, 0),
             SharedKey::Crashes(id) => (id, 1),
             SharedKey::Spec(id) => (id, 2),
-            SharedKey::Member(_) | SharedKey::Epoch => return None,
+            SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Epoch => return None,
         };
         let child = self.children.get(&id)?;
         Some((child, (*stamps(child).get(index)?)?))

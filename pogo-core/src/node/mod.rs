@@ -22,6 +22,7 @@
 //! | `claim` | Locks for strict children |
 //! | `transfer` | Handovers and checkpoints |
 //! | `requests` | User requests |
+//! | `sets` | Declared sets and their revisions |
 //! | `session` | Communication with the backend |
 //! | `garbage_collection` | Removal of ended children's records |
 //! | `snapshot` | Snapshot format and restore rules |
@@ -44,6 +45,7 @@ mod invariants;
 mod requests;
 mod runs;
 mod session;
+pub(crate) mod sets;
 #[cfg(feature = "runtime")]
 pub(crate) mod snapshot;
 mod status_json;
@@ -83,6 +85,8 @@ pub use self::{
     },
     requests::Inspect,
 };
+#[doc(hidden)]
+pub use self::{requests::ListRequest, wire::Declaration};
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{
@@ -112,6 +116,7 @@ pub struct Node {
     requests: Requests,
     departure: Departure,
     collector: Collector,
+    sets: sets::Sets,
     timers: Timers,
     validity: Validity,
     losses: LostMembers,
@@ -154,6 +159,7 @@ impl Node {
             requests: Requests::default(),
             departure: Departure::default(),
             collector: Collector::default(),
+            sets: sets::Sets::new(),
             timers,
             validity: Validity::default(),
             losses: LostMembers::default(),

@@ -42,6 +42,9 @@ pub enum Request {
         /// The spec with which to create the child if it does not exist.
         spec: Option<std::sync::Arc<ChildSpec>>,
     },
+    /// A step of `Supervisor::apply`.
+    #[doc(hidden)]
+    List(super::ListRequest),
     /// Stops placing new children on a member. The reply is [`Reply::Member`].
     Cordon(MemberName),
     /// Removes a cordon. The reply is [`Reply::Member`].
@@ -174,6 +177,14 @@ pub enum StartChildError {
         id: ChildId,
         /// The existing child.
         present: Box<ChildInfo>,
+    },
+    /// The list of one set names a child of another. Nothing was changed.
+    #[error("{id:?} belongs to set {set:?}: remove it from that set first, or use another id")]
+    InOtherSet {
+        /// The child's id.
+        id: ChildId,
+        /// The set that the child belongs to.
+        set: crate::id::SetName,
     },
     /// `replace_child` found no such child. Nothing was changed.
     #[error("child {id:?} not found")]

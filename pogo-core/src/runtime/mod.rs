@@ -12,6 +12,7 @@
 //!
 //! All decisions are made in [`crate::node`]. This module only executes them.
 
+mod apply;
 mod batch;
 mod builder;
 mod busy;
@@ -32,6 +33,7 @@ mod histogram;
 mod kind;
 mod listing;
 mod metrics;
+mod pause;
 mod preflight;
 mod problem_log;
 mod registry;
@@ -58,6 +60,7 @@ pub use crate::backend::{
 };
 
 pub use self::{
+    apply::{ApplyError, ApplyOptions, ApplyReport},
     builder::Builder,
     busy::BusyGuard,
     calls::{

@@ -462,7 +462,7 @@ fn of_member(reply: Reply) -> Result<(), RequestError> {
 }
 
 /// Logs a reply that does not match its request type, which would be a bug in the node.
-fn unexpected(reply: &Reply) -> RequestError {
+pub(super) fn unexpected(reply: &Reply) -> RequestError {
     debug_assert!(false, "unexpected reply type: {reply:?}");
     tracing::error!(target: LOG, ?reply, "the reply does not match its request type");
     RequestError::Stopping

@@ -17,6 +17,7 @@ mod problems;
 mod public_api;
 mod rejoining;
 mod scale;
+mod sets;
 mod shutdown;
 mod snapshots;
 mod starting;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{
-    id::{BootId, Generation},
-    node::wire::{Activation, Encoding, SpecRecord},
+    id::{BootId, Generation, SetName},
+    node::wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
@@ -122,6 +122,26 @@ impl Desired {
         Some(self.whole().filter(|it| it.stage != Stage::Done)?.value.as_ref()?.0.activation)
     }
 
+    /// Returns the list that declared the child, even if the child has completed.
+    pub(in crate::node) fn declaration(&self) -> Option<&Declaration> {
+        self.whole()?.value.as_ref()?.0.declaration.as_deref()
+    }
+
+    /// Returns whether a list with a revision removed the child. Its state is then kept, because a
+    /// newer list may have the child (R34).
+    pub(in crate::node) fn is_pruned(&self) -> bool {
+        self.written_spec().is_none() && pruned_revision(self.version).is_some()
+    }
+
+    /// Returns the revision of `set` that wrote this spec or tombstone, if one did.
+    pub(in crate::node) fn revision_in(&self, set: &SetName) -> Option<u64> {
+        if self.written_spec().is_some() {
+            return self.declaration().filter(|it| it.set.as_ref() == Some(set))?.revision;
+        }
+        pruned_revision(self.version)
+            .filter(|revision| self.version == pruned_version(self.version.hlc, set, *revision))
+    }
+
     pub(in crate::node) fn generation(&self) -> Option<Generation> {
         if let Write::New(..) = self.write {
             return Some(SpecRecord::FIRST);
@@ -130,9 +150,12 @@ impl Desired {
     }
 
     /// Returns whether both records have the same value, as after identical concurrent requests
-    /// (R3).
-    pub(super) fn has_same_value(&self, other: &Self) -> bool {
-        self.value().is_some_and(|value| Some(value) == other.value())
+    /// (R3). Declarations are ignored, and a copy equals its original (R33).
+    pub(super) fn has_same_value(&self, next: &Self) -> bool {
+        let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
+        let over =
+            if next.declaration().is_some_and(|it| it.is_copy) { old.over } else { new.over };
+        old == SpecRecord { over, declaration: old.declaration.clone(), ..new }
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).

@@ -29,6 +29,7 @@ impl Node {
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
+            Ok(SharedKey::Set(name)) => self.merge_set(name, record),
             Ok(SharedKey::Epoch) => Ok(()),
             Err(garbage) => Err(garbage),
         };
@@ -74,12 +75,14 @@ impl Node {
         }
         self.track_prior_grace(id, value.as_ref());
         let version = record.stamp.version;
-        if let Some(rebased) = value.as_ref().and_then(|it| self.rebased_update(id, version, it)) {
-            self.outbox.put_in_background(spec_key(id), rebased.clone());
-            return self.merge_spec(id, rebased);
+        let rebased = value.as_ref().and_then(|it| self.rebased_update(id, version, it));
+        let desired = Desired::new(record, value);
+        let repair = self.repair(id, &desired).filter(|it| it.stamp > desired.stamp());
+        if let Some(winner) = repair.or(rebased) {
+            self.outbox.put_in_background(spec_key(id), winner.clone());
+            return self.merge_spec(id, winner);
         }
         let known = self.children.get(id).and_then(Child::desired);
-        let desired = Desired::new(record, value);
         let twin = known
             .filter(|it| it.has_same_value(&desired) || it.differs_only_in_labels(&desired))
             .map(Desired::stamp);
@@ -98,6 +101,7 @@ impl Node {
     /// with the same id does not inherit it (R9).
     fn set_desired(&mut self, id: &ChildId, desired: Desired) {
         let ended = desired.spec().is_none();
+        let keeps_state = !ended || desired.is_pruned();
         if let Some(spec) = desired.spec() {
             self.note_quorum(spec);
         }
@@ -116,7 +120,7 @@ impl Node {
             // The wait for a suspended child to start again is not downtime.
             child.has_run &= !ended && child.suspension().is_none();
         }
-        if !ended {
+        if keeps_state {
             return;
         }
         let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
@@ -196,7 +200,7 @@ impl Node {
                 self.session.member_records.remove(&name);
                 self.failures.invalidate();
             }
-            Ok(SharedKey::Epoch) | Err(_) => {}
+            Ok(SharedKey::Set(_) | SharedKey::Epoch) | Err(_) => {}
         }
     }
 
@@ -228,6 +232,7 @@ impl Node {
         }
         if gone.rolled_back() {
             self.restore_members();
+            self.restore_sets();
         }
     }
 }

@@ -52,10 +52,12 @@ impl Window {
 
 fn bytes_of(change: &Change) -> usize {
     match change {
-        Change::Start { spec, .. } | Change::Check { spec, .. } => {
+        Change::Start { spec, .. } | Change::Check { spec, .. } | Change::Declare { spec, .. } => {
             spec.args.as_json().len().max(MIN_CHANGE_BYTES)
         }
-        Change::Terminate | Change::Restart | Change::Activation(_) => MIN_CHANGE_BYTES,
+        Change::Terminate | Change::Prune(_) | Change::Restart | Change::Activation(_) => {
+            MIN_CHANGE_BYTES
+        }
     }
 }
 

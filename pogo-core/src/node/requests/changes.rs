@@ -167,8 +167,12 @@ impl Node {
             (Change::Activation(transition), present) => {
                 self.next_transition_step(open, *transition, present)
             }
+            (Change::Declare { spec, list }, _) => self.next_declare_step(spec, list),
+            (Change::Prune(list), _) => self.next_prune_step(&open.id.child, list),
             (Change::Terminate, Some(_)) => Next::Write { spec: None, restart: false },
-            (Change::Terminate, None) if open.is_read_incomplete => {
+            (Change::Terminate, None)
+                if open.is_read_incomplete || child.is_some_and(is_pruned_with_state) =>
+            {
                 Next::Write { spec: None, restart: false }
             }
             // The local copy may lag, so query the backend before replying "not found".
@@ -222,7 +226,7 @@ impl Node {
     }
 
     /// Returns the spec of an existing child. A temporary child that has ended does not count (R5).
-    pub(super) fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
+    pub(in crate::node) fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
         let desired = child.desired()?;
         let spec = desired.spec()?;
         if self.has_ended(child) {
@@ -255,9 +259,10 @@ impl Node {
             over: known.map(|it| it.version),
             prior_grace: self.prior_grace(child, Some(&spec)),
             activation: Activation::NONE,
+            declaration: None,
             spec,
         });
-        let value = value.map(|it| self.with_activation(child, it));
+        let value = value.map(|it| self.with_declaration(child, self.with_activation(child, it)));
         let bytes = match value.as_ref().map(|it| it.write(Encoding::Short)).transpose() {
             Ok(bytes) => bytes,
             Err(garbage) => {
@@ -335,11 +340,16 @@ impl Node {
             return self.advance(&id.child);
         }
         let reply = match &open.change {
-            Change::Start { .. } => Reply::Started(vec![Ok(Started::Accepted)]),
+            Change::Start { .. } | Change::Declare { .. } => {
+                Reply::Started(vec![Ok(Started::Accepted)])
+            }
             Change::Check { .. } => return self.bug("a read-only check wrote a record"),
-            Change::Terminate => Reply::Terminated(Ok(Terminated::Accepted)),
+            Change::Terminate | Change::Prune(_) => Reply::Terminated(Ok(Terminated::Accepted)),
             Change::Restart | Change::Activation(_) => Reply::Restarted(Ok(true)),
         };
+        if self.has_lost_to_older_list(id, stamp) {
+            return self.on_change_read(id, self.known_stamp(&id.child));
+        }
         self.finish_first(id, reply);
         self.advance(&id.child);
     }
@@ -391,12 +401,19 @@ impl Node {
     }
 }
 
+/// Returns whether a pruned child still has state, which a termination deletes (R34).
+fn is_pruned_with_state(child: &Child) -> bool {
+    child.desired().is_some_and(Desired::is_pruned) && child.detail().state.available().is_some()
+}
+
 /// Returns whether a reply without a write tells the client that the requested state already holds.
 /// No client relies on the reply for an initial child.
 fn confirms_state(change: &Change, reply: &Reply) -> bool {
     match (change, reply) {
         (Change::Start { mode: StartMode::Initial, .. }, _) => false,
-        (Change::Start { .. }, Reply::Started(results)) => results.iter().all(Result::is_ok),
+        (Change::Start { .. } | Change::Declare { .. }, Reply::Started(results)) => {
+            results.iter().all(Result::is_ok)
+        }
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
         (
             Change::Activation(Transition::Pause | Transition::Resume),
@@ -405,6 +422,8 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
         (
             Change::Start { .. }
             | Change::Check { .. }
+            | Change::Declare { .. }
+            | Change::Prune(_)
             | Change::Terminate
             | Change::Restart
             | Change::Activation(_),

@@ -14,7 +14,7 @@ use crate::{
     membership::MembershipError,
     node::{
         Reply, RequestError, StartMode, Started,
-        wire::{DrainOrder, SpecRecord},
+        wire::{Declaration, DrainOrder, SpecRecord},
     },
     record::{Stamp, Version},
     spec::ChildSpec,
@@ -109,6 +109,13 @@ pub(super) enum Change {
         spec: Arc<ChildSpec>,
         mode: StartMode,
     },
+    /// Makes the child equal to its entry in a list.
+    Declare {
+        spec: Arc<ChildSpec>,
+        list: Arc<Declaration>,
+    },
+    /// Removes a child that a list lacks.
+    Prune(Arc<Declaration>),
     Terminate,
     Restart,
     Activation(Transition),
@@ -118,8 +125,10 @@ impl Change {
     /// Wraps `error` in the reply type of this operation.
     pub(super) fn failed(&self, error: RequestError) -> Reply {
         match self {
-            Self::Start { .. } | Self::Check { .. } => Reply::Started(vec![Err(error.into())]),
-            Self::Terminate => Reply::Terminated(Err(error)),
+            Self::Start { .. } | Self::Check { .. } | Self::Declare { .. } => {
+                Reply::Started(vec![Err(error.into())])
+            }
+            Self::Terminate | Self::Prune(_) => Reply::Terminated(Err(error)),
             Self::Restart | Self::Activation(_) => Reply::Restarted(Err(error)),
         }
     }

@@ -44,6 +44,7 @@ impl Node {
                 self.open_one(request, id, Change::Activation(Transition::Resume))
             }
             Request::Activate { id, spec } => self.on_activate(request, id, spec),
+            Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),
             Request::Forget(name) => self.on_forget(request, name),
@@ -69,6 +70,7 @@ impl Node {
             Request::Cordon(_)
             | Request::Uncordon(_)
             | Request::Forget(_)
+            | Request::List(_)
             | Request::Drain { .. } => Reply::Member(Err(stopping())),
         };
         self.emit(Output::Reply(request, reply));

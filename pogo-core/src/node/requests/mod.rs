@@ -3,6 +3,7 @@
 mod activation;
 mod backpressure;
 mod changes;
+mod declared;
 mod explain;
 mod in_flight;
 mod intake;
@@ -13,7 +14,7 @@ mod outcome;
 mod replies;
 mod spec_order;
 
-pub use self::listing::Inspect;
+pub use self::{declared::ListRequest, listing::Inspect};
 pub(in crate::node) use self::{
     in_flight::{ChangeId, Requests},
     leaving::Departure,

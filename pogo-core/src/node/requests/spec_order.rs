@@ -13,7 +13,7 @@ use crate::{
     node::{
         Node, StartMode,
         cluster::Child,
-        wire::{SpecRecord, spec_key},
+        wire::{SpecRecord, pruned_version, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
@@ -53,6 +53,12 @@ impl Node {
             // This member may be isolated from those that know of a stop or a replacement.
             (Change::Start { mode: StartMode::Initial, .. }, None) => {
                 Stamp { version: Version { hlc: Version::INITIAL_HLC, ..fresh.version }, ..fresh }
+            }
+            (Change::Declare { spec, .. }, _) => self.declared_stamp(spec, fresh),
+            (Change::Prune(list), _) => {
+                let pruned = |(set, revision)| pruned_version(fresh.version.hlc, set, revision);
+                let version = list.set.as_ref().zip(list.revision).map_or(fresh.version, pruned);
+                Stamp { version, stage: if is_initial() { Stage::Done } else { fresh.stage } }
             }
             (Change::Terminate, _) if is_initial() => Stamp { stage: Stage::Done, ..fresh },
             _ => fresh,

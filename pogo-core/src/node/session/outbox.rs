@@ -426,7 +426,7 @@ impl Node {
     }
 
     /// Merges a record from a response, and keeps it even if a snapshot in progress lacks it (R15).
-    fn merge_answered(&mut self, key: &Key, record: Record) {
+    pub(in crate::node) fn merge_answered(&mut self, key: &Key, record: Record) {
         self.session.diff.observe_answered(key);
         self.merge_shared(key, record);
     }

@@ -1,5 +1,6 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
+//! The manifests of declared sets follow the other content, if there are any.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
 use std::fmt;
@@ -9,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SavedChild, is_runnable};
 use crate::{
-    id::MemberName,
+    id::{MemberName, SetName},
     membership::TokenEpoch,
     node::wire::{SpecRecord, StateRecord},
     record::Record,
@@ -20,7 +21,7 @@ const MAGIC: &[u8] = b"pogo snapshot ";
 const VERSION: &[u8] = b"1\n";
 
 /// A backend-independent copy of one scope: specs, child state, marks of stopped and finished
-/// children, cordons and the fencing epoch.
+/// children, declared sets, cordons and the fencing epoch.
 ///
 /// It contains the children's arguments and state, which may include secrets.
 #[derive(Clone, PartialEq, Eq)]
@@ -31,6 +32,8 @@ pub struct ClusterSnapshot {
     pub(crate) cordons: Vec<(MemberName, Record)>,
     /// Sorted by id.
     pub(crate) children: Vec<SavedChild>,
+    /// The manifest of each set that has a revision.
+    pub(crate) sets: Vec<(SetName, Record)>,
 }
 
 /// The number of items in a [`ClusterSnapshot`].
@@ -76,8 +79,11 @@ pub enum SnapshotFormatError {
 impl ClusterSnapshot {
     /// Encodes the snapshot in a versioned format with a checksum. It is not encrypted.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Self { epoch, running, cordons, children } = self;
+        let Self { epoch, running, cordons, children, sets } = self;
         let mut bytes = [MAGIC, VERSION, &encode(&(epoch, running, cordons, children))].concat();
+        if !sets.is_empty() {
+            bytes.extend(encode(sets));
+        }
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes
     }
@@ -99,7 +105,11 @@ impl ClusterSnapshot {
         let mut decoder = postcard::Deserializer::from_bytes(content.ok_or(UnknownVersion)?);
         let (epoch, running, cordons, children) =
             Deserialize::deserialize(&mut decoder).or(Err(Damaged))?;
-        let snapshot = Self { epoch, running, cordons, children };
+        let sets = match decoder.finalize().or(Err(Damaged))? {
+            [] => Vec::new(),
+            rest => postcard::from_bytes(rest).or(Err(Damaged))?,
+        };
+        let snapshot = Self { epoch, running, cordons, children, sets };
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });
         }

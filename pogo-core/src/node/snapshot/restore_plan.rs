@@ -3,9 +3,12 @@
 //! Stamps are derived only from the saved and the stored records. Repeated or concurrent restores
 //! therefore write the same records, and a temporary child gets a single start (R2, R5).
 
+use std::sync::Arc;
+
 use super::{SavedChild, is_runnable};
 use crate::{
     membership::{Expect, Put},
+    node::wire::{Encoding, SpecRecord},
     record::{Key, Record},
 };
 
@@ -53,6 +56,9 @@ impl SavedChild {
             }
             // The target has no such child, so any state under its id is left over.
             Some(_) | None if !is_same => {
+                if current.is_some_and(|it| it.supersedes(&spec)) {
+                    spec.value = without_revision(&spec).or(spec.value);
+                }
                 spec = above(spec, current);
                 state = state.map(|it| above(it, stored.state.as_ref()));
             }
@@ -66,6 +72,13 @@ impl SavedChild {
             (state, spec) => RestorePlan::Write { state, spec },
         }
     }
+}
+
+/// Returns the value of a revived child as a manual change, which its set does not undo (R34).
+fn without_revision(spec: &Record) -> Option<bytes::Bytes> {
+    let mut value = SpecRecord::read(spec.value.as_ref()?).ok()?;
+    Arc::make_mut(value.declaration.as_mut()?).revision.take()?;
+    value.write(Encoding::Short).ok()
 }
 
 /// Raises a record's stamp above a newer stored record with another value.

@@ -24,6 +24,8 @@ mod name_conflicts;
 mod outcomes;
 mod replaced_members;
 mod requests;
+#[cfg(feature = "runtime")]
+mod sets;
 mod starting;
 mod stopping;
 mod suspension;

@@ -102,7 +102,8 @@ impl Node {
 
     /// Deletes state that was written after the child ended, so that a new child with its id starts empty.
     pub(in crate::node) fn delete_state_if_ended(&mut self, id: &ChildId) {
-        if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
+        let desired = self.children.get(id).and_then(Child::desired);
+        if desired.is_none_or(|it| it.spec().is_none() && !it.is_pruned()) {
             self.put_in_background(state_key(id), None);
         }
     }

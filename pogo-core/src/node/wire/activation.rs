@@ -28,7 +28,7 @@ pub(in crate::node) struct Activation {
 impl Activation {
     pub(in crate::node) const NONE: Self = Self { suspension: None, state: None };
 
-    pub(super) fn is_none(&self) -> bool {
+    pub(in crate::node) fn is_none(&self) -> bool {
         *self == Self::NONE
     }
 }

@@ -5,6 +5,7 @@
 //! Callers report and drop records that cannot be decoded.
 
 mod activation;
+mod declaration;
 mod failures_record;
 mod metadata_record;
 mod offer;
@@ -16,12 +17,14 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::activation::{Activation, Suspension};
+pub use self::declaration::Declaration;
+pub(super) use self::declaration::{pruned_revision, pruned_version};
 pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 use crate::{
-    id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, StateSequence},
+    id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, SetName, StateSequence},
     record::{Key, Version},
     spec::Finding,
 };
@@ -60,6 +63,8 @@ pub(super) enum SharedKey {
     Crashes(ChildId),
     /// `member/<name>`: cordon, drain and forget requests for a member.
     Member(MemberName),
+    /// `set/<name>`: the manifest of a declared set (R33).
+    Set(SetName),
     /// [`EPOCH_KEY`], which only snapshots use.
     Epoch,
 }
@@ -72,13 +77,14 @@ impl SharedKey {
             "state" => Self::State(rest.parse()?),
             "strikes" => Self::Crashes(rest.parse()?),
             _ if key.as_str() == EPOCH_KEY => Self::Epoch,
+            "set" => Self::Set(rest.parse()?),
             "member" => Self::Member(rest.parse()?),
             _ => return Err(RecordError::Key),
         })
     }
 }
 
-pub(super) fn spec_key(id: &ChildId) -> Key {
+pub(crate) fn spec_key(id: &ChildId) -> Key {
     Key::joined("spec/", id.as_str())
 }
 
@@ -92,6 +98,10 @@ pub(super) fn crashes_key(id: &ChildId) -> Key {
 
 pub(super) fn member_key(name: &MemberName) -> Key {
     Key::joined("member/", name.as_str())
+}
+
+pub(crate) fn set_key(name: &SetName) -> Key {
+    Key::joined("set/", name.as_str())
 }
 
 pub(super) fn claim_key(id: &ChildId) -> Key {

@@ -9,7 +9,7 @@ use std::{borrow::Cow, str::FromStr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Activation, RecordError, from_json, to_json};
+use super::{Activation, Declaration, RecordError, from_json, to_json};
 use crate::{
     id::Generation,
     placement::rules::SoftRules,
@@ -72,6 +72,9 @@ pub(in crate::node) struct SpecRecord {
     /// Whether the child is idle or paused. Earlier releases ignore this field.
     #[serde(default, skip_serializing_if = "Activation::is_none")]
     pub(in crate::node) activation: Activation,
+    /// The list that declared the child. Earlier releases ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) declaration: Option<Arc<Declaration>>,
     /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -86,15 +89,25 @@ impl SpecRecord {
             over: None,
             prior_grace: None,
             activation: Activation::NONE,
+            declaration: None,
             spec,
         }
     }
 
     /// Returns whether the metadata equals that of [`SpecRecord::of_a_new_child`].
     pub(in crate::node) fn is_new(&self) -> bool {
-        let Self { generation, restarts_asked, over, prior_grace, activation, spec: _ } = *self;
+        let Self {
+            generation,
+            restarts_asked,
+            over,
+            prior_grace,
+            activation,
+            ref declaration,
+            spec: _,
+        } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
             && activation.is_none()
+            && declaration.is_none()
     }
 
     /// Returns whether encoding and decoding yields an equal record.
@@ -109,7 +122,15 @@ impl SpecRecord {
     }
 
     fn write_whole(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
-        let Self { generation, restarts_asked, over, prior_grace, activation, ref spec } = *self;
+        let Self {
+            generation,
+            restarts_asked,
+            over,
+            prior_grace,
+            activation,
+            ref declaration,
+            ref spec,
+        } = *self;
         let mut spec = Cow::Borrowed(&**spec);
         let has_soft_rules = spec.placement.soft.is_some();
         let balancing = if has_soft_rules { spec.to_mut().placement.soft.take() } else { None };
@@ -120,6 +141,7 @@ impl SpecRecord {
                 over,
                 prior_grace,
                 activation,
+                declaration: declaration.clone(),
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -170,6 +192,8 @@ struct Short<S> {
     prior_grace: Option<Duration>,
     #[serde(default, skip_serializing_if = "Activation::is_none")]
     activation: Activation,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    declaration: Option<Arc<Declaration>>,
     spec: S,
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,11 +208,20 @@ impl From<Short<ChildSpec>> for SpecRecord {
             over,
             prior_grace,
             activation,
+            declaration,
             mut spec,
             balancing,
         } = value;
         spec.placement.soft = balancing.or(spec.placement.soft);
-        Self { generation, restarts_asked, over, prior_grace, activation, spec: spec.into() }
+        Self {
+            generation,
+            restarts_asked,
+            over,
+            prior_grace,
+            activation,
+            declaration,
+            spec: spec.into(),
+        }
     }
 }
 
@@ -257,6 +290,7 @@ mod tests {
                 restarts_asked,
                 over,
                 prior_grace: over.map(|_| Duration::from_secs(25)),
+                declaration: over.map(|_| Arc::default()),
                 activation: Activation {
                     state: over.map(|_| crate::id::StateSequence::new(3)),
                     ..Activation::NONE
@@ -334,6 +368,7 @@ mod tests {
                 over: None,
                 prior_grace: None,
                 activation: Activation::NONE,
+                declaration: None,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

@@ -51,7 +51,7 @@ pub enum SnapshotError {
     Stopped(#[from] Stopped),
 }
 
-fn unavailable(reason: &str) -> MembershipError {
+pub(super) fn unavailable(reason: &str) -> MembershipError {
     MembershipError::Unavailable { backend: "the backend", reason: reason.to_owned() }
 }
 
@@ -72,7 +72,7 @@ fn batches<T>(children: &[T], has_state: impl Fn(&T) -> bool) -> Vec<&[T]> {
 
 impl<B> Supervisor<B> {
     /// Repeats an idempotent step while it fails with a transient error.
-    async fn retrying<T, F>(&self, step: impl Fn() -> F) -> Result<T, SnapshotError>
+    pub(super) async fn retrying<T, F>(&self, step: impl Fn() -> F) -> Result<T, SnapshotError>
     where
         F: Future<Output = Result<T, SnapshotError>>,
     {
@@ -103,7 +103,10 @@ impl<B> Supervisor<B> {
         if let Answer::Epoch(epoch) = answer { Ok(epoch) } else { Err(answer.into_error().into()) }
     }
 
-    async fn get_records(&self, keys: Vec<Key>) -> Result<Vec<Option<Record>>, SnapshotError> {
+    pub(super) async fn get_records(
+        &self,
+        keys: Vec<Key>,
+    ) -> Result<Vec<Option<Record>>, SnapshotError> {
         let answer = self.ask_backend(MembershipRequest::Get(keys)).await?;
         if let Answer::Got(records) = answer {
             Ok(records)
@@ -120,7 +123,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Writes records, and returns the keys of those that lost to a stored record.
-    async fn put_records(&self, puts: &[Put]) -> Result<Vec<Key>, SnapshotError> {
+    pub(super) async fn put_records(&self, puts: &[Put]) -> Result<Vec<Key>, SnapshotError> {
         if puts.is_empty() {
             return Ok(Vec::new());
         }

@@ -1,4 +1,4 @@
-//! Checks a snapshot against the cluster, then writes its epoch, cordons and children.
+//! Checks a snapshot against the cluster, then writes its epoch, cordons, sets and children.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +8,7 @@ use crate::{
     membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
     node::{
         Inspect,
+        sets::plan::set_key,
         snapshot::{ClusterSnapshot, RestorePlan, SavedChild, cordon_key, epoch_write},
     },
     runtime::Supervisor,
@@ -81,6 +82,10 @@ impl<B> Supervisor<B> {
             self.retrying(|| self.restore_epoch(epoch, capabilities.claims)).await?;
         }
         self.retrying(|| self.restore_cordons(snapshot)).await?;
+        for (set, record) in &snapshot.sets {
+            let puts = [Put { key: set_key(set), record: record.clone(), expect: Expect::Newer }];
+            self.retrying(|| self.put_records(&puts)).await?;
+        }
         for batch in batches(&snapshot.children, |it| it.state.is_some()) {
             let mut open: Vec<_> = batch.iter().collect();
             for _ in 0..ATTEMPTS {

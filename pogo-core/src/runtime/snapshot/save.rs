@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl<B> Supervisor<B> {
-    /// Copies this scope's specs, child state, marks of stopped and finished children, cordons and
+    /// Copies this scope's specs, child state, marks of stopped and finished children, sets, cordons and
     /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///
     /// Children keep running. The snapshot covers the children that this member knows when the call
@@ -24,6 +24,7 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
         let capabilities = self.retrying(|| self.check_synced()).await?;
+        let sets = self.read(|node| node.set_records()).await?;
         let (mut listed, running, names) = self
             .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))
             .await?;
@@ -45,6 +46,6 @@ impl<B> Supervisor<B> {
         };
         let cordons =
             names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        Ok(ClusterSnapshot { epoch, running, cordons, children })
+        Ok(ClusterSnapshot { epoch, running, cordons, children, sets })
     }
 }

@@ -1,0 +1,119 @@
+//! Writes and prunes the children of a list (R33). Each change is decided again just before its
+//! write, because another list may have arrived since it was planned.
+
+use std::sync::Arc;
+
+use super::{
+    changes::Next,
+    in_flight::{Change, ChangeId, ReplyKind},
+};
+use crate::{
+    id::{ChildId, RequestId},
+    node::{
+        Node, Output, Reply, Started, Terminated,
+        cluster::{Child, Desired},
+        sets::Action,
+        wire::{Declaration, SpecRecord},
+    },
+    record::{Key, Record, Stamp},
+    spec::{ChildSpec, Restart},
+};
+
+/// One step of `Supervisor::apply`. A member that is leaving refuses it with [`Reply::Member`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum ListRequest {
+    /// Merges records that were read from the backend. The reply is [`Reply::Member`].
+    Merge(Vec<(Key, Record)>),
+    /// Stores validated specs. The reply is [`Reply::Started`], with `NotWanted` if nothing was written.
+    Declare(Arc<Declaration>, Vec<Arc<ChildSpec>>),
+    /// Removes children that the list lacks. The reply is [`Reply::TerminatedMany`].
+    Prune(Arc<Declaration>, Vec<ChildId>),
+}
+
+impl Node {
+    pub(super) fn on_list_request(&mut self, request: RequestId, body: ListRequest) {
+        let (ids, changes, reply_kind): (Vec<_>, Vec<_>, _) = match body {
+            ListRequest::Merge(records) => {
+                for (key, record) in records {
+                    self.merge_answered(&key, record);
+                }
+                return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
+            }
+            ListRequest::Declare(list, specs) => {
+                let ids = specs.iter().map(|spec| spec.id.clone()).collect();
+                let change = |spec| Change::Declare { spec, list: Arc::clone(&list) };
+                let changes = specs.into_iter().map(change).collect();
+                (ids, changes, ReplyKind::Start { all_or_nothing: false })
+            }
+            ListRequest::Prune(list, ids) => {
+                let changes = vec![Change::Prune(list); ids.len()];
+                (ids, changes, ReplyKind::TerminateMany)
+            }
+        };
+        self.open_request(request, ids.clone(), reply_kind);
+        for (slot, (child, change)) in ids.into_iter().zip(changes).enumerate() {
+            self.enqueue(ChangeId { child, request, slot }, change);
+        }
+        self.reply_when_done(request);
+    }
+
+    pub(super) fn next_declare_step(&self, spec: &Arc<ChildSpec>, list: &Declaration) -> Next {
+        match self.action_for(spec, list) {
+            Ok(action) if action != Action::Keep && !self.is_list_superseded(&spec.id, list) => {
+                Next::Write { spec: Some(Arc::clone(spec)), restart: false }
+            }
+            result => Next::Finish(Reply::Started(vec![result.map(|_| Started::NotWanted)])),
+        }
+    }
+
+    pub(super) fn next_prune_step(&self, id: &ChildId, list: &Declaration) -> Next {
+        let is_prunable = self.children.get(id).is_some_and(|it| self.is_prunable(it, list));
+        if is_prunable && !self.is_list_superseded(id, list) {
+            Next::Write { spec: None, restart: false }
+        } else {
+            Next::Finish(Reply::Terminated(Ok(Terminated::NotFound)))
+        }
+    }
+
+    /// Completes the record that a child's first pending change writes. Every change keeps the
+    /// child in its set.
+    pub(super) fn with_declaration(&self, id: &ChildId, next: SpecRecord) -> SpecRecord {
+        let desired = self.children.get(id).and_then(Child::desired);
+        let same = desired.filter(|it| it.written_spec() == Some(&next.spec));
+        let inherited = desired.and_then(Desired::declaration).map(|it| {
+            let revision = it.revision.filter(|_| same.is_some());
+            Arc::new(Declaration { set: it.set.clone(), revision, is_copy: false })
+        });
+        let Some(Change::Declare { list, .. }) = self.first_change(id).map(|it| &it.change) else {
+            return SpecRecord { declaration: inherited, ..next };
+        };
+        if let Some(adopted) = same.and_then(Desired::value) {
+            let declaration = Some(Arc::new(Declaration { is_copy: true, ..(**list).clone() }));
+            return SpecRecord { over: next.over, declaration, ..adopted };
+        }
+        // A service outside a set needs no declaration, and keeps the compact record.
+        let is_job = next.spec.restart != Restart::Permanent;
+        let is_declared = list.set.is_some() || (is_job && inherited.is_none());
+        let declaration = if is_declared { Some(Arc::clone(list)) } else { inherited };
+        SpecRecord { declaration, ..next }
+    }
+
+    /// Stamps a listed spec. An adopted child keeps its stage, so that a job does not run again.
+    pub(super) fn declared_stamp(&self, spec: &Arc<ChildSpec>, fresh: Stamp) -> Stamp {
+        let known = self.children.get(&spec.id).and_then(Child::desired);
+        let Some(known) = known.filter(|it| it.written_spec().is_some()) else { return fresh };
+        let is_adopted = known.written_spec() == Some(spec);
+        let stage = if is_adopted { known.stamp().stage } else { fresh.stage };
+        Stamp { version: fresh.version.updating(known.version), stage }
+    }
+
+    /// Returns whether an older list overwrote the change `id` before this member saw its own
+    /// record. No member may have a copy for a repair (R34), so the change must be written again.
+    pub(super) fn has_lost_to_older_list(&self, id: &ChangeId, written: Stamp) -> bool {
+        let change = self.first_change(&id.child).map(|it| &it.change);
+        let Some(Change::Declare { list, .. } | Change::Prune(list)) = change else { return false };
+        let known = list.set.as_ref().and_then(|set| self.known_revision(&id.child, set));
+        known.is_some() && known < list.revision && self.known_stamp(&id.child) > Some(written)
+    }
+}

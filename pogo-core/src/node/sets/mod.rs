@@ -1,0 +1,106 @@
+//! Declared sets: lists of specs that the cluster's children are made equal to (R33, R34).
+//!
+//! `runtime::apply` sequences the steps of a list, and `requests::declared` writes its children.
+
+mod manifest;
+#[cfg(feature = "runtime")]
+pub(crate) mod plan;
+mod repair;
+
+use std::collections::BTreeMap;
+
+pub(crate) use self::manifest::Manifest;
+use super::{
+    Feature, Node, StartChildError,
+    cluster::{Child, Desired},
+    wire::{Declaration, RecordError, from_packed, set_key},
+};
+use crate::{
+    id::{ChildId, SetName},
+    record::Record,
+    spec::{ChildSpec, Restart},
+};
+
+/// The newest known manifest of each set, with the record that it was decoded from.
+pub(super) type Sets = BTreeMap<SetName, (Manifest, Record)>;
+
+/// The change that makes a child equal to its entry in a list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Action {
+    Create,
+    Replace,
+    /// The spec is equal, but the record lacks the list's declaration.
+    Adopt,
+    Keep,
+}
+
+impl Node {
+    pub(super) fn merge_set(&mut self, set: SetName, record: Record) -> Result<(), RecordError> {
+        if self.sets.get(&set).is_none_or(|(_, known)| record.supersedes(known)) {
+            let manifest = from_packed(record.value.as_deref().unwrap_or_default())?;
+            self.sets.insert(set, (manifest, record));
+        }
+        Ok(())
+    }
+
+    /// Writes back the manifests after a store lost data (R15).
+    pub(super) fn restore_sets(&mut self) {
+        for (set, (_, record)) in &self.sets {
+            self.outbox.put_in_background(set_key(set), record.clone());
+        }
+    }
+
+    fn manifest(&self, set: &SetName) -> Option<&Manifest> {
+        self.sets.get(set).map(|(manifest, _)| manifest)
+    }
+
+    /// Returns whether the manifest or the child's record comes from a newer list than `list`.
+    pub(super) fn is_list_superseded(&self, id: &ChildId, list: &Declaration) -> bool {
+        let Some(set) = &list.set else { return false };
+        self.manifest(set).map(|it| it.revision).max(self.known_revision(id, set)) > list.revision
+    }
+
+    /// Returns the revision of `set` that wrote the child's known record, if one did.
+    pub(super) fn known_revision(&self, id: &ChildId, set: &SetName) -> Option<u64> {
+        self.children.get(id)?.desired()?.revision_in(set)
+    }
+
+    /// Compares a listed spec with the child's record. A finished job counts as existing.
+    pub(super) fn action_for(
+        &self,
+        spec: &ChildSpec,
+        list: &Declaration,
+    ) -> Result<Action, StartChildError> {
+        let child = self.children.get(&spec.id);
+        let desired = child.and_then(Child::desired);
+        let Some(stored) = desired.and_then(Desired::written_spec) else {
+            return Ok(Action::Create);
+        };
+        let declaration = desired.and_then(Desired::declaration);
+        let set = declaration.and_then(|it| it.set.as_ref());
+        if let Some(set) = set.filter(|set| list.set.as_ref().is_some_and(|it| it != *set)) {
+            return Err(StartChildError::InOtherSet { id: spec.id.clone(), set: set.clone() });
+        }
+        if **stored != *spec {
+            return Ok(Action::Replace);
+        }
+        let is_finished = child.and_then(|child| self.present(child)).is_none();
+        let needs_declaration = if list.set.is_some() {
+            set.is_none()
+        } else {
+            // A 0.1.0 member would restart a running job whose record is written again.
+            declaration.is_none()
+                && (is_finished
+                    || (spec.restart != Restart::Permanent
+                        && self.members.all_support(Feature::Sets)))
+        };
+        Ok(if needs_declaration { Action::Adopt } else { Action::Keep })
+    }
+
+    /// Returns whether `list` removes the child if it does not name it.
+    pub(super) fn is_prunable(&self, child: &Child, list: &Declaration) -> bool {
+        let declaration = child.desired().and_then(Desired::declaration);
+        declaration.is_some_and(|it| it.set == list.set)
+            || (list.set.is_none() && self.present(child).is_some())
+    }
+}

@@ -1,0 +1,126 @@
+//! Compares a list with the local copy of the cluster state, and builds its manifest.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    Action, Manifest,
+    manifest::{entry, id_digest},
+};
+pub(crate) use crate::node::wire::{set_key, spec_key};
+use crate::{
+    id::{BootId, ChildId, MemberName, SetName},
+    membership::{Expect, Put},
+    node::{
+        Declaration, Feature, Inspect, StartChildError, StartMode,
+        cluster::{Child, Desired},
+        wire::to_packed,
+    },
+    record::{Record, Stage, Stamp, Version},
+    spec::ChildSpec,
+};
+
+/// The plan for one spec of a list.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) spec: Arc<ChildSpec>,
+    pub(crate) action: Result<Action, StartChildError>,
+    /// The child's stored spec.
+    pub(crate) previous: Option<Arc<ChildSpec>>,
+    pub(crate) is_finished: bool,
+}
+
+/// A child that a list removes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Removal {
+    pub(crate) id: ChildId,
+    pub(crate) is_finished: bool,
+}
+
+impl Manifest {
+    /// Summarizes a list, without pruning. The children in `keep` are listed without a spec.
+    pub(crate) fn new(revision: u64, specs: &[ChildSpec], keep: &[ChildId]) -> Self {
+        let kept = keep.iter().map(|id| (id_digest(id), [0; 8]));
+        let mut entries: Vec<_> = specs.iter().map(entry).chain(kept).collect();
+        entries.sort_unstable();
+        entries.dedup();
+        Self { revision, prunes: false, entries }
+    }
+
+    /// Returns whether both manifests describe the same revision and children.
+    pub(crate) fn is_same_list(&self, other: &Self) -> bool {
+        self.revision == other.revision && self.entries == other.entries
+    }
+
+    /// Returns the write that replaces the record `stored`. Manifests are ordered by revision, then
+    /// by `prunes`, then by a write counter. The highest revision therefore wins on every backend.
+    pub(crate) fn to_put(&self, set: &SetName, stored: Option<Stamp>) -> Put {
+        let first = u128::from(self.revision) << 33 | u128::from(self.prunes) << 32;
+        let next = stored.map_or(0, |it| it.version.author.bits().saturating_add(1));
+        // Encoding into memory cannot fail.
+        let value = to_packed(self).unwrap_or_default();
+        let version = Version::of(0, BootId::from_random(first.max(next)), Some(&value));
+        let record = Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value) };
+        Put { key: set_key(set), record, expect: stored.map_or(Expect::Absent, Expect::Exactly) }
+    }
+}
+
+impl Inspect<'_> {
+    /// Returns whether the backend has compare-and-set, or `None` while this member has no session.
+    pub(crate) fn has_central_store(self) -> Option<bool> {
+        let session = &self.node().session;
+        session.is_live().then(|| session.has_compare_and_set())
+    }
+
+    pub(crate) fn member_without_sets(self) -> Option<MemberName> {
+        self.node().members.lacking(Feature::Sets).min().cloned()
+    }
+
+    pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {
+        self.node().manifest(set).cloned()
+    }
+
+    /// Returns the manifest records of all sets, sorted by name.
+    pub(crate) fn set_records(self) -> Vec<(SetName, Record)> {
+        self.node().sets.iter().map(|(set, (_, record))| (set.clone(), record.clone())).collect()
+    }
+
+    /// Plans each spec, in order. A spec that is already stored is not validated again.
+    pub(crate) fn plan_list(self, specs: Vec<ChildSpec>, list: &Declaration) -> Vec<Step> {
+        let node = self.node();
+        let mut conflicts = node.group_conflicts(&specs, StartMode::StartOrReplace);
+        let mut seen = BTreeSet::new();
+        let plan = |spec: ChildSpec| {
+            let is_first = seen.insert(spec.id.clone());
+            let mut action = node.action_for(&spec, list);
+            if !is_first || matches!(action, Ok(Action::Create | Action::Replace)) {
+                let refusal = node.check_spec(spec.clone(), is_first).err();
+                action = refusal.or_else(|| conflicts.remove(&spec.id)).map_or(action, Err);
+            }
+            let child = node.children.get(&spec.id);
+            let previous = child.and_then(Child::desired).and_then(Desired::written_spec).cloned();
+            let is_finished = previous.is_some() && child.and_then(|it| node.present(it)).is_none();
+            Step { spec: Arc::new(spec), action, previous, is_finished }
+        };
+        specs.into_iter().map(plan).collect()
+    }
+
+    /// Returns the children that a list with the ids `listed` removes, sorted by id.
+    pub(crate) fn plan_removals(
+        self,
+        listed: &BTreeSet<ChildId>,
+        list: &Declaration,
+    ) -> Vec<Removal> {
+        let node = self.node();
+        let mut removals: Vec<_> = node
+            .children
+            .iter()
+            .filter(|(id, child)| node.is_prunable(child, list) && !listed.contains(*id))
+            .map(|(id, child)| Removal {
+                id: id.clone(),
+                is_finished: node.present(child).is_none(),
+            })
+            .collect();
+        removals.sort_unstable();
+        removals
+    }
+}
