@@ -15,6 +15,11 @@ pub struct Library;
 #[doc = include_str!("../../docs/moves.md")]
 pub struct Moves;
 
+/// Compiles the example in `docs/sets.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/sets.md")]
+struct Sets;
+
 /// Compiles the example in `docs/snapshots.md` as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/snapshots.md")]

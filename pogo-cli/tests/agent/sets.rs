@@ -44,7 +44,7 @@ fn list_is_applied_in_parts_and_bad_requests_prune_nothing() {
 
 #[test]
 fn paused_child_keeps_its_state_and_only_resume_starts_it() {
-    let agent = Agent::alone();
+    let agent = Agent::start(&["--backend", "memory://a", "--counters"]);
     let call = || agent.ask("POST", "/v1/children/c/call?within=30s", Some(&Value::Null));
     agent.run_child("c", &json!({"kind": "counter"}));
     assert_eq!(call().json()["reply"], json!({"calls": 1, "runs": 1}));
