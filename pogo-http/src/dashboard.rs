@@ -72,6 +72,8 @@ POST   /v1/children/{id}/call?within=5s       send the body to a child and retur
 GET    /v1/children/{id}/explain              explain a child's placement
 GET    /v1/children/{id}/history              get a child's status changes and downtime
 GET    /v1/children/{id}/logs?follow=false    get or follow a program's recent output
+GET    /v1/children/{id}/runs                 the recent runs of a scheduled job
+POST   /v1/children/{id}/trigger              run a scheduled job now
 POST   /v1/children/{id}/restart              restart a child on its current member
 POST   /v1/children/{id}/pause                stop a child and keep its spec and state
 POST   /v1/children/{id}/resume               start a paused child again

@@ -32,6 +32,7 @@ use super::{
     error::ApiError,
     events,
     history::{self, History},
+    jobs,
     limits::{self, Limits},
     logs, member_logs, members,
     metrics::{self, Missed},
@@ -278,6 +279,8 @@ impl Interface {
             .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
             .route("/v1/children/{id}", put(children::put).layer(puts))
+            .route("/v1/children/{id}/runs", get(jobs::runs).layer(call_limit.clone()))
+            .route("/v1/children/{id}/trigger", post(jobs::trigger).layer(call_limit.clone()))
             .route("/v1/children/{id}/call", post(calls::call).layer(call_limit))
             .route("/v1/children/{id}/explain", get(children::explain))
             .route("/v1/children/{id}/history", get(history::show))

@@ -37,6 +37,7 @@ mod extract;
 mod filter;
 mod history;
 mod interface;
+mod jobs;
 mod limits;
 mod logs;
 mod member_logs;

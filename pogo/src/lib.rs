@@ -64,6 +64,9 @@ pub use pogo_membership_libp2p as libp2p;
 /// The Redis backend: configuration and the fencing token epoch.
 #[cfg(feature = "redis")]
 pub use pogo_membership_redis as redis;
+/// Jobs that run once per due time in the cluster.
+#[cfg(feature = "schedule")]
+pub use pogo_schedule as schedule;
 
 /// The in-memory backend, which lets tests inject partitions, outages and evictions.
 ///

@@ -55,8 +55,7 @@ impl AgentMetrics {
 fn register_schedules(registry: &MetricsRegistry, schedules: &ScheduleMetrics) {
     let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
     let tally = schedules.read();
-    let outcomes = [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)];
-    let series = outcomes.map(|(outcome, count)| ([outcome], count));
+    let series = schedules.outcomes().map(|(outcome, count)| ([outcome], count));
     registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);
     let help = "Delay between the scheduled and actual start of a run.";
     registry.add_histogram("pogo_schedule_delay_seconds", help, &tally.delays);

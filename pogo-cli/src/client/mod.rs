@@ -10,6 +10,7 @@ mod colour;
 mod connection;
 mod display;
 mod events;
+mod jobs;
 mod logs;
 mod members;
 mod options;
@@ -32,6 +33,7 @@ use pogo::{
 use serde::Serialize;
 
 pub(crate) use self::connection::Connection;
+pub use self::jobs::TriggerArgs;
 pub use self::options::{
     ApplyArgs, ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target,
     When,
@@ -93,6 +95,9 @@ pub enum ClientError {
     /// The child failed, or the agent exited, while the command was waiting.
     #[error("{0}")]
     Ended(String),
+    /// An argument is missing or invalid.
+    #[error("{0}")]
+    Usage(String),
     /// The `--http` address is invalid.
     #[error("--http: {address:?} is not a valid address: use HOST:PORT, such as 127.0.0.1:7900")]
     Address {
@@ -145,6 +150,7 @@ impl ClientError {
             self,
             Self::Address { .. }
                 | Self::Token(_)
+                | Self::Usage(_)
                 | Self::Id(_)
                 | Self::Name(_)
                 | Self::Spec(_)
@@ -229,6 +235,8 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
         C::Call { id, request, within, target } => {
             call::request(&Client::of(&target)?, &id, request, within).await
         }
+        C::History { id, target } => jobs::history(&Client::of(&target)?, &id).await,
+        C::Trigger(args) => jobs::trigger(&args).await,
         C::Explain { id, target } => children::explain(&Client::of(&target)?, &id).await,
         C::Cordon { member, target } => {
             members::change(&Client::of(&target)?, &member, "cordon").await

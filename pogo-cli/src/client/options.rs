@@ -153,6 +153,16 @@ pub enum ClientCommand {
         #[command(flatten)]
         target: Target,
     },
+    /// Shows the last 20 outcomes of a scheduled job, and the output of its latest failure
+    History {
+        /// Child id
+        id: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Runs a scheduled job now, under its overlap policy
+    Trigger(super::TriggerArgs),
     /// Explains a child's placement and shows its recent history
     Explain {
         /// Child id

@@ -40,6 +40,8 @@ features! {
     Rejections => "rejections",
     /// Children stay in their declared set, and an older list cannot undo a newer one.
     Sets => "sets",
+    /// Scheduled jobs can be triggered, and accept `@every`, `CRON_TZ=` and steps such as `0/5`.
+    ExtendedSchedules => "extended-schedules",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
 }

@@ -93,6 +93,13 @@ pub enum Input {
     },
     /// The response to [`super::Output::ReadContact`].
     Contact(Contact),
+    /// Raises or lowers a signal of this member.
+    Signal {
+        /// The signal.
+        signal: super::Signal,
+        /// Whether the signal is raised from now on.
+        is_raised: bool,
+    },
     /// Stops every local child and leaves the cluster.
     Shutdown,
     /// A run reports how it uses its state. A driver need not send this input.

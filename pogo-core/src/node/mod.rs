@@ -24,6 +24,7 @@
 //! | `requests` | User requests |
 //! | `sets` | Declared sets and their revisions |
 //! | `session` | Communication with the backend |
+//! | `signals` | Notifications for children |
 //! | `garbage_collection` | Removal of ended children's records |
 //! | `snapshot` | Snapshot format and restore rules |
 //! | `wire` | Record keys and formats |
@@ -46,6 +47,7 @@ mod requests;
 mod runs;
 mod session;
 pub(crate) mod sets;
+mod signals;
 #[cfg(feature = "runtime")]
 pub(crate) mod snapshot;
 mod status_json;
@@ -84,6 +86,7 @@ pub use self::{
         Terminated,
     },
     requests::Inspect,
+    signals::Signal,
 };
 #[doc(hidden)]
 pub use self::{requests::ListRequest, wire::Declaration};
@@ -112,6 +115,8 @@ pub struct Node {
     rejections: OwnRejections,
     balancer: Balancer,
     publisher: Publisher,
+    /// The signals that this member has raised, oldest first.
+    signals: Vec<Signal>,
     outbox: Outbox,
     requests: Requests,
     departure: Departure,
@@ -155,6 +160,7 @@ impl Node {
             rejections: OwnRejections::new(),
             balancer: Balancer::default(),
             publisher: Publisher::default(),
+            signals: Vec::new(),
             outbox: Outbox::default(),
             requests: Requests::default(),
             departure: Departure::default(),
@@ -180,6 +186,7 @@ impl Node {
         match input {
             Input::Timeout => {}
             Input::Joined { me, capabilities } => self.on_joined(me, capabilities),
+            Input::Signal { signal, is_raised } => self.on_signal(signal, is_raised),
             Input::NameTaken => self.on_name_taken(),
             Input::RejoinFailed(reason) => self.on_rejoin_failed(reason),
             Input::Membership(event) => self.on_membership(event),

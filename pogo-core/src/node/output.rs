@@ -31,6 +31,8 @@ pub enum Output {
     /// Rejoin with the same boot id because the session has ended, then send
     /// [`super::Input::Joined`].
     Rejoin,
+    /// A member has raised or lowered one of the [signals](super::Inspect::signals).
+    SignalsChanged,
     /// Run a child; exactly one `ChildExited` follows for this run.
     StartChild(StartChild),
     /// Stop a run that was started and has not exited.

@@ -34,7 +34,7 @@ use crate::{
     membership::{Answer, Capabilities, Event, Presence},
     node::{
         ChildInfo, DrainReport, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply,
-        Request, StartChild,
+        Request, Signal, StartChild,
     },
     spec::ChildSpec,
     time::{Clock, Now, Timestamp},
@@ -67,6 +67,10 @@ pub(super) enum Command {
     Subscribe(Option<SharedFilter>, oneshot::Sender<Subscription>),
     /// Watches the status of one child.
     Watch(ChildId, oneshot::Sender<watch::Receiver<Option<ChildInfo>>>),
+    /// Raises (`true`) or lowers a signal.
+    Signal(Signal, bool),
+    /// Watches the signals of all members.
+    WatchSignals(oneshot::Sender<watch::Receiver<Vec<Signal>>>),
     /// Opens a stream to the named member, if it exists.
     Connect(MemberName, oneshot::Sender<Option<PendingStream>>),
     /// Shuts the supervisor down.
@@ -100,6 +104,8 @@ pub(super) struct Inbox {
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
     direct: DirectRequests,
+    /// The channel to the runs that watch signals. It is created on first use.
+    signals: Option<watch::Sender<Vec<Signal>>>,
 }
 
 impl Inbox {
@@ -109,6 +115,7 @@ impl Inbox {
             replies: BTreeMap::new(),
             last: RequestId::new(0),
             direct: DirectRequests::NONE,
+            signals: None,
         }
     }
 }
@@ -262,6 +269,10 @@ impl Driver {
             Command::Backend(request, reply) => {
                 self.sessions.request(self.inbox.direct.begin(&request, reply), request);
             }
+            Command::Signal(signal, is_raised) => {
+                return self.handle(Input::Signal { signal, is_raised });
+            }
+            Command::WatchSignals(reply) => drop(reply.send(self.refresh_signals())),
             Command::Read(look) => look(self.node.inspect()),
             // Send errors below are ignored: the caller is no longer waiting.
             Command::Members(reply) => {
@@ -287,6 +298,14 @@ impl Driver {
             }
         }
         false
+    }
+
+    /// Passes the current signals to their watchers, and returns a new watcher.
+    fn refresh_signals(&mut self) -> watch::Receiver<Vec<Signal>> {
+        let sender = self.inbox.signals.get_or_insert_default();
+        let signals = self.node.inspect().signals();
+        sender.send_if_modified(|known| std::mem::replace(known, signals) != *known);
+        sender.subscribe()
     }
 
     fn stop_deadline(&self, spec: &ChildSpec) -> Option<StopDeadline> {
@@ -362,6 +381,7 @@ impl Driver {
                 return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
+            Output::SignalsChanged => drop(self.refresh_signals()),
             Output::Rejoin => self.sessions.rejoin(),
             Output::StartChild(start) => self.start_child(start),
             Output::StopChild { run, reason, shutdown, .. } => {

@@ -40,6 +40,7 @@ mod registry;
 mod run;
 mod runs;
 mod session;
+mod signals;
 mod simulated_pause;
 mod snapshot;
 mod stop_deadline;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CommandError, Missed, Overlap, schedule::ScheduleOptions};
+use super::{CommandError, Missed, Overlap, schedule};
 
 /// The validated arguments of a `command` child: the program and how to run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,18 +40,6 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Returns the schedule settings, or `None` for a program that runs continuously.
-    pub(super) fn plan(&self) -> Option<ScheduleOptions> {
-        Some(ScheduleOptions {
-            schedule: self.schedule.clone()?,
-            timezone: self.timezone.clone(),
-            missed: self.missed.unwrap_or_default(),
-            overlap: self.overlap.unwrap_or_default(),
-            time_limit: self.time_limit.clone(),
-            retry: self.retry.unwrap_or_default(),
-        })
-    }
-
     /// Returns the name of a setting that requires `schedule` but was given without it.
     fn stray(&self) -> Option<&'static str> {
         let given = [
@@ -74,9 +62,7 @@ impl TryFrom<Settings> for Program {
         if let Some(setting) = settings.stray() {
             return Err(CommandError::Stray(setting));
         }
-        if let Some(plan) = settings.plan() {
-            plan.check().map_err(CommandError::Schedule)?;
-        }
+        schedule::parse(&settings).map_err(CommandError::Schedule)?;
         if let Some(dir) = settings.dir.as_ref().filter(|dir| !Path::new(dir).is_absolute()) {
             return Err(CommandError::Folder(dir.clone()));
         }

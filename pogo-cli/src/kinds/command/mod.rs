@@ -13,7 +13,6 @@ mod cgroup;
 mod continuous;
 #[cfg(target_os = "linux")]
 mod control_socket;
-mod cron;
 mod environment;
 mod error;
 #[cfg(target_os = "linux")]
@@ -31,7 +30,7 @@ mod reexec;
 #[cfg(target_os = "linux")]
 mod run_lock;
 mod schedule;
-mod schedule_state;
+mod schedule_metrics;
 #[cfg(target_os = "linux")]
 mod shim;
 #[cfg(target_os = "linux")]
@@ -42,6 +41,7 @@ mod watchdog;
 
 use std::path::Path;
 
+pub use pogo::schedule::{Missed, Overlap, ScheduleState};
 use pogo::{Child, ChildContext, ChildError, Exit, Only, http::Output};
 
 pub(crate) use self::output_capture::OUTPUT;
@@ -49,13 +49,13 @@ pub(crate) use self::output_capture::OUTPUT;
 use self::process::Process;
 #[cfg(not(target_os = "linux"))]
 use self::process_portable::Process;
+pub(crate) use self::schedule::next_due_times;
 pub use self::{
     args::Program,
     error::CommandError,
     policy::AllowedPrograms,
     reexec::run_helper,
-    schedule::{Missed, Overlap, ScheduleMetrics, Tally},
-    schedule_state::ScheduleState,
+    schedule_metrics::{ScheduleMetrics, Tally},
 };
 use self::{
     args::Settings,
@@ -63,7 +63,6 @@ use self::{
     environment::set_environment,
     error::DeadlineExpired,
     policy::find,
-    schedule::Scheduler,
 };
 
 #[doc(hidden)]
@@ -126,9 +125,8 @@ impl Child for Command {
     async fn run(&self, program: Program, cx: ChildContext<ScheduleState>) -> Exit {
         self.accepts(&program)?;
         let Program(settings) = program;
-        if let Some(plan) = &settings.plan() {
-            let (output, punctuality) = (&self.output, &self.punctuality);
-            return Scheduler { settings: &settings, plan, output, punctuality, cx }.run().await;
+        if let Some(schedule) = schedule::parse(&settings)? {
+            return schedule::run(self, schedule, &settings, &cx).await;
         }
         continuous::run(&settings, &self.output, &cx).await
     }

@@ -68,6 +68,10 @@ impl Node {
                 }
                 self.children.revisit(&id);
             }
+            OwnedKey::Signals => {
+                let signals = update.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
+                self.on_member_signals(by, signals.unwrap_or_default());
+            }
             OwnedKey::View => {
                 let view: Option<ViewRecord> =
                     update.value.as_ref().map(|bytes| from_packed(bytes)).transpose()?;
@@ -233,6 +237,9 @@ impl Node {
         }
         if gone.owned(boot, &OwnedKey::Failures.to_key()) {
             self.on_member_failures(boot, FailuresRecord::default());
+        }
+        if gone.owned(boot, &OwnedKey::Signals.to_key()) {
+            self.on_member_signals(boot, Vec::new());
         }
         if has_view && gone.owned(boot, &OwnedKey::View.to_key()) {
             self.on_member_view(boot, None);

@@ -42,6 +42,8 @@ pub(in crate::node) struct Member {
     pub(super) wants: BTreeSet<ChildId>,
     /// The children that the member cannot run (R31).
     pub(super) rejected: BTreeSet<ChildId>,
+    /// The signals that the member has raised.
+    pub(in crate::node) signals: Vec<crate::node::Signal>,
 }
 
 impl Member {
@@ -56,6 +58,7 @@ impl Member {
             view: None,
             wants: BTreeSet::new(),
             rejected: BTreeSet::new(),
+            signals: Vec::new(),
         }
     }
 
@@ -185,7 +188,7 @@ impl Members {
         self.by_boot.get(&boot)
     }
 
-    pub(super) fn get_mut(&mut self, boot: BootId) -> Option<&mut Member> {
+    pub(in crate::node) fn get_mut(&mut self, boot: BootId) -> Option<&mut Member> {
         self.by_boot.get_mut(&boot)
     }
 

@@ -182,6 +182,9 @@ impl Node {
         if self.own_failures().is_some() {
             self.publisher.failures_changed();
         }
+        if !self.signals.is_empty() {
+            self.publisher.signals_changed();
+        }
         self.begin_settling();
         self.try_settle();
         self.losses.reset_agreement();

@@ -57,6 +57,10 @@ impl Publisher {
         self.dirty.insert(OwnedKey::Failures);
     }
 
+    pub(in crate::node) fn signals_changed(&mut self) {
+        self.dirty.insert(OwnedKey::Signals);
+    }
+
     const fn set_status(&mut self, status: MemberStatus) {
         self.status = Some(status);
     }
@@ -148,6 +152,7 @@ impl Node {
             OwnedKey::Rejection(id) => {
                 to_packed(&self.children.get(id)?.rejection_by(self.boot)?).ok()
             }
+            OwnedKey::Signals => to_json(&self.published_signals()?).ok(),
             OwnedKey::View => to_packed(&self.members.view(self.session.cordons)).ok(),
             OwnedKey::Want(id) => self
                 .children

@@ -11,7 +11,7 @@ pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
 pub(crate) use self::restore_plan::{RestorePlan, Stored};
 use super::{
     Inspect, StartChildError,
-    wire::{EPOCH_KEY, SpecRecord, member_key, spec_key, state_key},
+    wire::{EPOCH_KEY, SpecRecord, StateRecord, member_key, spec_key, state_key},
 };
 use crate::{
     id::{BootId, ChildId, MemberName},
@@ -61,6 +61,11 @@ impl SavedChild {
 
 fn is_runnable(spec: &Record) -> bool {
     spec.value.is_some() && spec.stamp.stage == Stage::Live
+}
+
+/// Returns the JSON in a state record, or `None` for a tombstone.
+pub(crate) fn state_json(record: &Record) -> Option<bytes::Bytes> {
+    Some(StateRecord::unpack(record.value.as_ref()?).ok()?.state)
 }
 
 /// Returns the key of a member's cordon record.

@@ -26,6 +26,7 @@ mod replaced_members;
 mod requests;
 #[cfg(feature = "runtime")]
 mod sets;
+mod signals;
 mod starting;
 mod stopping;
 mod suspension;
@@ -243,7 +244,10 @@ impl TestNode {
                     self.contact_reads += 1;
                     self.node.handle(self.now, Input::Contact(self.contact.clone()));
                 }
-                Output::Rejoin | Output::ProbeAll(_) | Output::Absorb { .. } => {}
+                Output::Rejoin
+                | Output::SignalsChanged
+                | Output::ProbeAll(_)
+                | Output::Absorb { .. } => {}
             }
         }
     }

@@ -120,6 +120,8 @@ pub(super) enum OwnedKey {
     Report(ChildId),
     /// `u/<id>`: the reason why the member is unable to run a child (R31).
     Rejection(ChildId),
+    /// `s`: the signals that the member has raised.
+    Signals,
     /// `v`: the member's membership view.
     View,
     /// `w/<id>`: a handover request (R7).
@@ -131,6 +133,7 @@ impl OwnedKey {
         match key.as_str().split_once('/') {
             None if key.as_str() == "f" => Ok(Self::Failures),
             None if key.as_str() == "m" => Ok(Self::Metadata),
+            None if key.as_str() == "s" => Ok(Self::Signals),
             None if key.as_str() == "v" => Ok(Self::View),
             Some(("r", id)) => Ok(Self::Report(id.parse()?)),
             Some(("u", id)) => Ok(Self::Rejection(id.parse()?)),
@@ -151,6 +154,7 @@ impl OwnedKey {
             Self::Metadata => Key::new("m"),
             Self::Report(id) => Key::joined("r/", id.as_str()),
             Self::Rejection(id) => Key::joined("u/", id.as_str()),
+            Self::Signals => Key::new("s"),
             Self::View => Key::new("v"),
             Self::Want(id) => Key::joined("w/", id.as_str()),
         }

@@ -2,12 +2,27 @@
 
 use super::{SnapshotError, batches};
 use crate::{
+    id::ChildId,
     membership::{Guarantee, TokenEpoch},
-    node::snapshot::{ClusterSnapshot, SavedChild, cordon_key, epoch_key},
+    node::snapshot::{ClusterSnapshot, SavedChild, cordon_key, epoch_key, state_json},
     runtime::Supervisor,
 };
 
 impl<B> Supervisor<B> {
+    /// Reads the JSON of a child's latest checkpoint or handover. The child need not be running.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped or the read fails. It is not retried.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
+        let [state_key, _] = SavedChild::keys(id);
+        let record = self.get_records(vec![state_key]).await?.pop().flatten();
+        Ok(record.as_ref().and_then(state_json))
+    }
+
     /// Copies this scope's specs, child state, marks of stopped and finished children, sets, cordons and
     /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///

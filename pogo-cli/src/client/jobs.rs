@@ -1,0 +1,150 @@
+//! `pogo history` and `pogo trigger`: the runs of a scheduled job.
+
+use std::{
+    io::{self, Write as _},
+    time::Duration,
+};
+
+use humantime::{format_duration, format_rfc3339_seconds};
+use hyper::Method;
+use pogo::schedule::{Failure, History, Outcome, RunRecord};
+use tokio::time::{sleep, timeout};
+
+use super::{Answered, Client, ClientError, Target, children::path_of, table::table};
+use crate::text::{duration, printable};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The arguments of `pogo trigger`.
+#[derive(Debug, Clone, clap::Args)]
+#[command(override_usage = "pogo trigger [OPTIONS] <ID>")]
+pub struct TriggerArgs {
+    /// Child id
+    #[arg(required_unless_present = "wait")]
+    id: Option<String>,
+    /// Waits for the outcome, with an optional timeout. Exits with 1 unless the run succeeds
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "")]
+    wait: Option<String>,
+    /// Connection and output options
+    #[command(flatten)]
+    target: Target,
+}
+
+impl TriggerArgs {
+    /// Returns the id and the timeout. In `--wait ID`, clap takes the id for the option's value.
+    fn id_and_wait(&self) -> Result<(&str, Option<Duration>), String> {
+        match (self.id.as_deref(), self.wait.as_deref()) {
+            (None, None | Some("")) => {
+                Err("the child id is missing: use `pogo trigger ID --wait`".to_owned())
+            }
+            (Some(id), None) => Ok((id, None)),
+            (Some(id), Some("")) | (None, Some(id)) => Ok((id, Some(Duration::MAX))),
+            (Some(id), Some(limit)) => {
+                Ok((id, Some(duration(limit).map_err(|it| format!("--wait: {it}"))?)))
+            }
+        }
+    }
+}
+
+pub(super) async fn history(client: &Client, id: &str) -> Result<Answered, ClientError> {
+    client.show(&fetch(client, id).await?, |history| {
+        if history.runs.is_empty() {
+            return format!("{} has not run yet\n", printable(id));
+        }
+        let rows: Vec<_> = history.runs.iter().map(row).collect();
+        let failure = history.last_failure.as_ref().map(|failure| {
+            let due = format_rfc3339_seconds(failure.run.due);
+            format!("\nLatest failure (due {due}): {}\n{}", summary(&failure.run), output(failure))
+        });
+        table(["DUE", "OUTCOME", "TOOK", "MEMBER", "DETAILS"], &rows) + &failure.unwrap_or_default()
+    })?;
+    Ok(Answered::Done)
+}
+
+pub(super) async fn trigger(args: &TriggerArgs) -> Result<Answered, ClientError> {
+    let (id, wait) = args.id_and_wait().map_err(ClientError::Usage)?;
+    let client = Client::of(&args.target)?;
+    let path = format!("{}/trigger", path_of(id)?);
+    let mut run: RunRecord = client.agent.request(Method::POST, &path, None).await?;
+    let mut lines = String::new();
+    if let Some(limit) = wait {
+        run = timeout(limit, wait_for_outcome(&client, id, run)).await.map_err(|_elapsed| {
+            ClientError::TooLate(format!(
+                "the run of {id:?} has not ended after {limit:?} and continues: see `pogo history`"
+            ))
+        })??;
+        let failure = fetch(&client, id).await.ok().and_then(|history| history.last_failure);
+        lines.extend(failure.iter().filter(|failure| failure.run == run).map(output));
+    }
+    client.show(&run, |run| format!("{}: {}\n{lines}", printable(id), summary(run)))?;
+    // Without `--wait`, the exit code must not depend on how quickly the run fails.
+    let is_success = if wait.is_some() {
+        run.outcome == Outcome::Succeeded
+    } else {
+        run.outcome != Outcome::Skipped
+    };
+    Ok(if is_success { Answered::Done } else { Answered::Refused })
+}
+
+async fn wait_for_outcome(
+    client: &Client,
+    id: &str,
+    mut run: RunRecord,
+) -> Result<RunRecord, ClientError> {
+    let mut shown = None;
+    while !run.outcome.is_final() {
+        if !client.json && shown.replace(run.outcome) != Some(run.outcome) {
+            drop(writeln!(io::stderr(), "{}: {}", printable(id), summary(&run)));
+        }
+        sleep(POLL_INTERVAL).await;
+        let runs = match fetch(client, id).await {
+            Err(ClientError::Refused { code, .. }) if code == "unavailable" => continue,
+            // The state is briefly absent after a handover.
+            Ok(history) if history.runs.is_empty() => continue,
+            result => result?.runs,
+        };
+        run = runs.into_iter().find(|it| it.trigger == run.trigger).ok_or_else(|| {
+            ClientError::Ended(format!(
+                "the outcome is unknown: the run has left the history of {id:?}"
+            ))
+        })?;
+    }
+    Ok(run)
+}
+
+async fn fetch(client: &Client, id: &str) -> Result<History, ClientError> {
+    client.agent.request(Method::GET, &format!("{}/runs", path_of(id)?), None).await
+}
+
+fn row(run: &RunRecord) -> [String; 5] {
+    let details = [
+        run.trigger.as_ref().map(|_| "triggered".to_owned()),
+        run.reason.clone(),
+        run.last_due
+            .map(|last| format!("{} due times until {}", run.count, format_rfc3339_seconds(last))),
+        run.began.and(run.delayed.as_ref()).map(|reason| format!("delayed: {reason}")),
+    ];
+    [
+        format_rfc3339_seconds(run.due).to_string(),
+        run.outcome.to_string(),
+        took(run).unwrap_or_default(),
+        run.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        details.into_iter().flatten().collect::<Vec<_>>().join("; "),
+    ]
+}
+
+fn took(run: &RunRecord) -> Option<String> {
+    run.took_ms.map(|millis| format_duration(Duration::from_millis(millis)).to_string())
+}
+
+/// Describes a run in one line, such as "failed on a after 2s: exit status: 1".
+fn summary(run: &RunRecord) -> String {
+    let member = run.member.as_ref().map(|it| format!(" on {it}")).unwrap_or_default();
+    let took = took(run).map(|it| format!(" after {it}")).unwrap_or_default();
+    let reason = run.reason.as_ref().map(|it| format!(": {it}")).unwrap_or_default();
+    printable(&format!("{}{member}{took}{reason}", run.outcome))
+}
+
+fn output(failure: &Failure) -> String {
+    failure.output.iter().map(|line| ["  ", &printable(line), "\n"].concat()).collect()
+}

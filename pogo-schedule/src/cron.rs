@@ -1,0 +1,272 @@
+//! Computes due times from an expression and a time zone.
+//!
+//! If daylight saving time skips a fixed time, the run is due at the next valid time. If it repeats
+//! a fixed time, the run is due once. Interval schedules such as `*/10 * * * *` follow elapsed
+//! time.
+
+use std::time::{Duration, SystemTime};
+
+use croner::{
+    Cron,
+    parser::{CronParser, FixedTimeRule, Year},
+};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
+
+use crate::record::rfc3339;
+
+const MAX_INTERVAL_SECONDS: u64 = 366 * 24 * 60 * 60;
+
+/// A parsed expression with its time zone.
+#[derive(Clone)]
+pub(crate) struct CronSchedule {
+    rule: Rule,
+    zone: TimeZone,
+    /// Whether the expression looks like one for Quartz, which would select other weekdays.
+    pub(crate) is_ambiguous: bool,
+}
+
+#[derive(Clone)]
+enum Rule {
+    Cron(Box<Cron>),
+    /// Multiples of this many seconds since the Unix epoch.
+    Every(u64),
+}
+
+impl CronSchedule {
+    /// Parses an expression. The time zone defaults to UTC, so that all members agree.
+    pub(crate) fn new(schedule: &str, zone: Option<&str>) -> Result<Self, String> {
+        let mut fields: Vec<_> = schedule.split_whitespace().collect();
+        let zone = take_zone(&mut fields, zone)?;
+        let rule = match fields.as_slice() {
+            [first, rest @ ..] if first.eq_ignore_ascii_case("@every") => parse_interval(rest),
+            fields => parse_cron(fields),
+        };
+        let rule = rule.map_err(|error| {
+            format!("invalid schedule {schedule:?} ({error}): use a form such as \"0 3 * * *\" or \"@every 90s\"")
+        })?;
+        let parsed = Self { rule, zone, is_ambiguous: differs_in_quartz(&fields) };
+        if parsed.after(SystemTime::UNIX_EPOCH).is_none() {
+            return Err(format!("schedule {schedule:?} is never due: check its day and month"));
+        }
+        Ok(parsed)
+    }
+
+    /// Returns the first due time after `time`.
+    pub(crate) fn after(&self, time: SystemTime) -> Option<SystemTime> {
+        match &self.rule {
+            Rule::Cron(cron) => {
+                let next = cron.find_next_occurrence(&self.local(time)?, false).ok()?;
+                SystemTime::try_from(next.timestamp()).ok()
+            }
+            Rule::Every(seconds) => self.before(time)?.checked_add(Duration::from_secs(*seconds)),
+        }
+    }
+
+    /// Returns the last due time at or before `time`.
+    pub(crate) fn before(&self, time: SystemTime) -> Option<SystemTime> {
+        match &self.rule {
+            Rule::Cron(cron) => {
+                let last = cron.find_previous_occurrence(&self.local(time)?, true).ok()?;
+                SystemTime::try_from(last.timestamp()).ok()
+            }
+            Rule::Every(seconds) => round_down(time, *seconds),
+        }
+    }
+
+    /// Iterates over the due times after `time`.
+    pub(crate) fn all_after(&self, time: SystemTime) -> impl Iterator<Item = SystemTime> {
+        std::iter::successors(self.after(time), |due| self.after(*due))
+    }
+
+    /// Formats a time in the schedule's time zone.
+    pub(crate) fn show(&self, time: SystemTime) -> String {
+        let local = self.local(time).map(|it| it.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string());
+        local.unwrap_or_else(|| rfc3339(time))
+    }
+
+    /// Converts a time to the schedule's time zone, at cron's resolution of one second.
+    fn local(&self, time: SystemTime) -> Option<ZonedDateTime> {
+        Some(Timestamp::try_from(round_down(time, 1)?).ok()?.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+fn round_down(time: SystemTime, step_seconds: u64) -> Option<SystemTime> {
+    let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+    Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds - seconds % step_seconds))
+}
+
+/// Removes a leading `CRON_TZ=` or `TZ=` field, and returns the schedule's time zone.
+fn take_zone(fields: &mut Vec<&str>, setting: Option<&str>) -> Result<TimeZone, String> {
+    let mut name = setting.unwrap_or("UTC");
+    if let Some(("CRON_TZ" | "TZ", inline)) =
+        fields.first().copied().and_then(|it| it.split_once('='))
+    {
+        let inline = inline.trim_matches(['"', '\'']);
+        if setting.is_some_and(|it| !it.eq_ignore_ascii_case(inline)) {
+            return Err(format!(
+                "the schedule has two time zones, {inline:?} and {name:?}: remove one"
+            ));
+        }
+        name = inline;
+        fields.remove(0);
+    }
+    TimeZone::get(name).map_err(|_unknown| {
+        format!("unknown time zone {name:?}: use a name such as \"Europe/Berlin\"")
+    })
+}
+
+fn parse_interval(words: &[&str]) -> Result<Rule, String> {
+    let interval = humantime::parse_duration(&words.join(" ")).map_err(|it| it.to_string())?;
+    if interval.subsec_nanos() > 0 || !(1..=MAX_INTERVAL_SECONDS).contains(&interval.as_secs()) {
+        return Err("the interval must be whole seconds between 1s and 366d".to_owned());
+    }
+    Ok(Rule::Every(interval.as_secs()))
+}
+
+fn parse_cron(fields: &[&str]) -> Result<Rule, String> {
+    // In Vixie cron, one matching day field is enough only if neither begins with `*`.
+    let needs_both_days =
+        matches!(fields, [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
+    let parser = CronParser::builder()
+        .year(Year::Disallowed)
+        .fixed_time_rule(FixedTimeRule::NoWildcard)
+        .sloppy_ranges(true)
+        .dom_and_dow(needs_both_days)
+        .build();
+    let cron = parser.parse(&fields.join(" ")).map_err(|error| error.to_string())?;
+    Ok(Rule::Cron(Box::new(cron)))
+}
+
+/// Returns whether an expression looks like Quartz and depends on how weekdays are numbered.
+///
+/// Other dialects have adopted seconds, `?`, `L` and `#` with cron's numbering, so one of these
+/// traits alone does not indicate Quartz.
+fn differs_in_quartz(fields: &[&str]) -> bool {
+    let [_, _, .., day, _, weekday] = fields else { return false };
+    let traits = [fields.len() == 6, *day == "?", weekday.contains(['L', 'l', '#'])];
+    let depends_on_numbering = weekday.split(',').any(|entry| {
+        let days = entry.split(['/', '#']).next().unwrap_or_default();
+        // `MON/2` ends on Saturday in Quartz, and on Sunday here.
+        let is_open_range = entry.contains('/') && !days.contains(['*', '-']);
+        is_open_range
+            || days.eq_ignore_ascii_case("L")
+            || days.contains(|it: char| it.is_ascii_digit())
+    });
+    depends_on_numbering && traits.into_iter().filter(|it| *it).count() >= 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn time(text: &str) -> SystemTime {
+        humantime::parse_rfc3339(text).unwrap()
+    }
+
+    #[test]
+    fn due_times_are_shown_in_their_time_zone() {
+        let table = CronSchedule::new("0 3 * * *", Some("Europe/Berlin")).unwrap();
+        let next = table.after(time("2026-12-20T11:00:00Z")).unwrap();
+        assert_eq!(table.show(next), "2026-12-21T03:00:00+01:00");
+    }
+
+    /// Returns the first `count` due times after `after`, in UTC.
+    fn dues(schedule: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
+        let table = CronSchedule::new(schedule, Some(zone)).unwrap();
+        let first = table.after(time(after));
+        let all = std::iter::successors(first, |last| table.after(*last)).take(count);
+        all.map(|due| humantime::format_rfc3339(due).to_string()).collect()
+    }
+
+    #[test]
+    fn day_of_23_hours_has_each_daily_time_once() {
+        // Clocks jump from 02:00 to 03:00.
+        let berlin = |schedule| dues(schedule, "Europe/Berlin", "2026-03-28T12:00:00Z", 2);
+        assert_eq!(berlin("30 2 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]);
+        assert_eq!(berlin("0 3 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T01:00:00Z"]);
+    }
+
+    #[test]
+    fn day_of_25_hours_has_each_daily_time_once() {
+        // Clocks go back from 03:00 to 02:00.
+        let berlin = |schedule| dues(schedule, "Europe/Berlin", "2026-10-24T12:00:00Z", 2);
+        assert_eq!(berlin("30 2 * * *"), ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]);
+        assert_eq!(berlin("0 3 * * *"), ["2026-10-25T02:00:00Z", "2026-10-26T02:00:00Z"]);
+    }
+
+    #[test]
+    fn intervals_follow_elapsed_time() {
+        let hours = dues("0 * * * *", "Europe/Berlin", "2026-10-24T23:30:00Z", 4);
+        let wanted = ["2026-10-25T00:00:00Z", "2026-10-25T01:00:00Z", "2026-10-25T02:00:00Z"];
+        assert_eq!(hours[..3], wanted);
+        let seconds = dues("* * * * * *", "UTC", "2026-01-01T00:00:00Z", 2);
+        assert_eq!(seconds, ["2026-01-01T00:00:01Z", "2026-01-01T00:00:02Z"]);
+    }
+
+    #[test]
+    fn last_due_time_is_found_from_any_moment() {
+        let table = CronSchedule::new("0 3 * * *", None).unwrap();
+        let before = |at| humantime::format_rfc3339(table.before(time(at)).unwrap()).to_string();
+        assert_eq!(before("2026-06-02T03:00:00Z"), "2026-06-02T03:00:00Z");
+        assert_eq!(before("2026-06-02T02:59:59.5Z"), "2026-06-01T03:00:00Z");
+    }
+
+    #[test]
+    fn invalid_schedule_is_rejected_with_an_example() {
+        for (schedule, zone, said) in [
+            ("soon", None, "0 3 * * *"),
+            ("61 * * * *", None, "invalid schedule"),
+            ("0 0 30 2 *", None, "never due"),
+            ("@every 90", None, "@every 90s"),
+            ("@every 0s", None, "between 1s"),
+            ("@every 1500ms", None, "whole seconds"),
+            ("0/0 * * * *", None, "invalid schedule"),
+            ("CRON_TZ=UTC", None, "invalid schedule"),
+            ("CRON_TZ=UTC @daily", Some("Asia/Tokyo"), "two time zones"),
+            ("@daily", Some("Berlin"), "Europe/Berlin"),
+        ] {
+            let error = CronSchedule::new(schedule, zone).err().unwrap();
+            assert!(error.contains(said), "{schedule}: {error}");
+        }
+        assert!(CronSchedule::new("@daily", Some("Europe/Berlin")).is_ok());
+    }
+
+    #[test]
+    fn usual_forms_have_their_usual_meaning() {
+        for (schedule, expected) in [
+            ("0 3 */1 * 0", ["2026-06-07T03:00", "2026-06-14T03:00"]),
+            ("0 0 3 */1 * 0", ["2026-06-07T03:00", "2026-06-14T03:00"]),
+            ("0 3 1 * */1", ["2026-07-01T03:00", "2026-08-01T03:00"]),
+            ("0 0 1-7 * */7", ["2026-06-07T00:00", "2026-07-05T00:00"]),
+            ("0 0 */2 * 1", ["2026-06-15T00:00", "2026-06-29T00:00"]),
+            ("0 0 3 * 5", ["2026-06-03T00:00", "2026-06-05T00:00"]),
+            ("0 15 10 ? * FRIL", ["2026-06-26T10:15", "2026-07-31T10:15"]),
+            ("0/5 * * * *", ["2026-06-01T12:05", "2026-06-01T12:10"]),
+            ("@every 90s", ["2026-06-01T12:01:30", "2026-06-01T12:03:00"]),
+            ("@every 1h30m", ["2026-06-01T13:30", "2026-06-01T15:00"]),
+            ("CRON_TZ=Asia/Tokyo @daily", ["2026-06-02T00:00:00+09:00", "2026-06-03T00:00"]),
+        ] {
+            let cron = CronSchedule::new(schedule, None).unwrap();
+            let mut due = time("2026-06-01T12:00:00Z");
+            for expected in expected {
+                due = cron.after(due).unwrap();
+                assert!(cron.show(due).starts_with(expected), "{schedule}: {}", cron.show(due));
+            }
+        }
+    }
+
+    #[test]
+    fn numbered_weekdays_in_quartz_forms_are_ambiguous() {
+        let is_ambiguous = |schedule| CronSchedule::new(schedule, None).unwrap().is_ambiguous;
+        for schedule in
+            ["0 0 9 ? * 6L", "0 9 ? * 6L", "0 0 9 ? * 2-6", "0 0 9 * * 6#3", "0 0 9 ? * MON/2"]
+        {
+            assert!(is_ambiguous(schedule), "{schedule}");
+        }
+        for schedule in
+            ["0 0 9 ? * FRI#3", "0 0 9 * * 1-5", "0 0 9 L * ?", "0 9 * * 5L", "0 9 ? * 1"]
+        {
+            assert!(!is_ambiguous(schedule), "{schedule}");
+        }
+    }
+}

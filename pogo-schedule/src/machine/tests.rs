@@ -1,0 +1,260 @@
+//! Tests of the scheduler's decisions. Times are in seconds after a midnight.
+
+use serde_json::json;
+
+use super::*;
+use crate::{Missed, Outcome::*, Overlap};
+
+const DAY: u64 = 86_400;
+const MIDNIGHT: u64 = 20_000 * DAY;
+const GRACE: Duration = Duration::from_secs(40);
+
+fn at(second: u64) -> Now {
+    Now { wall: from_millis((MIDNIGHT + second) * 1_000), mono: Duration::from_secs(second) }
+}
+
+fn second(time: SystemTime) -> u64 {
+    to_millis(time) / 1_000 - MIDNIGHT
+}
+
+fn every(seconds: u64) -> Schedule {
+    Schedule::new(&format!("@every {seconds}s")).unwrap()
+}
+
+/// Starts an instance from the JSON of `state`.
+fn resume<'a>(schedule: &'a Schedule, state: &impl serde::Serialize, now: u64) -> Machine<'a> {
+    let state = serde_json::from_value(json!(state)).unwrap();
+    Machine::resume(schedule, Shutdown::Grace(GRACE), state, at(now))
+}
+
+fn new(schedule: &Schedule) -> Machine<'_> {
+    resume(schedule, &ScheduleState::default(), 0)
+}
+
+impl Machine<'_> {
+    fn prepare_at(&mut self, now: u64) {
+        self.advance(at(now));
+        self.prepare(&"a".parse().unwrap());
+        self.take_checkpoint();
+    }
+
+    /// Launches the next run, and returns its due time.
+    fn start_at(&mut self, now: u64) -> Option<u64> {
+        self.prepare_at(now);
+        self.checkpoint_stored();
+        self.launch().map(second)
+    }
+
+    fn end_at(&mut self, now: u64, end: End) {
+        self.advance(at(now));
+        self.finish(end, Vec::new());
+    }
+
+    /// Completes all runs that are due.
+    fn run_all_at(&mut self, now: u64) -> Vec<u64> {
+        std::iter::from_fn(|| self.start_at(now).inspect(|_| self.end_at(now, End::Completed)))
+            .collect()
+    }
+
+    fn outcomes(&self) -> Vec<(u64, Outcome, u64)> {
+        let runs = self.progress.clone().into_history().runs;
+        runs.iter().rev().map(|run| (second(run.due), run.outcome, run.count)).collect()
+    }
+}
+
+#[test]
+fn run_is_launched_only_when_it_is_due_and_stored() {
+    let schedule = every(60);
+    let mut machine = new(&schedule);
+    assert_eq!(machine.start_at(59), None);
+    assert_eq!(machine.timeout(), Duration::from_secs(1));
+    machine.prepare_at(60);
+    assert_eq!(machine.launch(), None);
+    machine.checkpoint_stored();
+    assert_eq!(machine.launch(), Some(at(60).wall));
+    assert_eq!(machine.launch(), None);
+}
+
+#[test]
+fn slow_catch_up_runs_everything_that_is_owed_even_across_a_move() {
+    for overlap in [Overlap::Skip, Overlap::Wait, Overlap::Kill] {
+        let schedule = every(1).missed(Missed::Skip).overlap(overlap);
+        let mut state = new(&schedule).state();
+        for due in 1..=8 {
+            let now = 3 + 5 * due;
+            let mut machine = resume(&schedule, &state, now);
+            assert_eq!(machine.start_at(now), Some(due), "{overlap:?}");
+            machine.end_at(now + 5, End::Completed);
+            state = machine.state();
+        }
+    }
+}
+
+#[test]
+fn missed_runs_are_caught_up_once_or_skipped() {
+    let schedule = every(60);
+    let state = new(&schedule).state();
+    let mut machine = resume(&schedule, &state, 330);
+    assert_eq!(machine.outcomes(), [(60, Skipped, 4), (300, Delayed, 1)]);
+    assert_eq!(machine.run_all_at(330), [300]);
+    assert_eq!(resume(&every(60).missed(Missed::Skip), &state, 330).outcomes(), [(60, Skipped, 5)]);
+}
+
+#[test]
+fn successor_reports_an_interrupted_run_and_repeats_it_only_with_retry() {
+    for (retry, repeated) in [(false, vec![]), (true, vec![60])] {
+        let schedule = every(60).retry(retry).missed(Missed::Skip);
+        let mut crashed = new(&schedule);
+        crashed.start_at(60);
+        let mut machine = resume(&schedule, &crashed.state(), 90);
+        assert_eq!(machine.events[0].outcome, Interrupted);
+        assert!(machine.problem().unwrap().contains(NO_RESULT));
+        assert_eq!(machine.run_all_at(90), repeated);
+        assert_eq!(resume(&schedule, &machine.state(), 91).events, []);
+    }
+}
+
+#[test]
+fn stop_leaves_a_prepared_run_to_the_successor() {
+    let schedule = every(60);
+    let mut machine = new(&schedule);
+    machine.prepare_at(60);
+    machine.stop("drained");
+    assert_eq!(machine.start_at(60), None);
+    assert_eq!(json!(machine.state())["until"], to_millis(at(60).wall) - 1, "also to 0.1.0");
+    assert_eq!(resume(&schedule, &machine.state(), 61).run_all_at(61), [60]);
+}
+
+#[test]
+fn changed_schedule_keeps_its_history_and_does_not_catch_up() {
+    let (old, changed) = (every(60), every(70).retry(true));
+    let mut machine = new(&old);
+    machine.start_at(60);
+    let mut machine = resume(&changed, &machine.state(), 200);
+    assert_eq!(machine.run_all_at(210), [210]);
+    assert_eq!(machine.outcomes()[0], (60, Interrupted, 1));
+}
+
+#[test]
+fn hung_run_blocks_the_schedule_visibly() {
+    for (overlap, expected) in [
+        (Overlap::Skip, vec![(120, Skipped, 3), (60, Running, 1)]),
+        (Overlap::Wait, vec![(120, Skipped, 2), (60, Running, 1), (240, Delayed, 1)]),
+    ] {
+        let schedule = every(60).overlap(overlap);
+        let mut machine = new(&schedule);
+        machine.start_at(60);
+        assert_eq!(machine.problem(), None);
+        (61..250).for_each(|now| machine.advance(at(now)));
+        assert_eq!(machine.outcomes(), expected);
+        assert!(machine.problem().unwrap().contains("still active"));
+        assert_eq!(json!(machine.status())["next"], schedule.cron.show(at(300).wall));
+        machine.end_at(250, End::Completed);
+        assert_eq!(machine.problem(), None);
+    }
+}
+
+#[test]
+fn store_outage_is_reported_and_follows_the_missed_policy() {
+    for (missed, expected) in [(Missed::RunOnce, vec![240]), (Missed::Skip, vec![])] {
+        let schedule = every(60).missed(missed);
+        let mut machine = new(&schedule);
+        (60..270).for_each(|now| machine.prepare_at(now));
+        assert_eq!(machine.events[0].outcome, Delayed);
+        assert!(machine.events.iter().all(|it| it.reason.as_ref().unwrap().contains("backend")));
+        assert!(machine.problem().unwrap().contains("backend"));
+        machine.checkpoint_stored();
+        assert_eq!(machine.run_all_at(270), expected);
+        assert_eq!(machine.outcomes().iter().map(|it| it.2).sum::<u64>(), 4);
+    }
+}
+
+#[test]
+fn every_way_of_stopping_a_run_grants_the_grace_period() {
+    for (schedule, stops, outcome) in [
+        (every(60).time_limit(Duration::from_secs(60)), false, TimedOut),
+        (every(60).overlap(Overlap::Kill), false, Interrupted),
+        (every(60), true, Interrupted),
+    ] {
+        let mut machine = new(&schedule);
+        machine.start_at(60);
+        assert_eq!(machine.grace_left(), None);
+        machine.advance(at(120));
+        if stops {
+            machine.stop("drained");
+        }
+        assert_eq!(machine.grace_left(), Some(GRACE));
+        machine.advance(at(160));
+        assert_eq!(machine.grace_left(), Some(Duration::ZERO));
+        machine.end_at(160, End::Stopped);
+        assert!(machine.outcomes().contains(&(60, outcome, 1)));
+    }
+}
+
+#[test]
+fn schedule_continues_after_a_clock_error_and_repeats_nothing() {
+    let schedule = Schedule::new("0 * * * *").unwrap();
+    let mut machine = new(&schedule);
+    assert_eq!(machine.run_all_at(3_600), [3_600]);
+    assert_eq!(machine.run_all_at(DAY + 3_700), [DAY + 3_600]);
+    let successor = resume(&schedule, &machine.state(), 3_704);
+    for mut machine in [machine, successor] {
+        let hours: Vec<_> = (0..=26)
+            .flat_map(|hour| machine.run_all_at(hour * 3_600))
+            .map(|due| due / 3_600)
+            .collect();
+        assert_eq!(hours, Vec::from_iter((2..=24).chain([26])));
+    }
+}
+
+#[test]
+fn trigger_follows_the_overlap_policy_and_is_handled_once() {
+    for (overlap, runs, grace) in [
+        (Overlap::Skip, vec![], None),
+        (Overlap::Wait, vec![6], None),
+        (Overlap::Kill, vec![6], Some(GRACE)),
+    ] {
+        let schedule = every(60).overlap(overlap);
+        let mut machine = new(&schedule);
+        machine.trigger(&[1]);
+        assert_eq!(machine.start_at(0), Some(0));
+        machine.advance(at(6));
+        let raised = Vec::from_iter(1..50);
+        machine.trigger(&raised);
+        assert_eq!(machine.grace_left(), grace);
+        let mut machine = resume(&schedule, &machine.state(), 30);
+        assert_eq!(machine.run_all_at(30), runs);
+        machine.trigger(&raised);
+        assert_eq!(machine.run_all_at(60), [60]);
+    }
+}
+
+#[test]
+fn history_is_bounded_and_keeps_the_latest_failure() {
+    let schedule = every(1);
+    let mut machine = new(&schedule);
+    machine.start_at(1);
+    machine.finish(End::Failed("\"\0日".repeat(999)), vec!["disk full".to_owned()]);
+    pogo_core::spec::Finding::new(&machine.status()).unwrap();
+    (2..=30).for_each(|now| assert_eq!(machine.run_all_at(now), [now]));
+    assert_eq!(machine.problem(), None);
+    let history = machine.progress.history;
+    assert_eq!((history.runs.len(), history.totals), (20, [(Succeeded, 29), (Failed, 1)].into()));
+    assert_eq!(history.last_failure.unwrap().output, ["disk full"]);
+}
+
+#[test]
+fn state_is_exchanged_with_0_1_0() {
+    let old = |due: u64, last: u64, outcome: &str| {
+        let (due, last) = (to_millis(at(due).wall), crate::record::rfc3339(at(last).wall));
+        json!({"schedule": "* * * * * Some(\"UTC\")", "until": due, "begun": due,
+            "last": {"due": last, "began": last, "took_ms": 0, "outcome": outcome}})
+    };
+    let schedule = Schedule::lenient("* * * * *", Some("UTC")).unwrap();
+    let mut machine = resume(&schedule, &old(120, 60, "ok"), 181);
+    machine.start_at(181);
+    assert_eq!(machine.outcomes(), [(60, Succeeded, 1), (120, Interrupted, 1), (180, Running, 1)]);
+    let mut written = json!(machine.state());
+    written.as_object_mut().unwrap().remove("progress");
+    assert_eq!(written, old(180, 120, "cut off"));
+}

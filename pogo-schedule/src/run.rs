@@ -1,0 +1,104 @@
+//! [`Run`], the interface between one run of a job and its scheduler.
+
+use std::{
+    collections::VecDeque,
+    error::Error,
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::SystemTime,
+};
+
+use futures_util::FutureExt as _;
+use pogo_core::runtime::Exit;
+use tokio::sync::watch;
+
+use crate::{machine::End, record::shorten};
+
+/// The number of lines of output that are kept.
+const OUTPUT_LINES: usize = 20;
+
+/// An error, with its reason, that marks a run as interrupted instead of failed. The run is repeated
+/// at once if [`retry`](crate::Schedule::retry) is set.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Interrupted(pub String);
+
+/// A handle to one run of a job. It is cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Run(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    due: SystemTime,
+    stop: watch::Sender<bool>,
+    has_seen_stop: AtomicBool,
+    output: Mutex<VecDeque<String>>,
+}
+
+impl Run {
+    pub(crate) fn new(due: SystemTime) -> Self {
+        let (stop, has_seen_stop, output) = Default::default();
+        Self(Arc::new(Shared { due, stop, has_seen_stop, output }))
+    }
+
+    /// Returns the due time, or the time of the trigger. A repeated run has the same value, so it
+    /// can serve as an idempotency key.
+    pub fn due(&self) -> SystemTime {
+        self.0.due
+    }
+
+    /// Waits until the time limit, the overlap policy or a stop of the child asks the run to end.
+    /// The job's future is dropped if it then outlasts the child's grace period.
+    ///
+    /// Once this method has returned, the run no longer counts as succeeded.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn stopping(&self) {
+        // The wait cannot fail, because `self` holds the sender.
+        drop(self.0.stop.subscribe().wait_for(|is_requested| *is_requested).await);
+        self.0.has_seen_stop.store(true, Ordering::Relaxed);
+    }
+
+    /// Adds lines of output. If the run does not succeed, the history keeps its last 20 lines, each
+    /// cut to 200 bytes.
+    pub fn log(&self, text: &str) {
+        let mut output = self.output();
+        for line in text.lines() {
+            if output.len() == OUTPUT_LINES {
+                output.pop_front();
+            }
+            output.push_back(shorten(line));
+        }
+    }
+
+    pub(crate) fn request_stop(&self) {
+        self.0.stop.send_replace(true);
+    }
+
+    pub(crate) fn output(&self) -> MutexGuard<'_, VecDeque<String>> {
+        self.0.output.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Runs the job's future and classifies its result.
+    pub(crate) async fn execute(self, job: impl Future<Output = Exit>) -> End {
+        match AssertUnwindSafe(job).catch_unwind().await {
+            Ok(Ok(())) if self.0.has_seen_stop.load(Ordering::Relaxed) => End::Stopped,
+            Ok(Ok(())) => End::Completed,
+            Ok(Err(error)) if error.is::<Interrupted>() => End::Interrupted(error.to_string()),
+            Ok(Err(error)) => {
+                let error: &dyn Error = &*error;
+                let chain = std::iter::successors(Some(error), |it| (*it).source());
+                End::Failed(chain.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+            }
+            Err(panic) => {
+                let text = panic.downcast_ref::<String>().map(String::as_str);
+                let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+                End::Failed(format!("panicked: {}", text.unwrap_or("no message")))
+            }
+        }
+    }
+}

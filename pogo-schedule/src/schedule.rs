@@ -1,0 +1,207 @@
+//! [`Schedule`]: the due times of a job and the policies for its runs.
+
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use pogo_core::{
+    runtime::{ChildContext, Exit},
+    spec::{ChildSpec, Handover, Restart},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{Run, RunRecord, ScheduleState, cron::CronSchedule, driver};
+
+/// The policy for runs that could not start within 10 s.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Missed {
+    /// Run once to catch up for all missed runs.
+    #[default]
+    RunOnce,
+    /// Skip the missed runs.
+    Skip,
+}
+
+/// The policy for a run that becomes due while the previous one is still running.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Overlap {
+    /// Skip the new run.
+    #[default]
+    Skip,
+    /// Start one run after the previous one finishes, however many became due.
+    Wait,
+    /// Stop the previous run and start the new one.
+    Kill,
+}
+
+/// The reason why a schedule is invalid, or cannot be used with a spec.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScheduleError {
+    /// The expression or its time zone is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The expression selects different weekdays in cron and in Quartz.
+    #[error(
+        "schedule {0:?} is ambiguous, because weekday 1 is Monday in cron and Sunday in Quartz: \
+         name the days, as in MON-FRI, FRI#3 or FRIL (the last Friday)"
+    )]
+    Ambiguous(String),
+    /// A temporary child is never started again, so its schedule would end.
+    #[error(
+        "a schedule with `restart: temporary` ends when its member stops: remove `restart` from \
+         the spec (a failed run is not repeated in either case)"
+    )]
+    Temporary,
+    /// A start-first handover would run two schedulers at once.
+    #[error("a schedule cannot use start-first handover: remove `handover` from the spec")]
+    StartFirst,
+}
+
+/// The due times of a job and the policies for its runs. See the [example](crate).
+#[derive(Clone)]
+#[must_use]
+pub struct Schedule {
+    pub(crate) expression: String,
+    /// The expression and time zone, in the form that identifies them in stored state.
+    pub(crate) identity: String,
+    pub(crate) cron: CronSchedule,
+    pub(crate) missed: Missed,
+    pub(crate) overlap: Overlap,
+    pub(crate) time_limit: Option<Duration>,
+    pub(crate) retry: bool,
+    pub(crate) clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
+    pub(crate) observer: Arc<dyn Fn(&RunRecord) + Send + Sync>,
+    is_lenient: bool,
+}
+
+impl Schedule {
+    /// Parses five cron fields, six with leading seconds, an alias such as `@daily`, or an interval
+    /// such as `@every 90s`. Times are in UTC unless there is a prefix such as `CRON_TZ=Asia/Tokyo`.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError`] if the expression is invalid, ambiguous or never due.
+    pub fn new(expression: &str) -> Result<Self, ScheduleError> {
+        let schedule = Self { is_lenient: false, ..Self::lenient(expression, None)? };
+        schedule.check_expression()?;
+        Ok(schedule)
+    }
+
+    /// Parses the schedule of a `command` child, which 0.1.0 may have stored. If the expression is
+    /// ambiguous or the child is temporary, the schedule runs and reports itself unhealthy.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError::Invalid`] if the expression or time zone is invalid.
+    #[doc(hidden)]
+    pub fn lenient(expression: &str, timezone: Option<&str>) -> Result<Self, ScheduleError> {
+        Ok(Self {
+            expression: expression.to_owned(),
+            identity: format!("{expression} {timezone:?}"),
+            cron: CronSchedule::new(expression, timezone).map_err(ScheduleError::Invalid)?,
+            missed: Missed::default(),
+            overlap: Overlap::default(),
+            time_limit: None,
+            retry: false,
+            clock: Arc::new(SystemTime::now),
+            observer: Arc::new(|_| {}),
+            is_lenient: true,
+        })
+    }
+
+    /// Sets the policy for missed runs. The default is [`Missed::RunOnce`].
+    pub fn missed(self, missed: Missed) -> Self {
+        Self { missed, ..self }
+    }
+
+    /// Sets the policy for overlapping runs. The default is [`Overlap::Skip`].
+    pub fn overlap(self, overlap: Overlap) -> Self {
+        Self { overlap, ..self }
+    }
+
+    /// Sets the time after which a run is [asked to stop](Run::stopping). The default is no limit.
+    pub fn time_limit(self, limit: impl Into<Option<Duration>>) -> Self {
+        Self { time_limit: limit.into(), ..self }
+    }
+
+    /// Sets whether a run is repeated if a crash or a stop of the child interrupts it. The default
+    /// is `false`. Failed runs are never repeated.
+    pub fn retry(self, retry: bool) -> Self {
+        Self { retry, ..self }
+    }
+
+    /// Sets a function that is called when a run is delayed, is skipped, starts or ends, for example
+    /// to update metrics. It must not block.
+    pub fn observe(self, observer: impl Fn(&RunRecord) + Send + Sync + 'static) -> Self {
+        Self { observer: Arc::new(observer), ..self }
+    }
+
+    /// Replaces the system clock, for tests in virtual time.
+    pub fn clock(self, clock: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
+        Self { clock: Arc::new(clock), ..self }
+    }
+
+    /// Iterates over the next due times, in RFC 3339 format and the schedule's time zone.
+    pub fn upcoming(&self) -> impl Iterator<Item = String> {
+        self.cron.all_after((self.clock)()).map(|due| self.cron.show(due))
+    }
+
+    /// Checks that a child with this spec can run the schedule.
+    ///
+    /// # Errors
+    /// Returns [`ScheduleError`] if the child is temporary or uses start-first handover.
+    pub fn check(&self, spec: &ChildSpec) -> Result<(), ScheduleError> {
+        if spec.handover == Handover::StartFirst {
+            return Err(ScheduleError::StartFirst);
+        }
+        if spec.restart == Restart::Temporary {
+            return Err(ScheduleError::Temporary);
+        }
+        self.check_expression()
+    }
+
+    fn check_expression(&self) -> Result<(), ScheduleError> {
+        if self.cron.is_ambiguous {
+            return Err(ScheduleError::Ambiguous(self.expression.clone()));
+        }
+        Ok(())
+    }
+
+    /// Calls `job` once per due time, until the child is asked to stop.
+    ///
+    /// Each run is checkpointed before it starts, and planned moves wait for it. An error or panic
+    /// fails only that run. The scheduler sets the child's readiness, state, status and health.
+    ///
+    /// # Errors
+    /// Fails if [`check`](Self::check) rejects the child's spec, or if the inherited state is invalid.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the active run. The child's next instance records it as interrupted.
+    pub async fn run<F>(
+        &self,
+        cx: &ChildContext<ScheduleState>,
+        job: impl FnMut(Run) -> F + Send,
+    ) -> Exit
+    where
+        F: Future<Output = Exit> + Send,
+    {
+        let warning = match self.check(cx.spec()) {
+            Ok(()) => None,
+            Err(error) if self.is_lenient && error != ScheduleError::StartFirst => {
+                Some(error.to_string())
+            }
+            Err(error) => return Err(error.into()),
+        };
+        // The box keeps the future small for kinds whose children are not all scheduled.
+        Box::pin(driver::run(self, cx, warning, job)).await
+    }
+}
+
+impl fmt::Debug for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Schedule").field("expression", &self.expression).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,121 @@
+//! History and triggers between real supervisors.
+
+use std::time::Duration;
+
+use pogo_core::{
+    id::ChildId,
+    node::{ChildInfo, Ending, Status},
+    runtime::{Child, ChildContext, Exit, MemoryOnly, Supervisor},
+    spec::{ChildSpec, Restart, Shutdown},
+};
+use tokio::time::timeout;
+
+use crate::{
+    JobError, Outcome, Run, Schedule, ScheduleState, history, record::from_millis, trigger,
+};
+
+const WITHIN: Duration = Duration::from_secs(60);
+
+type Member = Supervisor<MemoryOnly>;
+
+/// A job that is never due, because its clock stands still. Its argument selects its behaviour.
+struct Job;
+
+impl Child for Job {
+    const KIND: &'static str = "job";
+    type Args = String;
+    type State = ScheduleState;
+
+    async fn run(&self, args: String, cx: ChildContext<ScheduleState>) -> Exit {
+        let schedule = match args.as_str() {
+            "stored" => Schedule::lenient("0 15 10 ? * 6L", None)?,
+            _ => Schedule::new("@daily")?,
+        };
+        schedule.clock(|| from_millis(1_000_000)).run(&cx, |run| work(&args, run)).await
+    }
+}
+
+async fn work(behaviour: &str, run: Run) -> Exit {
+    run.log(&("line\n".repeat(30) + "last line"));
+    match behaviour {
+        "panics" => panic!("out of paper"),
+        "hangs" => std::future::pending().await,
+        _ => Ok(()),
+    }
+}
+
+async fn join(cluster: &str, name: &str, weight: u16) -> Member {
+    let builder = Member::builder("jobs").backend(format!("memory://schedule-{cluster}"));
+    builder.name(name).weight(weight).kind(Job).start().await.unwrap()
+}
+
+async fn start(member: &Member, behaviour: &str, restart: Restart) -> ChildId {
+    let mut spec = ChildSpec::new::<Job>(behaviour, &behaviour.to_owned()).unwrap();
+    (spec.restart, spec.shutdown) = (restart, Shutdown::Immediate);
+    member.start_child(spec.clone()).await.unwrap();
+    spec.id
+}
+
+async fn wait_until(member: &Member, id: &ChildId, condition: impl Fn(ChildInfo) -> bool) {
+    let mut watch = member.watch(id).await.unwrap();
+    while !watch.latest().is_some_and(&condition) {
+        assert!(timeout(WITHIN, watch.changed()).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn failure_of_a_triggered_run_stays_visible_across_a_move() {
+    let (first, client) = (join("move", "first", 1).await, join("move", "client", 0).await);
+    let id = start(&client, "panics", Restart::Permanent).await;
+    let run = trigger(&client, &id).await.unwrap().wait().await.unwrap();
+    assert_eq!(
+        (run.outcome, run.reason.as_deref()),
+        (Outcome::Failed, Some("panicked: out of paper"))
+    );
+
+    first.shutdown().await;
+    let failure = history(&client, &id).await.unwrap().last_failure.unwrap();
+    assert_eq!((&failure.run, &failure.output[19..]), (&run, &["last line".to_owned()][..]));
+
+    let _second = join("move", "second", 1).await;
+    wait_until(&client, &id, |it| it.member == "second".parse().ok() && it.unhealthy.is_some())
+        .await;
+    let next = trigger(&client, &id).await.unwrap().wait().await.unwrap();
+    assert_eq!(history(&client, &id).await.unwrap().runs, [next, run]);
+}
+
+#[tokio::test]
+async fn paused_job_shows_its_history_and_refuses_triggers() {
+    let member = join("pause", "a", 1).await;
+    let id = start(&member, "hangs", Restart::Permanent).await;
+    let mut hung = trigger(&member, &id).await.unwrap();
+    assert_eq!(trigger(&member, &id).await.unwrap().run().outcome, Outcome::Skipped);
+    member.pause_child(&id).await.unwrap();
+    wait_until(&member, &id, |it| it.status == Status::Paused).await;
+    assert_eq!(timeout(WITHIN, hung.wait()).await.unwrap().unwrap().outcome, Outcome::Interrupted);
+    assert!(matches!(trigger(&member, &id).await, Err(JobError::Paused(_))));
+}
+
+#[tokio::test]
+async fn ambiguous_schedule_is_refused_unless_it_is_already_stored() {
+    assert!(Schedule::new("0 15 10 ? * 6L").unwrap_err().to_string().contains("FRIL"));
+    let member = join("stored", "a", 1).await;
+    let id = start(&member, "stored", Restart::Permanent).await;
+    wait_until(&member, &id, |it| it.unhealthy.is_some_and(|it| it.contains("Quartz"))).await;
+    assert_eq!(
+        trigger(&member, &id).await.unwrap().wait().await.unwrap().outcome,
+        Outcome::Succeeded
+    );
+}
+
+#[tokio::test]
+async fn temporary_schedule_fails_at_once() {
+    let member = join("temporary", "a", 1).await;
+    let id = start(&member, "works", Restart::Temporary).await;
+    member.wait_gone(&id, WITHIN).await.unwrap();
+    let ending = member.ending(&id).await.unwrap();
+    assert!(
+        matches!(&ending, Some(Ending::Failed { reason }) if reason.contains("remove `restart`")),
+        "{ending:?}"
+    );
+}

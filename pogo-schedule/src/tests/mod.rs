@@ -1,0 +1,4 @@
+//! Tests of schedules in clusters.
+
+mod members;
+mod paused;
