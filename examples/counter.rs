@@ -22,15 +22,12 @@ impl Child for Counter {
     async fn run(&self, (): (), cx: ChildContext<u64>) -> Exit {
         let mut count = cx.inherited()?.unwrap_or(0);
         cx.ready();
-        loop {
-            tokio::select! {
-                (add, reply) = cx.called::<Self>() => {
-                    count += add;
-                    reply.send(count);
-                }
-                _ = cx.stopping() => return Ok(cx.hand_over(&count)?),
-            }
+        // The loop ends once the child has been asked to stop and has finished its mailbox.
+        while let Some((add, reply)) = cx.next_request::<Self>().await {
+            count += add;
+            reply.send(count);
         }
+        Ok(cx.hand_over(&count)?)
     }
 }
 

@@ -50,33 +50,70 @@ stage_doctest() {
     cargo test "${WORKSPACE[@]}" --quiet --no-fail-fast --doc | count_passed
 }
 
-stage_package() {
-    local directory=$TARGET/test-package crate name
-    rm -rf "$directory" "$TARGET"/package/*.crate
-    mkdir -p "$directory/user/src"
-    cargo fetch --locked --quiet
-    # Verification would build each package from scratch. The program below builds the ones that users depend on.
-    cargo package "${WORKSPACE[@]}" --offline --quiet --no-verify --allow-dirty --no-metadata
-
+# Writes a project with two examples to the directory $1. It has the dependencies that the manual lists, and $2 is the
+# source of the pogo crate.
+write_user_project() {
+    local dependencies
+    dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/embedding.md | grep -v '^```')
+    mkdir -p "$1/src/bin"
+    cp examples/{hello,chat_service}.rs "$1/src/bin/"
     # With the workspace's versions and profile, cargo reuses the dependencies that other stages have built.
-    cp Cargo.lock "$directory/user/"
-    cp examples/hello.rs "$directory/user/src/main.rs"
+    cp Cargo.lock "$1/"
     {
         printf '[package]\nname = "user"\nedition = "2024"\n[workspace]\n'
-        printf '[dependencies]\npogo = "*"\ntokio = { version = "1", features = ["full"] }\n'
+        echo "${dependencies/'path = "../pogo/pogo"'/"$2"}"
         sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml
+    } >"$1/Cargo.toml"
+}
+
+# Builds the project in the directory $1, and runs its smaller example.
+build_user_project() {
+    cargo build --offline --quiet --manifest-path "$1/Cargo.toml" --target-dir "$TARGET"
+    "$TARGET/debug/hello" | tee "$LOGS/package.hello"
+    grep -q 'hello, world' "$LOGS/package.hello"
+}
+
+# Commits the project's files, including uncommitted changes, to a new repository in the directory $1.
+snapshot_repository() (
+    rm -rf "$1"
+    mkdir -p "$1"
+    project_files . | tar -cf - -T - | tar -xf - -C "$1"
+    # In a git hook, these variables point to the project's own repository.
+    unset GIT_DIR GIT_INDEX_FILE GIT_WORK_TREE
+    # With a fixed date, the same files give the same commit, which cargo does not build again.
+    export GIT_CONFIG_GLOBAL=/dev/null GIT_{AUTHOR,COMMITTER}_DATE=2025-01-01T00:00:00Z
+    git -C "$1" init --quiet --initial-branch main
+    git -C "$1" add --all --force
+    git -C "$1" -c user.name=test -c user.email=test@example.com commit --quiet --message Snapshot
+)
+
+stage_package() {
+    local repository=$TARGET/test-package crate name
+    USER_PROJECT=$(mktemp -d)
+    trap 'rm -rf "$USER_PROJECT"' EXIT
+    rm -f "$TARGET"/package/*.crate
+    cargo fetch --locked --quiet
+    # Verification would build each package from scratch. The project below builds the ones that users depend on.
+    cargo package "${WORKSPACE[@]}" --offline --quiet --no-verify --allow-dirty --no-metadata
+
+    write_user_project "$USER_PROJECT" 'version = "*"'
+    {
         printf '\n[patch.crates-io]\n'
         for crate in "$TARGET"/package/*.crate; do
             # -m sets the modification time to now, so that cargo notices changed files.
-            tar -xzmf "$crate" -C "$directory"
+            tar -xzmf "$crate" -C "$USER_PROJECT"
             name=$(basename "$crate" .crate)
-            printf '%s = { path = "../%s" }\n' "${name%-[0-9]*}" "$name"
+            printf '%s = { path = "%s" }\n' "${name%-[0-9]*}" "$name"
         done
-    } >"$directory/user/Cargo.toml"
-    cargo run --offline --quiet --manifest-path "$directory/user/Cargo.toml" --target-dir "$TARGET" |
-        tee "$LOGS/package.hello"
-    grep -q 'hello, world' "$LOGS/package.hello"
-    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; a program built from them runs"
+    } >>"$USER_PROJECT/Cargo.toml"
+    build_user_project "$USER_PROJECT"
+
+    # Only Pogo's own crates are compiled again. In offline mode, cargo would not clone even a local repository.
+    snapshot_repository "$repository"
+    write_user_project "$USER_PROJECT" "git = \"file://$repository\""
+    cargo fetch --quiet --manifest-path "$USER_PROJECT/Cargo.toml"
+    build_user_project "$USER_PROJECT"
+    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; two examples build from them and from git"
 }
 
 stage_demo() {

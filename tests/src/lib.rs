@@ -5,6 +5,11 @@
 
 pub mod cluster;
 
+/// Runs the example in `docs/evolving-children.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/evolving-children.md")]
+pub struct EvolvingChildren;
+
 /// Runs the examples in `docs/library.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/library.md")]

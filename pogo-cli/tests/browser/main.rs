@@ -12,6 +12,8 @@ mod health;
 #[cfg(test)]
 mod large_cluster;
 #[cfg(test)]
+mod nested;
+#[cfg(test)]
 #[path = "../agent/process.rs"]
 #[expect(dead_code, reason = "the tests of agents need more of it")]
 mod process;

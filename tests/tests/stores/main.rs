@@ -16,6 +16,8 @@ mod calls_under_faults;
 #[cfg(test)]
 mod catching_up;
 #[cfg(test)]
+mod chat_service;
+#[cfg(test)]
 mod claims;
 #[cfg(test)]
 mod conformance;

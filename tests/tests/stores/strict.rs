@@ -38,11 +38,11 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(example: &str, arguments: &[&str]) -> Self {
-        let mut child = Command::new(program(&format!("examples/{example}")))
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the example starts");
+        Self::spawn(Command::new(program(&format!("examples/{example}"))).args(arguments))
+    }
+
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("the example starts");
         let out = child.stdout.take().expect("its output is piped");
         let lines = Arc::<Mutex<Vec<Line>>>::default();
         let read = Arc::clone(&lines);

@@ -1,0 +1,149 @@
+//! An axum service with a child per chat room and a scheduled worker per tenant.
+//!
+//! ```text
+//! POGO_BACKEND='gossip://127.0.0.1:7946?name=a' cargo run -p pogo-examples --example chat_service
+//! curl --data hello 127.0.0.1:3000/rooms/acme
+//! curl -X PUT --json '["acme", "globex"]' 127.0.0.1:3000/tenants/1
+//! ```
+//!
+//! `LISTEN` sets the HTTP address. The dashboard is at `/pogo`, and `POGO_HTTP_TOKEN` protects it.
+
+use std::{collections::VecDeque, env, error::Error, net::SocketAddr, time::Duration};
+
+use axum::{
+    Json, Router,
+    extract::{DefaultBodyLimit, Path, State},
+    http::StatusCode,
+    routing::{get, put},
+};
+use pogo::{
+    Callable,
+    http::{Settings, Token},
+    prelude::*,
+    schedule::{Schedule, ScheduleState},
+};
+use serde::{Deserialize, Serialize};
+use tokio::{net::TcpListener, signal, sync::oneshot, time::timeout};
+
+/// A chat room. It starts on its first request and stops when it is idle.
+struct Room;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct History {
+    messages: VecDeque<String>,
+}
+
+impl Callable for Room {
+    /// A message to post, or `None` to only read.
+    type Request = Option<String>;
+    type Reply = History;
+}
+
+impl Child for Room {
+    const KIND: &'static str = "room";
+    type Args = ();
+    type State = History;
+
+    async fn run(&self, (): (), cx: ChildContext<History>) -> Exit {
+        let mut history = cx.inherited()?.unwrap_or_default();
+        cx.stop_when_idle(Duration::from_secs(30));
+        cx.ready();
+        while let Some((message, reply)) = cx.next_request::<Self>().await {
+            if let Some(message) = message {
+                history.messages.push_front(message);
+                history.messages.truncate(20);
+                cx.keep(&history).await?; // An acknowledged message survives a crash.
+            }
+            reply.send(history.clone());
+        }
+        Ok(())
+    }
+}
+
+/// Posts a daily reminder to its tenant's room, once in the whole cluster.
+struct Tenant;
+
+impl Child for Tenant {
+    const KIND: &'static str = "tenant";
+    type Args = String;
+    type State = ScheduleState;
+
+    async fn run(&self, name: String, cx: ChildContext<ScheduleState>) -> Exit {
+        let room = &cx.supervisor()?.on_demand::<Room>(name, &())?;
+        let remind = |_run| async move {
+            room.call(&Some("Time for the stand-up".to_owned())).await?;
+            Ok(())
+        };
+        Schedule::new("CRON_TZ=UTC 0 9 * * *")?.run(&cx, remind).await
+    }
+}
+
+type Response<T> = Result<T, (StatusCode, String)>;
+
+fn status<E: Error>(status: StatusCode) -> impl Fn(E) -> (StatusCode, String) {
+    move |error| (status, format!("{error}\n"))
+}
+
+/// Posts the body, unless it is empty, and returns the latest messages.
+async fn chat(
+    member: State<Supervisor>,
+    name: Path<String>,
+    body: String,
+) -> Response<Json<History>> {
+    let room = member.on_demand::<Room>(name.0, &()).map_err(status(StatusCode::BAD_REQUEST))?;
+    let message = Some(body).filter(|text| !text.is_empty());
+    room.call(&message).await.map(Json).map_err(status(StatusCode::SERVICE_UNAVAILABLE))
+}
+
+/// Runs exactly one worker per listed tenant, unless a higher revision has been applied.
+async fn set_tenants(
+    State(member): State<Supervisor>,
+    Path(revision): Path<u64>,
+    Json(names): Json<Vec<String>>,
+) -> Response<String> {
+    let specs = names.iter().map(|name| ChildSpec::new::<Tenant>(name, name));
+    let specs = specs.collect::<Result<Vec<_>, _>>().map_err(status(StatusCode::BAD_REQUEST))?;
+    let report = member.apply_set("tenants", revision, specs).await;
+    let report = report.map_err(status(StatusCode::CONFLICT))?;
+    Ok(format!("{} created, {} stopped\n", report.created.len(), report.stopped.len()))
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().init();
+    let backend =
+        env::var("POGO_BACKEND").or(Err("set POGO_BACKEND, for example to memory://chat"))?;
+    let listener =
+        TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
+    let mut settings = Settings::default();
+    settings.tokens.all = Token::find(None)?;
+
+    let member =
+        Supervisor::builder("chat").backend(backend).kind(Room).kind(Tenant).start().await?;
+    #[cfg(unix)]
+    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = signal::windows::ctrl_shutdown()?;
+    let app = Router::new()
+        .route("/rooms/{name}", get(chat).post(chat).layer(DefaultBodyLimit::max(1024)))
+        .route("/tenants/{revision}", put(set_tenants))
+        .nest_service("/pogo", pogo::http::router(&member, settings))
+        .with_state(member.clone())
+        .into_make_service_with_connect_info::<SocketAddr>();
+    tracing::info!("listening on http://{}", listener.local_addr()?);
+    let (accepting, closed) = oneshot::channel::<()>();
+    let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
+    let server = tokio::spawn(server.into_future());
+
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = signal::ctrl_c() => {}
+        () = member.stopped() => {} // An operator has drained this member.
+    }
+    // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
+    drop(accepting);
+    drop(timeout(Duration::from_secs(5), server).await);
+    let report = member.drain_and_shutdown(member.drain_timeout()).await;
+    tracing::info!(moved = report.map(|it| it.children.moved.len()), "left the cluster");
+    Ok(())
+}
