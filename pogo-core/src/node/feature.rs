@@ -28,12 +28,16 @@ macro_rules! features {
 }
 
 features! {
+    /// Placement follows allow-lists that change while their member runs.
+    AllowListUpdates => "allow-list-updates",
     /// Placement follows the load bound, groups and preferences.
     Balancing => "balancing",
     /// Failed members can be forgotten, and then no longer count towards a quorum.
     Forget => "forget",
     /// The records of stopped and finished children are deleted after the retention.
     GarbageCollection => "garbage-collection",
+    /// The agent's programs can have health checks and environment files.
+    HealthChecksAndEnvFiles => "health-checks-and-env-files",
     /// Placement follows allow-lists of more than 256 values.
     LongAllowLists => "long-allow-lists",
     /// Placement skips members that cannot run a child, so that failed moves are undone.

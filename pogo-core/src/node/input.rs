@@ -1,13 +1,13 @@
 //! The inputs that the driver passes to the node.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::request::Request;
+use super::{Only, request::Request};
 use crate::{
-    id::{BootId, ChildId, MemberId, RequestId, RunId},
+    id::{BootId, ChildId, Kind, MemberId, RequestId, RunId},
     membership::{Answer, Capabilities, Event},
     spec::{ChildSpec, Finding},
     time::Timestamp,
@@ -135,6 +135,18 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
+    /// A run needs more time to become ready.
+    ChildExtendsStart {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The time to add to the run's start timeout.
+        by: Duration,
+    },
+    /// Replaces the allow-lists of these kinds, and repeats the checks of children that this
+    /// member rejects.
+    AllowLists(BTreeMap<Kind, Only>),
     /// The response to [`super::Output::CheckChild`].
     ChildChecked {
         /// The spec that was checked.

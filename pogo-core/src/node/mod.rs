@@ -70,7 +70,7 @@ use self::{
     timers::{Timer, Timers},
 };
 pub use self::{
-    cluster::Only,
+    cluster::{AllowListError, Only},
     config::{Config, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     event::{Event, StopReason},
@@ -207,6 +207,8 @@ impl Node {
             Input::ChildIdle { child, run } => self.on_idle(&child, run),
             Input::ChildSuspends { child, run } => self.on_idle_timeout(&child, run),
             Input::ChildChecked { spec, result } => self.on_checked(&spec, result),
+            Input::ChildExtendsStart { child, run, by } => self.extend_start(&child, run, by),
+            Input::AllowLists(lists) => self.on_allow_lists(lists),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
         }

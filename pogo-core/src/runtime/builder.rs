@@ -457,13 +457,15 @@ impl<B: Backends> Builder<B> {
     /// Sets the kinds, allow-lists and HTTP URL that this member publishes (R28).
     fn advertise(&mut self, kinds: &Kinds) -> Result<(), StartError> {
         let allow_lists = kinds.allow_lists();
-        // The metadata record takes 15 bytes per value, and backends store about 1 MiB.
-        if allow_lists.values().map(Only::count).sum::<usize>() > 50_000 {
+        if !Only::fit(&allow_lists) {
             let reason = "must not have more than 50,000 values in total";
             return Err(StartError::Setting { setting: "allow-lists", reason });
         }
-        let encoded = allow_lists.iter().flat_map(|(kind, only)| only.to_kinds(kind));
-        self.config.metadata.kinds = kinds.names().cloned().chain(encoded).collect();
+        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(Only::is_empty);
+        let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
+        let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
+        let names = kinds.names().filter(|kind| is_offered(kind)).cloned();
+        self.config.metadata.kinds = names.chain(encoded).collect();
         self.config.allow_lists = allow_lists;
         if let Some(url) = self.config.http.as_ref().filter(|url| !url.is_empty()) {
             check_text("HTTP URL", url, limits::ENDPOINT_BYTES)?;

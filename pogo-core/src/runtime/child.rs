@@ -63,7 +63,8 @@ pub trait Child: Send + Sync + 'static {
     /// default, `None`, allows all of them.
     ///
     /// The list is published when the member joins, so excluded children are placed on other
-    /// members (R28).
+    /// members (R28). If it changes, call
+    /// [`refresh_allow_lists`](super::Supervisor::refresh_allow_lists).
     fn only(&self) -> Option<Only> {
         None
     }

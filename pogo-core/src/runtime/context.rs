@@ -156,6 +156,12 @@ impl<S> ChildContext<S> {
         self.run.ready(None);
     }
 
+    /// Gives this run more time to become ready, in addition to the member's
+    /// [`start_timeout`](super::Builder::start_timeout). Has no effect once the run is ready.
+    pub fn extend_start_timeout(&self, by: Duration) {
+        self.run.extend_start(by);
+    }
+
     /// Like [`ready`](Self::ready), but also publishes the child's endpoint. Call it again to
     /// change the endpoint. An endpoint longer than [`limits::ENDPOINT_BYTES`] (2 KiB) is omitted,
     /// and an event reports that.

@@ -56,6 +56,8 @@ pub(super) enum Command {
     Read(Box<dyn FnOnce(Inspect<'_>) + Send>),
     /// Lists the members with their addresses.
     Members(oneshot::Sender<Vec<MemberView>>),
+    /// Publishes new allow-lists.
+    AllowLists(super::allow_lists::Update),
     /// Reads the metrics.
     Metrics(oneshot::Sender<Metrics>),
     /// Returns the current lease or quorum deadline for a run of this spec.
@@ -264,6 +266,9 @@ impl Driver {
                 self.inbox.last = self.inbox.last.next();
                 self.inbox.replies.insert(self.inbox.last, reply);
                 return self.handle(Input::Client(self.inbox.last, request));
+            }
+            Command::AllowLists(update) => {
+                return update.check(&self.node).is_some_and(|input| self.handle(input));
             }
             Command::Shutdown => return self.handle(Input::Shutdown),
             Command::Backend(request, reply) => {

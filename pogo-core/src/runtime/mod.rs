@@ -13,6 +13,7 @@
 //! All decisions are made in [`crate::node`]. This module only executes them.
 
 mod apply;
+mod allow_lists;
 mod batch;
 mod builder;
 mod busy;

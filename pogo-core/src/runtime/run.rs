@@ -61,6 +61,8 @@ pub(super) enum Notice {
     UsesState(RunId, StateUsage),
     /// The child requested a busy guard, with a sequence number.
     Busy(RunId, u64),
+    /// The child needs this much more time to become ready.
+    ExtendStart(RunId, std::time::Duration),
     /// The child dropped its last busy guard.
     Idle(RunId),
     /// The child has closed its mailbox for lack of requests, and waits to be stopped.
@@ -292,6 +294,11 @@ impl Run {
         if first || endpoint.is_some() {
             self.notify(Notice::Ready(self.start.run, endpoint));
         }
+    }
+
+    /// Asks the driver to postpone the start timeout.
+    pub(super) fn extend_start(&self, by: std::time::Duration) {
+        self.notify(Notice::ExtendStart(self.start.run, by));
     }
 
     /// Records that the child requested its inherited state, and whether it decoded any.

@@ -248,6 +248,10 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildSuspends { child, run })
             }
+            Notice::ExtendStart(run, by) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildExtendsStart { child, run, by })
+            }
             Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
             // A driver handles these itself, with a rate limit.
             Notice::Problem(problem) => {

@@ -64,6 +64,12 @@ impl Balancer {
     pub(in crate::node) const fn member_changed(&mut self) {
         self.is_policy_stale = true;
     }
+
+    /// Treats a member as new at the next refresh, because it is eligible for different children.
+    pub(in crate::node) fn eligibility_changed(&mut self, boot: BootId) {
+        self.policy.weights.remove(&boot);
+        self.member_changed();
+    }
 }
 
 impl Node {

@@ -2,14 +2,15 @@
 //!
 //! Allow-lists are published in the member's metadata record. Release 0.1.0 reads them only from
 //! extra kind names, such as `command program=` followed by hashes of the values. Lists and HTTP
-//! URLs that fit that encoding are therefore published in both forms.
+//! URLs that fit that encoding are therefore published in both forms. Kind names are fixed at
+//! start-up, so the record takes precedence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    id::Kind,
+    id::{Kind, MemberName},
     node::wire::{AllowListRecord, MetadataRecord},
     spec::{Args, ChildSpec},
 };
@@ -31,16 +32,42 @@ pub struct Only {
     values: BTreeSet<String>,
 }
 
+/// The reason why a member cannot publish new allow-lists. The previous lists stay in effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AllowListError {
+    /// The lists have more than 50,000 values.
+    #[error("allow-lists must not have more than 50,000 values in total")]
+    TooLong,
+    /// A live member runs a release that would keep using the previous lists.
+    #[error("member {member:?} cannot follow changes to allow-lists: upgrade it, or restart this member")]
+    NeedsUpgrade {
+        /// One of the members that need an upgrade.
+        member: MemberName,
+    },
+    /// The supervisor has stopped.
+    #[error("the supervisor has stopped")]
+    Stopped,
+}
+
 impl Only {
-    /// Allows only children whose argument `field` is one of `values`. An empty list allows none.
+    /// Allows only children whose argument `field` is one of `values`. With an empty list, the
+    /// member does not offer the kind.
     pub fn new(field: &'static str, values: impl IntoIterator<Item = String>) -> Self {
         Self { field, values: values.into_iter().collect() }
     }
 
-    /// Returns the number of allowed values.
+    /// Returns whether no value is allowed.
     #[cfg(feature = "runtime")]
-    pub(crate) fn count(&self) -> usize {
-        self.values.len()
+    pub(crate) fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// Returns whether `lists` fit the metadata record. It takes 15 bytes per value, and backends
+    /// store about 1 MiB.
+    #[cfg(any(feature = "runtime", test))]
+    pub(crate) fn fit(lists: &BTreeMap<Kind, Self>) -> bool {
+        lists.values().map(|list| list.values.len()).sum::<usize>() <= 50_000
     }
 
     pub(super) fn to_record(&self, kind: &Kind) -> AllowListRecord {
@@ -92,9 +119,23 @@ impl Allowed {
         Self(all)
     }
 
-    pub(super) fn of_record(record: &MetadataRecord) -> Self {
+    /// Replaces the lists of the kinds that `record` restricts. Returns whether any changed.
+    pub(super) fn apply(&mut self, record: &MetadataRecord) -> bool {
+        let before = self.clone();
+        self.0.retain(|(kind, _), _| record.allow.iter().all(|list| list.kind != *kind));
         let lists = record.allow.iter().cloned();
-        Self(lists.map(|list| ((list.kind, list.field), list.hashes)).collect())
+        self.0.extend(lists.map(|list| ((list.kind, list.field), list.hashes)));
+        *self != before
+    }
+
+    /// Returns whether `kind` has an allowed value, or `None` if it has no list.
+    pub(super) fn allows_any(&self, kind: &Kind) -> Option<bool> {
+        self.0.iter().find(|((of, _), _)| of == kind).map(|(_, hashes)| !hashes.is_empty())
+    }
+
+    /// Iterates over the kinds that have a list.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.0.keys().map(|(kind, _)| kind)
     }
 
     /// Returns the field and value of `spec` that are not allowed, if any.

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::allow_list::{Allowed, http_url, is_http_url, names};
 use crate::{
-    id::{BootId, ChildId, MemberId, MemberName},
+    id::{BootId, ChildId, Kind, MemberId, MemberName},
     membership::{MemberInfo, MemberStatus},
     mutant::is_mutated,
     node::{
@@ -104,7 +104,7 @@ impl Member {
     /// allow-list.
     pub(in crate::node) fn mismatch(&self, spec: &ChildSpec) -> Option<Exclusion> {
         let metadata = &self.info.metadata;
-        if !metadata.kinds.contains(&spec.kind) {
+        if !self.offers(&spec.kind) {
             return Some(Exclusion::KindNotOffered);
         }
         let missing = spec
@@ -122,6 +122,18 @@ impl Member {
         })
     }
 
+    /// Returns whether the member runs any children of `kind`.
+    pub(in crate::node) fn offers(&self, kind: &Kind) -> bool {
+        self.allowed.allows_any(kind).unwrap_or_else(|| self.info.metadata.kinds.contains(kind))
+    }
+
+    fn offered_kinds(&self) -> BTreeSet<Kind> {
+        let mut kinds = names(&self.info.metadata.kinds);
+        kinds.extend(self.allowed.kinds().cloned());
+        kinds.retain(|kind| self.offers(kind));
+        kinds
+    }
+
     pub(in crate::node) fn to_view(&self, me: BootId) -> MemberView {
         let record = self.record.as_deref();
         let http = record.and_then(|it| it.http.clone()).filter(|url| is_http_url(url));
@@ -133,7 +145,7 @@ impl Member {
             forgotten: self.is_forgotten,
             weight: self.info.metadata.weight,
             labels: self.info.metadata.labels.clone(),
-            kinds: names(&self.info.metadata.kinds),
+            kinds: self.offered_kinds(),
             version: self.info.metadata.version.clone(),
             is_me: self.info.id.boot == me,
             address: None,
@@ -282,7 +294,7 @@ impl Members {
                 if member.info.metadata.kinds != info.metadata.kinds {
                     member.allowed = Allowed::of(&info.metadata.kinds);
                     if let Some(record) = &member.record {
-                        member.allowed.extend(&Allowed::of_record(record));
+                        member.allowed.apply(record);
                     }
                 }
                 member.info = info;
@@ -301,9 +313,9 @@ impl Members {
     /// Stores the metadata record that a member published.
     pub(super) fn set_record(&mut self, boot: BootId, record: Arc<MetadataRecord>) -> ViewChange {
         let Some(member) = self.by_boot.get_mut(&boot) else { return ViewChange::None };
-        let restricted = member.allowed.extend(&Allowed::of_record(&record));
+        let is_changed = member.allowed.apply(&record);
         member.record = Some(record);
-        if restricted.is_empty() {
+        if !is_changed {
             return ViewChange::None;
         }
         self.changes += 1;

@@ -1,11 +1,11 @@
 //! Builds and applies member metadata records: features, allow-lists and the HTTP URL (R28).
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use super::members::{Member, Members};
+use super::members::{Member, Members, ViewChange};
 use crate::{
-    id::{BootId, MemberName},
-    node::{Feature, Node, wire::MetadataRecord},
+    id::{BootId, Kind, MemberName},
+    node::{Feature, Node, Only, wire::MetadataRecord},
 };
 
 impl Member {
@@ -54,6 +54,41 @@ impl Node {
             return;
         }
         let change = self.members.set_record(boot, Arc::new(record));
+        if change != ViewChange::None {
+            self.balancer.eligibility_changed(boot);
+        }
         self.after_member_change(boot, change);
+    }
+
+    /// Checks that `lists` can be published, and that every live member would follow them.
+    #[cfg(any(feature = "runtime", test))]
+    pub(crate) fn check_allow_lists(
+        &self,
+        lists: &BTreeMap<Kind, Only>,
+    ) -> Result<(), super::AllowListError> {
+        if !Only::fit(lists) {
+            return Err(super::AllowListError::TooLong);
+        }
+        match self.members.lacking(Feature::AllowListUpdates).next() {
+            Some(member) if self.changes_allow_lists(lists) => {
+                Err(super::AllowListError::NeedsUpgrade { member: member.clone() })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn changes_allow_lists(&self, lists: &BTreeMap<Kind, Only>) -> bool {
+        lists.iter().any(|(kind, list)| self.config.allow_lists.get(kind) != Some(list))
+    }
+
+    pub(in crate::node) fn on_allow_lists(&mut self, lists: BTreeMap<Kind, Only>) {
+        if self.changes_allow_lists(&lists) {
+            self.config.allow_lists.extend(lists);
+            self.publisher.metadata_changed();
+            self.on_member_metadata(self.boot, self.own_metadata());
+            // Until a peer has seen the new lists, it may consider itself the owner of a child.
+            self.await_agreement();
+        }
+        self.on_recheck_due();
     }
 }

@@ -19,7 +19,7 @@ mod probation;
 mod rejections;
 mod reports;
 
-pub use self::allow_list::Only;
+pub use self::allow_list::{AllowListError, Only};
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
 pub(in crate::node) use self::{

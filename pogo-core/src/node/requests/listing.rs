@@ -340,7 +340,7 @@ impl Node {
         let offering: Vec<_> = self
             .members
             .iter()
-            .filter(|member| member.info.metadata.kinds.contains(&spec.kind))
+            .filter(|member| member.offers(&spec.kind))
             .collect();
         if offering.is_empty() {
             return PendingReason::NoMemberOffersKind { kind: spec.kind.clone() };

@@ -190,7 +190,12 @@ impl Node {
         self.publisher.rejection_changed(id);
         self.emit_event(Event::RejectionWithdrawn { id: id.clone() });
         // Until its peers have seen the withdrawal, another member may consider itself the owner.
-        // Count a cordon and an uncordon, which changes every view, and wait for agreement (R6).
+        self.await_agreement();
+    }
+
+    /// Delays starts until every peer has seen the records that this member has published (R6).
+    pub(in crate::node) fn await_agreement(&mut self) {
+        // Counting a cordon and an uncordon changes every view.
         self.session.cordons = self.session.cordons.wrapping_add(2);
         self.begin_settling();
         let view = self.members.view(self.session.cordons);

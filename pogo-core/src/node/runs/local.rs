@@ -64,6 +64,7 @@ pub(in crate::node) enum Phase {
     /// Waiting for the prerequisites of a run. Reported as starting.
     Preparing(Needs),
     Starting {
+        /// When the start timeout begins. An extension moves this time forward.
         since: Timestamp,
     },
     Running {

@@ -10,7 +10,7 @@ use super::{
     local::{Local, Needs, Phase},
 };
 use crate::{
-    id::{BootId, ChildId, StateSequence},
+    id::{BootId, ChildId, RunId, StateSequence},
     membership::{Expect, Health, Put},
     mutant::is_mutated,
     node::{
@@ -217,6 +217,17 @@ impl Node {
         let Some(local) = child.local_mut() else { return };
         if let Phase::Preparing(needs) = &mut local.phase {
             met(local.version, needs);
+        }
+    }
+
+    /// Postpones the start timeout of a run that is not ready yet (R10).
+    pub(in crate::node) fn extend_start(&mut self, id: &ChildId, run: RunId, by: Duration) {
+        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut)
+            && local.run == Some(run)
+            && let Phase::Starting { since } = &mut local.phase
+        {
+            *since = *since + by;
+            self.children.revisit(id);
         }
     }
 

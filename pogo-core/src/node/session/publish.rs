@@ -49,6 +49,10 @@ impl Publisher {
         self.dirty.insert(OwnedKey::Rejection(id.clone()));
     }
 
+    pub(in crate::node) fn metadata_changed(&mut self) {
+        self.dirty.insert(OwnedKey::Metadata);
+    }
+
     pub(in crate::node) fn view_changed(&mut self) {
         self.dirty.insert(OwnedKey::View);
     }

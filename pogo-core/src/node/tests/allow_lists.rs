@@ -129,3 +129,45 @@ fn allowing_one_waiting_program_does_not_place_the_others() {
     solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
     assert_eq!((owner(&solo, "x").as_deref(), owner(&solo, "y")), (Some("b"), None));
 }
+
+fn lists(programs: &[&str]) -> BTreeMap<Kind, Only> {
+    let only = Only::new("program", programs.iter().map(ToString::to_string));
+    [(Kind::new("k").unwrap(), only)].into()
+}
+
+#[test]
+fn changed_list_replaces_the_one_that_a_peer_saw_at_the_join() {
+    let mut changing = TestNode::new();
+    changing.input(Input::AllowLists(lists(&["/bin/new"])));
+    let mut peer = TestNode::with(&Config { allow_lists: lists(&[]), ..Config::default() });
+    peer.event(membership::Event::MemberUp(offering("b", &["/bin/old"])));
+    peer.start(runs("old", "/bin/old")).unwrap();
+    peer.start(runs("new", "/bin/new")).unwrap();
+    assert_eq!((owner(&peer, "old").as_deref(), owner(&peer, "new")), (Some("b"), None));
+    peer.owned("b", &OwnedKey::Metadata, changing.published[&OwnedKey::Metadata.to_key()].clone());
+    assert_eq!((owner(&peer, "old"), owner(&peer, "new").as_deref()), (None, Some("b")));
+}
+
+#[test]
+fn newly_allowed_child_starts_only_after_peers_have_seen_the_list() {
+    let mut solo = TestNode::with(&Config { allow_lists: lists(&[]), ..Config::default() });
+    solo.event(membership::Event::MemberUp(offering("b", &["/bin/b"])));
+    solo.agree("b");
+    solo.start(runs("x", "/bin/x")).unwrap();
+    solo.input(Input::AllowLists(lists(&["/bin/x"])));
+    assert_eq!(solo.published("x"), None);
+    solo.agree("b");
+    assert_eq!(solo.published("x"), Some(ReportPhase::Starting));
+}
+
+#[test]
+fn list_cannot_change_while_an_older_member_is_live() {
+    let mut solo = TestNode::with(&Config { allow_lists: lists(&["/bin/a"]), ..Config::default() });
+    solo.event(membership::Event::MemberUp(offering("b", &[])));
+    solo.agree("b");
+    assert_eq!(solo.node.check_allow_lists(&lists(&["/bin/a"])), Ok(()));
+    let refusal = solo.node.check_allow_lists(&lists(&["/bin/b"])).unwrap_err();
+    assert!(refusal.to_string().contains("upgrade"), "{refusal}");
+    solo.upgrade("b");
+    assert_eq!(solo.node.check_allow_lists(&lists(&["/bin/b"])), Ok(()));
+}

@@ -252,3 +252,15 @@ fn report_that_failed_is_soon_sent_again_however_many_failed_long_before() {
         assert_eq!(solo.published("x"), Some(ReportPhase::Running), "round {round}");
     }
 }
+
+#[test]
+fn run_can_extend_its_start_timeout() {
+    let mut solo = TestNode::new();
+    solo.start(spec("x")).unwrap();
+    let (run, by) = (solo.run_of("x"), Duration::from_secs(70));
+    solo.input(Input::ChildExtendsStart { child: id("x"), run, by });
+    solo.advance(Duration::from_secs(99));
+    assert_eq!(solo.published("x"), Some(ReportPhase::Starting));
+    solo.advance(Duration::from_secs(2));
+    assert_eq!(solo.published("x"), Some(ReportPhase::Stopping));
+}

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{RecordError, from_json};
 use crate::{id::Kind, placement::MaxLoad};
 
-/// The value of the owned record `m`. It is constant for the life of a process.
+/// The value of the owned record `m`. Only the allow-lists change during the life of a process.
 ///
 /// Readers ignore unknown fields and features, so additions do not need a new format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
