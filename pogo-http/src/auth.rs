@@ -5,10 +5,7 @@
 //! A web page can make a browser send requests to loopback. The `Origin` check rejects such
 //! cross-site requests, and the `Host` check prevents DNS rebinding.
 
-use std::{
-    net::SocketAddr,
-    sync::{PoisonError, RwLock},
-};
+use std::net::SocketAddr;
 
 use axum::{
     extract::{Request, State},
@@ -20,16 +17,29 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use tokio::sync::watch;
 
-use super::{Interface, LOG, dashboard, error::ApiError, token::Tokens};
+use super::{
+    Interface, LOG, dashboard, error::ApiError, revocation::run_until_revoked, token::Tokens,
+};
 
-/// The access level of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The access level of a request, in increasing order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Access {
-    /// Full access.
-    All,
     /// Read-only access.
     Read,
+    /// Full access.
+    All,
+}
+
+impl Access {
+    /// Returns the access that an `Authorization` header grants, if any.
+    pub(super) fn of(tokens: &Tokens, given: Option<&HeaderValue>) -> Option<Self> {
+        if tokens.all.as_ref().is_none_or(|token| token.is_in(given)) {
+            return Some(Self::All);
+        }
+        tokens.read.as_ref().filter(|token| token.is_in(given)).map(|_| Self::Read)
+    }
 }
 
 /// The client's socket address, stored as a request extension.
@@ -40,25 +50,22 @@ pub(super) struct ClientAddr(pub(super) SocketAddr);
 #[derive(Debug)]
 pub(super) struct Guard {
     address: SocketAddr,
-    tokens: RwLock<Tokens>,
+    tokens: watch::Sender<Tokens>,
 }
 
 impl Guard {
-    pub(super) const fn new(address: SocketAddr, tokens: Tokens) -> Self {
-        Self { address, tokens: RwLock::new(tokens) }
+    pub(super) fn new(address: SocketAddr, tokens: Tokens) -> Self {
+        Self { address, tokens: watch::Sender::new(tokens) }
     }
 
     /// Replaces the accepted tokens. Returns whether they changed.
     pub(super) fn change(&self, tokens: Tokens) -> bool {
-        let mut known = self.tokens.write().unwrap_or_else(PoisonError::into_inner);
-        let changes = *known != tokens;
-        *known = tokens;
-        changes
+        self.tokens.send_if_modified(|known| std::mem::replace(known, tokens) != *known)
     }
 
     /// Returns the currently accepted tokens.
     pub(super) fn tokens(&self) -> Tokens {
-        self.tokens.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.tokens.borrow().clone()
     }
 
     fn check(&self, path: &str, headers: &HeaderMap) -> Result<Access, ApiError> {
@@ -74,17 +81,11 @@ impl Guard {
             let error = "cross-origin requests are not allowed";
             return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_origin", error));
         }
-        let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
         let given = headers.get(AUTHORIZATION);
-        let is = |token: Option<&super::Token>| token.is_some_and(|it| it.is_in(given));
-        if tokens.all.is_none() || is(tokens.all.as_ref()) {
-            Ok(Access::All)
-        } else if is(tokens.read.as_ref())
-            || is_probe(path)
-            || dashboard::is_static_file(path, headers)
-        {
-            // Health probes and static dashboard files expose no cluster data, so they need no
-            // token. The dashboard prompts for one before it loads data.
+        let granted = Access::of(&self.tokens.borrow(), given);
+        if let Some(access) = granted {
+            Ok(access)
+        } else if is_public(path, headers) {
             Ok(Access::Read)
         } else {
             let error = if given.is_some() {
@@ -95,6 +96,12 @@ impl Guard {
             Err(ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", error))
         }
     }
+}
+
+/// Returns whether a request needs no token. Probes and static dashboard files expose no cluster
+/// data, and the dashboard prompts for a token before it loads any.
+fn is_public(path: &str, headers: &HeaderMap) -> bool {
+    is_probe(path) || dashboard::is_static_file(path, headers)
 }
 
 /// Returns whether `path` is a health or identity probe, which needs no token.
@@ -163,9 +170,12 @@ pub(super) async fn authorize(
         if only_reads || access == Access::All { Ok(access) } else { Err(ApiError::read_only()) }
     });
     let response = match access {
+        Ok(_) if is_public(request.uri().path(), request.headers()) => next.run(request).await,
         Ok(access) => {
             request.extensions_mut().insert(access);
-            next.run(request).await
+            let tokens = api.guard().tokens.subscribe();
+            let response = run_until_revoked(tokens, access, request, next).await;
+            response.unwrap_or_else(|| refuse(revoked(only_reads)))
         }
         Err(error) => refuse(error),
     };
@@ -173,6 +183,15 @@ pub(super) async fn authorize(
         audit.status = Some(response.status());
     }
     response
+}
+
+/// Returns the error for a request whose token was revoked while it was being handled.
+fn revoked(only_reads: bool) -> ApiError {
+    if only_reads {
+        return ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", "the token was revoked");
+    }
+    let error = "the token was revoked during the request, which may have been applied: check with the new token";
+    ApiError::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", error)
 }
 
 fn refuse(error: ApiError) -> Response {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     body::Body,
     extract::State,
     http::{HeaderMap, StatusCode, header::USER_AGENT},
@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
 use super::{
-    Interface, batch,
+    Interface,
+    admission::Admission,
+    auth::Access,
+    batch,
     error::ApiError,
     extract::{ChildPath, QueryParams, read_body},
     filter::Filter,
@@ -72,10 +75,12 @@ pub(super) struct ChildWithSpec {
 pub(super) async fn one(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
+    Extension(access): Extension<Access>,
 ) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
     let child = supervisor.lookup(&id).await?.ok_or_else(|| absent(&id))?;
-    Ok(Json(ChildWithSpec { child, spec: supervisor.spec(&id).await? }))
+    let spec = supervisor.spec(&id).await?.map(|spec| access.redact(spec));
+    Ok(Json(ChildWithSpec { child, spec }))
 }
 
 pub(super) async fn explain(
@@ -163,13 +168,18 @@ pub(super) async fn start(
     let mut good = list_for(given.len());
     // Valid specs are marked as accepted until the supervisor returns their results.
     let mut outcomes = Vec::with_capacity(given.len());
+    let mut admission = Admission::new(supervisor);
     for written in given {
         let read = batch::read(written);
         let id = match &read {
             Ok((spec, true)) => RequestedId::Parsed(spec.id.clone()),
             Ok((_, false)) | Err(_) => RequestedId::Raw(batch::id(written)),
         };
-        let result = read.and_then(|(spec, _)| {
+        let admitted = match read {
+            Ok((spec, _)) => admission.check(&spec).await.map(|()| spec),
+            Err(error) => Err(error),
+        };
+        let result = admitted.and_then(|spec| {
             if query.dry_run {
                 supervisor.check(&spec)?;
             } else {
@@ -268,6 +278,7 @@ pub(super) async fn put(
     let mut spec = text::spec(Value::Object(spec))
         .map_err(|error| ApiError::bad_request("bad_spec", error))?;
     spec.id = id.clone();
+    Admission::new(supervisor).check(&spec).await?;
     let started = match query.replace {
         Replace::False => supervisor.start_child(spec).await?,
         Replace::True => supervisor.start_or_replace(spec).await?,

@@ -229,7 +229,8 @@ impl Interface {
         }
     }
 
-    /// Replaces the accepted tokens. Returns whether they changed.
+    /// Replaces the accepted tokens, and ends the requests and streams that were opened with a
+    /// revoked one. Returns whether the tokens changed.
     pub fn change_tokens(&self, tokens: Tokens) -> bool {
         self.inner.guard.change(tokens)
     }
@@ -237,7 +238,7 @@ impl Interface {
     /// Serves on `listener` until the server is stopped or dropped.
     pub fn serve(&self, listener: TcpListener) -> Server {
         #[cfg(feature = "tls")]
-        let acceptor = self.inner.settings.certificates.as_ref().map(super::Certificates::acceptor);
+        let acceptor = self.inner.settings.certificates.clone();
         #[cfg(not(feature = "tls"))]
         let acceptor = None;
         let closing = self.inner.closing.clone();

@@ -11,6 +11,7 @@
 pub mod clock;
 pub mod display;
 pub mod status;
+pub mod redaction;
 pub mod text;
 
 #[doc(hidden)]
@@ -20,6 +21,7 @@ pub mod words {
 }
 
 mod apply;
+mod admission;
 mod auth;
 mod batch;
 mod calls;
@@ -46,6 +48,7 @@ mod metrics;
 mod nested;
 mod preflight;
 mod proxy;
+mod revocation;
 mod server;
 mod snapshot;
 mod specs;

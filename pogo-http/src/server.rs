@@ -46,7 +46,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Performs the server side of TLS handshakes.
 #[cfg(feature = "tls")]
-pub(super) type Acceptor = tokio_rustls::TlsAcceptor;
+pub(super) type Acceptor = super::Certificates;
 /// An uninhabited placeholder for builds without TLS.
 #[cfg(not(feature = "tls"))]
 #[derive(Debug, Clone)]

@@ -3,22 +3,26 @@
 
 use std::sync::Arc;
 
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use pogo_core::{node::Ending, spec::ChildSpec};
 
-use super::{Interface, children::absent, error::ApiError, extract::ChildPath};
+use super::{Interface, auth::Access, children::absent, error::ApiError, extract::ChildPath};
 
 pub(super) async fn list(
     State(api): State<Interface>,
+    Extension(access): Extension<Access>,
 ) -> Result<Json<Vec<Arc<ChildSpec>>>, ApiError> {
-    Ok(Json(api.supervisor()?.specs().await?))
+    let specs = api.supervisor()?.specs().await?;
+    Ok(Json(specs.into_iter().map(|spec| access.redact(spec)).collect()))
 }
 
 pub(super) async fn one(
     State(api): State<Interface>,
+    Extension(access): Extension<Access>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Arc<ChildSpec>>, ApiError> {
-    api.supervisor()?.spec(&id).await?.map(Json).ok_or_else(|| absent(&id))
+    let spec = api.supervisor()?.spec(&id).await?.ok_or_else(|| absent(&id))?;
+    Ok(Json(access.redact(spec)))
 }
 
 /// Returns the final outcome of a child that is no longer listed.

@@ -8,8 +8,12 @@ use rustls::{
     ClientConfig, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
-use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+    sync::watch,
+};
+use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, client};
 
 /// Maximum size of a PEM file, in bytes.
 const FILE_BYTES: u64 = 1024 * 1024;
@@ -23,8 +27,15 @@ pub struct TlsError {
 }
 
 /// This member's TLS identity, and the certificates used to verify other members.
+///
+/// Clones share their contents, so a clone can [`replace`](Self::replace) those of a running server.
 #[derive(Debug, Clone)]
-pub struct Certificates {
+pub struct Certificates(watch::Sender<Configs>);
+
+#[derive(Debug, Clone)]
+struct Configs {
+    chain: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
 }
@@ -46,14 +57,25 @@ impl Certificates {
             .map_err(|error| refused(key, &error))?;
         let server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .and_then(|it| it.with_no_client_auth().with_single_cert(chain, secret))
+            .and_then(|it| it.with_no_client_auth().with_single_cert(chain.clone(), secret))
             .map_err(|error| refused(certificate, &error))?;
-        let client = client_settings(authority.unwrap_or(certificate))?;
-        Ok(Self { server: Arc::new(server), client })
+        let authority = authority.unwrap_or(certificate);
+        let trusted = certificates(authority)?;
+        let client = trusting(trusted.clone(), authority)?;
+        Ok(Self(watch::Sender::new(Configs { chain, trusted, server: Arc::new(server), client })))
     }
 
-    pub(super) fn acceptor(&self) -> TlsAcceptor {
-        TlsAcceptor::from(Arc::clone(&self.server))
+    /// Uses the contents of `renewed` for new connections, and leaves open ones alone. Returns
+    /// whether any certificate changed.
+    pub fn replace(&self, renewed: &Self) -> bool {
+        let new = renewed.0.borrow().clone();
+        let old = self.0.send_replace(new.clone());
+        old.chain != new.chain || old.trusted != new.trusted
+    }
+
+    /// Performs the server side of a handshake.
+    pub(super) fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Accept<S> {
+        TlsAcceptor::from(Arc::clone(&self.0.borrow().server)).accept(stream)
     }
 
     pub(super) async fn encrypt(
@@ -62,7 +84,8 @@ impl Certificates {
         address: SocketAddr,
     ) -> io::Result<client::TlsStream<TcpStream>> {
         let name = ServerName::IpAddress(address.ip().into());
-        TlsConnector::from(Arc::clone(&self.client)).connect(name, stream).await
+        let client = Arc::clone(&self.0.borrow().client);
+        TlsConnector::from(client).connect(name, stream).await
     }
 }
 
@@ -71,7 +94,14 @@ impl Certificates {
 /// # Errors
 /// Returns [`TlsError`] if the file is unreadable or invalid.
 pub fn client_settings(authority: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    let verifier = TrustedCertificates::new(certificates(authority)?, provider())
+    trusting(certificates(authority)?, authority)
+}
+
+fn trusting(
+    trusted: Vec<CertificateDer<'static>>,
+    authority: &Path,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let verifier = TrustedCertificates::new(trusted, provider())
         .map_err(|error| refused(authority, &error))?;
     let client = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -26,9 +26,8 @@ pub use pogo_core::{
     },
     membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
     node::{
-        AllowListError,
-        ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
-        Feature, LeavePlan, Listing, MemberView, Only, PendingReason, RequestError,
+        AllowListError, ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason,
+        Explanation, Feature, LeavePlan, Listing, MemberView, Only, PendingReason, RequestError,
         StartChildError, Started, Status, StopReason, Terminated,
     },
     runtime::{

@@ -40,7 +40,9 @@ pub enum AllowListError {
     #[error("allow-lists must not have more than 50,000 values in total")]
     TooLong,
     /// A live member runs a release that would keep using the previous lists.
-    #[error("member {member:?} cannot follow changes to allow-lists: upgrade it, or restart this member")]
+    #[error(
+        "member {member:?} cannot follow changes to allow-lists: upgrade it, or restart this member"
+    )]
     NeedsUpgrade {
         /// One of the members that need an upgrade.
         member: MemberName,

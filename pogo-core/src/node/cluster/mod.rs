@@ -19,9 +19,9 @@ mod probation;
 mod rejections;
 mod reports;
 
-pub use self::allow_list::{AllowListError, Only};
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
+pub use self::allow_list::{AllowListError, Only};
 pub(in crate::node) use self::{
     child::Child,
     children::Children,

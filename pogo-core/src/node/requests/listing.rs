@@ -337,11 +337,8 @@ impl Node {
     }
 
     pub(in crate::node) fn unplaceable_reason(&self, spec: &ChildSpec) -> PendingReason {
-        let offering: Vec<_> = self
-            .members
-            .iter()
-            .filter(|member| member.offers(&spec.kind))
-            .collect();
+        let offering: Vec<_> =
+            self.members.iter().filter(|member| member.offers(&spec.kind)).collect();
         if offering.is_empty() {
             return PendingReason::NoMemberOffersKind { kind: spec.kind.clone() };
         }
