@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    Interface, batch,
+    Interface,
+    admission::Admission,
+    batch,
     error::ApiError,
     extract::{QueryParams, read_body},
     limits,
@@ -73,9 +75,13 @@ pub(super) async fn apply(
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let list = parse(&body)?;
     let (mut specs, mut failed) = (Vec::new(), Vec::new());
+    let mut admission = Admission::new(supervisor);
     for written in batch::split(list.specs.map_or("[]", RawValue::get).as_bytes())? {
         match batch::read(written) {
-            Ok((spec, _)) => specs.push(spec),
+            Ok((spec, _)) => match admission.check(&spec).await {
+                Ok(()) => specs.push(spec),
+                Err(error) => failed.push(Failure { id: Some(spec.id.into()), error }),
+            },
             Err(error) => {
                 let id = batch::id(written).and_then(|id| serde_json::from_str(id.get()).ok());
                 failed.push(Failure { id, error });

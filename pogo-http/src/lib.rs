@@ -10,8 +10,8 @@
 
 pub mod clock;
 pub mod display;
-pub mod status;
 pub mod redaction;
+pub mod status;
 pub mod text;
 
 #[doc(hidden)]
@@ -20,8 +20,8 @@ pub mod words {
     pub use crate::display::*;
 }
 
-mod apply;
 mod admission;
+mod apply;
 mod auth;
 mod batch;
 mod calls;

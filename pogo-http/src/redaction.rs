@@ -40,7 +40,7 @@ pub fn check(spec: &ChildSpec) -> Result<(), RedactedSpec> {
 }
 
 impl Access {
-    /// Returns `spec` as a client with this access may see it. Every response with a spec uses this.
+    /// Returns `spec` as a client with this access may see it. Every `GET` of a spec uses this.
     pub(super) fn redact(self, spec: Arc<ChildSpec>) -> Arc<ChildSpec> {
         // Arguments are canonical JSON, so the key has no other spelling.
         if self == Self::All || !spec.args.as_json().contains("\"env\"") {

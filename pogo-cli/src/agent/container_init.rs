@@ -39,6 +39,8 @@ pub const fn stand_in() -> Option<std::process::ExitCode> {
 
 #[cfg(target_os = "linux")]
 async fn supervise() -> io::Result<ExitCode> {
+    // This process has the same environment as the agent, including its tokens.
+    super::privacy::protect()?;
     let mut child_exits = signal(SignalKind::child())?;
     let mut signals = vec![
         (signal(SignalKind::terminate())?, Signal::TERM),

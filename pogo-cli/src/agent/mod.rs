@@ -12,6 +12,7 @@ mod metrics;
 pub(crate) mod open_files;
 mod options;
 mod otlp;
+mod privacy;
 mod reload;
 mod settings;
 mod shutdown;
@@ -43,7 +44,7 @@ use self::{
 use crate::{
     interrupts::Hangups,
     kinds::{
-        command::Command,
+        command::{Command, SharedPolicy},
         counter::Counter,
         idle::Idle,
         service_monitor::{Board, ServiceMonitor},
@@ -174,6 +175,7 @@ struct Ready<'a> {
 /// # Errors
 /// Returns [`AgentError`] if startup fails or the supervisor stops. Nothing is left running.
 pub async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
+    privacy::protect()?;
     let log = Log::begin();
     open_files::raise_limit();
     let outcome = live(args).await;
@@ -199,12 +201,13 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
         () = shutdown.first() => return Ok(Departure::Left),
     };
     let Prepared { settings, mut http, spans, listener, address } = prepared;
-    let programs = Command::new(settings.programs.clone(), http.output.clone());
-    let metrics = AgentMetrics::new(programs.as_ref());
+    let policy = SharedPolicy::new(settings.command.clone());
+    let programs = Command::with_policy(policy.clone(), http.output.clone());
+    let metrics = AgentMetrics::new(Some(&programs));
     let board = metrics.board.clone();
     http.metrics = Some(metrics.to_callback());
     let scheme = scheme(&http);
-    let interface = Interface::new(address, http);
+    let interface = Interface::new(address, http.clone());
     let server = interface.serve(listener);
 
     let builder = builder(&args, &settings, programs, spans, board);
@@ -217,8 +220,9 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let logger = tokio::spawn(event_log::follow(supervisor.events()));
     drop(tokio::spawn(otlp::export(supervisor.clone(), metrics.clone())));
     interface.open(supervisor.over());
+    let reload = Reload { args, settings, http, interface, policy, supervisor: supervisor.clone() };
     let agent = RunningAgent { supervisor, shutdown, scheme, address, hangups };
-    let departure = finish(agent.run(args, settings, interface).await?);
+    let departure = finish(agent.run(reload).await?);
     if departure != Departure::Cut {
         server.stop().await;
         // Let the event logger write its last messages. It exits when the supervisor stops.
@@ -238,12 +242,8 @@ struct RunningAgent {
 
 impl RunningAgent {
     /// Prints the ready line, then handles reloads until shutdown.
-    async fn run(
-        self,
-        args: AgentArgs,
-        settings: Settings,
-        interface: Interface,
-    ) -> Result<End, AgentError> {
+    async fn run(self, reload: Reload) -> Result<End, AgentError> {
+        let Reload { args, settings, .. } = &reload;
         let Self { supervisor, shutdown, scheme, address, hangups } = self;
         let is_volatile = is_volatile(&settings.backend);
         let drain = args.drain_timeout().unwrap_or_else(|| supervisor.drain_timeout());
@@ -251,12 +251,12 @@ impl RunningAgent {
         if let Some(end) = lifecycle.until_ready().await {
             return Ok(end);
         }
-        let ready = ready_line(&args, &settings, &supervisor, scheme, address).await?;
+        let ready = ready_line(args, settings, &supervisor, scheme, address).await?;
         tokio::select! {
             () = announce(ready) => {}
             () = shutdown.first() => {}
         }
-        let reload = tokio::spawn(Reload { args, settings, interface }.run(hangups));
+        let reload = tokio::spawn(reload.run(hangups));
         let end = lifecycle.until_end().await;
         reload.abort();
         Ok(end)
@@ -330,7 +330,7 @@ fn tokens(args: &AgentArgs) -> Result<Tokens, TokenError> {
 fn builder(
     args: &AgentArgs,
     settings: &Settings,
-    programs: Option<Command>,
+    programs: Command,
     spans: SpanLog,
     board: Board,
 ) -> pogo::Builder {
@@ -345,9 +345,8 @@ fn builder(
     if args.counters {
         builder = builder.kind(Recorded::new(Counter, spans.clone()));
     }
-    if let Some(programs) = programs {
-        builder = builder.kind(Recorded::new(programs, spans));
-    }
+    // The kind is registered even if no program is allowed, because a reload may allow one.
+    builder = builder.kind(Recorded::new(programs, spans));
     if let Some(name) = &settings.name {
         builder = builder.name(name.as_str());
     }

@@ -13,8 +13,8 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// the configuration file allows at least one program.
 ///
 /// Signals: SIGTERM or Ctrl-C moves the children to other members and leaves the cluster. A second
-/// signal, at least one second later, exits immediately. SIGHUP reloads the HTTP tokens and logs
-/// which changed settings need a restart.
+/// signal, at least one second later, exits immediately. SIGHUP reloads the HTTP tokens, the
+/// certificates and the allowed programs, and logs which changed settings need a restart.
 ///
 /// Exit codes: 0 on success, 2 for a usage error, 3 if children were left behind, 1 otherwise.
 ///

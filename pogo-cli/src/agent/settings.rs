@@ -15,7 +15,10 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 use toml::Spanned;
 
 use super::{AgentError, options::AgentArgs};
-use crate::{kinds::command::AllowedPrograms, text};
+use crate::{
+    kinds::command::{AllowedPrograms, AllowedVariables, Policy},
+    text,
+};
 
 /// The environment variable for the HTTP address, used by both the agent and client commands.
 const HTTP: &str = "POGO_HTTP";
@@ -30,7 +33,7 @@ pub(super) struct Settings {
     pub(super) http: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) weight: u16,
-    pub(super) programs: AllowedPrograms,
+    pub(super) command: Policy,
     pub(super) restarts: Restarts,
     pub(super) placement: Placement,
     /// The initial children from the `[children]` table.
@@ -101,6 +104,8 @@ struct AgentTable {
 #[serde(deny_unknown_fields, default)]
 struct CommandTable {
     allow: Vec<Spanned<String>>,
+    allow_env: AllowedVariables,
+    env_dirs: Vec<Spanned<PathBuf>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -206,7 +211,7 @@ impl Settings {
     /// variables, except `POGO_HTTP`.
     pub(super) fn of(args: &AgentArgs) -> Result<Self, AgentError> {
         text::log_filter("").map_err(|reason| config_error("POGO_LOG", &reason))?;
-        let (file, programs) = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
+        let (file, command) = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
         let mut labels = file.agent.labels;
         labels.extend(args.labels.iter().cloned());
         let default = |text: &str| text.to_owned();
@@ -220,7 +225,7 @@ impl Settings {
             http: args.http.clone().map_or_else(|| http_from_env(http), Ok)?,
             labels,
             weight: args.weight.or(file.agent.weight).unwrap_or(1),
-            programs,
+            command,
             restarts: file.restart,
             placement: Placement {
                 max_load: args.max_load.or(file.placement.max_load),
@@ -271,7 +276,7 @@ fn config_error(place: impl AsRef<Path>, reason: &str) -> AgentError {
     AgentError::Settings { path: place.as_ref().to_owned(), reason: format!(": {reason}") }
 }
 
-fn read(path: &Path) -> Result<(File, AllowedPrograms), AgentError> {
+fn read(path: &Path) -> Result<(File, Policy), AgentError> {
     let text = text::read(path, text::limits::SETTINGS)
         .map_err(|error| config_error(path, &error.to_string()))?;
     if text.trim().is_empty() {
@@ -287,8 +292,22 @@ fn read(path: &Path) -> Result<(File, AllowedPrograms), AgentError> {
         }
     };
     let mut file: File = text::from_toml(&text).map_err(at)?;
-    let programs = programs(std::mem::take(&mut file.command.allow)).map_err(at)?;
-    Ok((file, programs))
+    let CommandTable { allow, allow_env, env_dirs } = std::mem::take(&mut file.command);
+    let programs = programs(allow).map_err(at)?;
+    let env_dirs = env_dirs.into_iter().map(env_dir).collect::<Result<_, _>>().map_err(at)?;
+    Ok((file, Policy { programs, variables: allow_env, env_dirs }))
+}
+
+/// Validates an entry of `env_dirs`.
+fn env_dir(dir: Spanned<PathBuf>) -> Result<PathBuf, (usize, String)> {
+    let (start, dir) = (dir.span().start, dir.into_inner());
+    if dir.is_absolute() && dir.is_dir() {
+        return Ok(dir);
+    }
+    Err((
+        start,
+        format!("\"{}\" is not the absolute path of a directory on this machine", dir.display()),
+    ))
 }
 
 /// Validates the allowed programs. Each must exist, or children placed on this member would fail.

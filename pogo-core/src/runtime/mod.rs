@@ -12,8 +12,8 @@
 //!
 //! All decisions are made in [`crate::node`]. This module only executes them.
 
-mod apply;
 mod allow_lists;
+mod apply;
 mod batch;
 mod builder;
 mod busy;

@@ -1,10 +1,15 @@
 //! The arguments of a `command` child, and the checks that do not depend on the member.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{Component, Path},
+};
 
-use serde::{Deserialize, Serialize};
+use pogo_http::redaction::REDACTED;
+use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
+use serde_json::Value;
 
-use super::{CommandError, Missed, Overlap, schedule};
+use super::{CommandError, Missed, Overlap, health::HealthCheck, schedule, variables};
 
 /// The validated arguments of a `command` child: the program and how to run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,8 +22,13 @@ pub(super) struct Settings {
     pub(super) program: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) args: Vec<String>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, deserialize_with = "env", skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) env: BTreeMap<String, String>,
+    /// Files on the member that contain further variables.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) env_files: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) health: Option<Box<HealthCheck>>,
     /// Working directory. Defaults to the agent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) dir: Option<String>,
@@ -67,20 +77,54 @@ impl TryFrom<Settings> for Program {
             return Err(CommandError::Folder(dir.clone()));
         }
         let others = settings.dir.iter().chain(&settings.user);
-        let values = settings.args.iter().chain(settings.env.values()).chain(others);
+        let values = settings.args.iter().chain(&settings.env_files).chain(others);
         if let Some(text) = values.into_iter().find(|text| text.contains('\0')) {
             return Err(CommandError::Nul(text.clone()));
         }
-        // Dynamic loader variables could inject arbitrary code into an allowed program.
-        let is_loader_variable = |name: &str| name.starts_with("LD_") || name.starts_with("DYLD_");
-        let is_bad = |name: &&String| {
-            name.is_empty() || name.contains(['=', '\0']) || is_loader_variable(name)
-        };
-        match settings.env.keys().find(is_bad) {
+        settings.env_files.iter().try_for_each(|file| check_env_file(file))?;
+        if let Some(health) = &settings.health {
+            if settings.schedule.is_some() {
+                let reason = "a scheduled program cannot have a health check: use `time_limit`";
+                return Err(CommandError::Health(reason.to_owned()));
+            }
+            health.resolve(0)?;
+        }
+        match settings.env.keys().find(|name| variables::is_forbidden(name)) {
             Some(name) => Err(CommandError::Variable(name.clone())),
             None => Ok(Self(settings)),
         }
     }
+}
+
+/// Deserializes `env`. Errors never quote a value, because they appear in a child's status.
+fn env<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let Value::Object(variables) = Value::deserialize(deserializer)? else {
+        return Err(D::Error::custom("`env` must be a map from names to strings"));
+    };
+    let variable = |(name, value): (String, Value)| {
+        let problem = match value.as_str() {
+            _ if name.contains('=') => {
+                return Err(D::Error::custom("a variable with `=` in its name cannot be set"));
+            }
+            None => "must be a string: put it in quotes",
+            Some(REDACTED) => "is redacted: export the spec again with the full-access token",
+            Some(text) if text.contains('\0') => "contains a NUL character",
+            Some(text) => return Ok((name, text.to_owned())),
+        };
+        Err(D::Error::custom(format_args!("the value of {name:?} in `env` {problem}")))
+    };
+    variables.into_iter().map(variable).collect()
+}
+
+fn check_env_file(file: &str) -> Result<(), CommandError> {
+    let path = Path::new(file);
+    if path.is_absolute() && path.components().all(|it| it != Component::ParentDir) {
+        return Ok(());
+    }
+    Err(CommandError::EnvFile {
+        file: file.to_owned(),
+        reason: "use an absolute path without `..`".to_owned(),
+    })
 }
 
 impl From<Program> for Settings {
@@ -102,7 +146,7 @@ pub(super) fn check_program(program: &str) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -121,6 +165,44 @@ mod tests {
     }
 
     #[test]
+    fn errors_never_quote_a_value_of_env() {
+        for env in
+            [json!({"A": 4711}), json!({"A": "4711\0"}), json!("A=4711"), json!({"A=4711": ""})]
+        {
+            let text = refusal(json!({"program": "/b", "env": env}));
+            assert!(!text.contains("4711"), "{text}");
+        }
+        assert!(refusal(json!({"program": "/b", "env": {"A": REDACTED}})).contains("redacted"));
+    }
+
+    #[test]
+    fn invalid_health_checks_and_environment_files_are_rejected() {
+        for file in ["a.env", "/etc/pogo/../a.env"] {
+            assert!(refusal(json!({"program": "/b", "env_files": [file]})).contains("absolute"));
+        }
+        for (health, reason) in [
+            (json!({}), "exactly one"),
+            (json!({"tcp": "a:1", "program": "/c"}), "exactly one"),
+            (json!({"tcp": "a"}), "host:port"),
+            (json!({"http": "https://a"}), "HTTPS"),
+            (json!({"program": "c"}), "absolute"),
+            (json!({"program": "/c", "port_step": 1}), "`port_step` requires"),
+            (json!({"tcp": "a:1", "args": ["x"]}), "`args` requires"),
+            (json!({"tcp": "a:1", "expect_status": 200}), "`expect_status` requires"),
+            (json!({"tcp": "a:1", "interval": "0s"}), "zero"),
+            (json!({"tcp": "a:1", "start_period": "25h"}), "24h"),
+            (json!({"tcp": "a:1", "failure_threshold": 0}), "1 to 100"),
+            (json!({"tcp": "a:1", "retries": 3}), "`failure_threshold`"),
+        ] {
+            let text = refusal(json!({"program": "/b", "health": health}));
+            assert!(text.contains(reason), "{text}");
+        }
+        let text =
+            refusal(json!({"program": "/b", "schedule": "@daily", "health": {"tcp": "a:1"}}));
+        assert!(text.contains("`time_limit`"), "{text}");
+    }
+
+    #[test]
     fn invalid_args_are_rejected() {
         assert!(refusal(json!({"program": "env"})).contains("not an absolute path"));
         assert!(refusal(json!({"args": []})).contains("program"));
@@ -132,7 +214,9 @@ mod tests {
         assert!(refusal(json!({"program": "/b", "dir": "tmp"})).contains("/var/tmp"));
         let text = refusal(json!({"program": "/b", "schedule": "@daily", "time_limit": "5"}));
         assert!(text.contains("`time_limit`"), "{text}");
-        for name in ["LD_PRELOAD", "DYLD_INSERT_LIBRARIES", "", "A=B"] {
+        for name in
+            ["LD_PRELOAD", "DYLD_INSERT_LIBRARIES", "BASH_ENV", "BASH_FUNC_ls%%", "PS4", "", "A=B"]
+        {
             let text = refusal(json!({"program": "/b", "env": {name: "x"}}));
             assert!(text.contains("cannot be set"), "{text}");
         }

@@ -1,17 +1,23 @@
 //! Runs a program that has no schedule, until it exits or its child stops.
 
-use std::time::Duration;
+use std::{future::pending, time::Duration};
 
+use futures_util::FutureExt as _;
 use pogo::{
     ChildContext, Exit, Shutdown,
     http::{Output, Pen},
 };
 use tokio::time::timeout;
 
-use super::{DeadlineExpired, Process, ScheduleState, Settings, output_capture::OutputCapture};
+use super::{
+    DeadlineExpired, Environment, Process, ScheduleState, Settings, SharedPolicy,
+    environment::replica_index, health::Monitor, output_capture::OutputCapture,
+};
 
 /// How long descendants may take to exit after the program itself has exited.
 pub(super) const DESCENDANTS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Replaces an unbounded grace period after failed health checks, since a hung program may never exit.
+const UNHEALTHY_GRACE: Duration = Duration::from_secs(30);
 /// How long a run whose deadline has expired waits for the supervisor's own stop request.
 const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -19,14 +25,31 @@ pub(super) async fn run(
     settings: &Settings,
     output: &Output,
     cx: &ChildContext<ScheduleState>,
+    policy: &SharedPolicy,
 ) -> Exit {
+    let index = replica_index(cx.spec()).unwrap_or_default();
+    let check = settings.health.as_ref().map(|health| health.resolve(index)).transpose()?;
     let capture = OutputCapture::new(output, cx);
-    let mut process = Process::start(&capture, settings, cx).await?;
+    let environment = Environment::load(settings, cx, policy).await?;
+    let mut process = Process::spawn(settings, &environment, cx).await?;
     capture.write(Pen::Pogo, "started".to_owned());
-    cx.ready();
+    process.capture(&capture);
+    let unhealthy = if let Some(check) = check {
+        Monitor { check, settings, environment: &environment, capture: &capture, cx }
+            .until_failed()
+            .boxed()
+    } else {
+        cx.ready();
+        pending().boxed()
+    };
     let ended = tokio::select! {
         exit = process.exit() => Some(exit),
         _ = cx.stopping() => None,
+        error = unhealthy => {
+            stop_unhealthy(process, cx.spec().shutdown).await;
+            capture.write(Pen::Pogo, "stopped because its health check failed".to_owned());
+            return Err(error);
+        }
     };
     if ended.as_ref().is_some_and(has_expired) {
         return finish_expired(process, &capture, cx).await;
@@ -44,6 +67,16 @@ pub(super) async fn run(
     process.gone().await;
     capture.write(Pen::Pogo, "stopped on request".to_owned());
     Ok(())
+}
+
+async fn stop_unhealthy(mut process: Process, shutdown: Shutdown) {
+    let grace = match shutdown {
+        Shutdown::Grace(grace) => grace,
+        Shutdown::Unbounded => UNHEALTHY_GRACE,
+        Shutdown::Immediate | _ => return,
+    };
+    process.terminate();
+    drop(timeout(grace, process.gone()).await);
 }
 
 /// Returns true if the shim is stopping the program because its deadline has passed.

@@ -1,26 +1,72 @@
 //! Builds a program's environment.
 
-use std::ffi::OsString;
+use std::{collections::BTreeMap, ffi::OsString, io};
 
-use pogo::FencingToken;
+use pogo::{ChildContext, ChildSpec};
+use tokio::{process::Command, task::spawn_blocking};
 
-use super::{Settings, user};
+use super::{Process, ScheduleState, Settings, SharedPolicy, output_capture::OutputCapture, user};
 
 /// Environment variable that holds the fencing token of a strict program, in decimal.
 const FENCING_TOKEN: &str = "POGO_FENCING_TOKEN";
+/// Environment variable that holds the index of a replica.
+pub(super) const REPLICA_INDEX: &str = "POGO_REPLICA_INDEX";
+const REPLICA_INDEX_LABEL: &str = "pogo.replica-index";
 
-/// Sets a program's environment: the agent's without `POGO_*` (which may hold the HTTP token), then
-/// the user's variables, the child's `env` and the fencing token.
-pub(super) fn set_environment(
-    command: &mut tokio::process::Command,
-    settings: &Settings,
-    token: Option<FencingToken>,
-) {
-    let is_ours = |name: &OsString| name.to_string_lossy().starts_with("POGO_");
-    command
-        .env_clear()
-        .envs(std::env::vars_os().filter(|(name, _)| !is_ours(name)))
-        .envs(settings.user.as_deref().map(user::variables).unwrap_or_default())
-        .envs(&settings.env)
-        .envs(token.map(|token| (FENCING_TOKEN, token.get().to_string())));
+/// The variables that one run of a program gets in addition to the agent's. They may be secrets,
+/// so this type does not implement `Debug`.
+pub(super) struct Environment(BTreeMap<String, String>);
+
+impl Environment {
+    /// Checks that the member still allows the program, and reads its environment files.
+    pub(super) async fn load<S>(
+        settings: &Settings,
+        cx: &ChildContext<S>,
+        policy: &SharedPolicy,
+    ) -> io::Result<Self> {
+        let (settings, policy) = (settings.clone(), policy.current());
+        let load = spawn_blocking(move || -> io::Result<_> {
+            policy.check(&settings).map_err(io::Error::other)?;
+            let of_user = settings.user.iter().flat_map(|name| user::variables(name));
+            let mut variables: BTreeMap<_, _> =
+                of_user.map(|(name, value)| (name.to_owned(), value)).collect();
+            variables.extend(policy.read_env_files(&settings).map_err(io::Error::other)?);
+            variables.extend(settings.env);
+            Ok(variables)
+        });
+        let mut variables = load.await??;
+        variables
+            .extend(replica_index(cx.spec()).map(|it| (REPLICA_INDEX.to_owned(), it.to_string())));
+        variables.extend(cx.token().map(|it| (FENCING_TOKEN.to_owned(), it.get().to_string())));
+        Ok(Self(variables))
+    }
+
+    /// Gives `command` these variables and the agent's, except `POGO_*`, which may hold a token.
+    pub(super) fn apply(&self, command: &mut Command) {
+        let is_ours = |name: &OsString| name.to_string_lossy().starts_with("POGO_");
+        command
+            .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| !is_ours(name)))
+            .envs(&self.0);
+    }
+}
+
+impl Process {
+    /// Starts the program in a freshly loaded environment, and captures its output.
+    pub(super) async fn start(
+        capture: &OutputCapture,
+        settings: &Settings,
+        cx: &ChildContext<ScheduleState>,
+        policy: &SharedPolicy,
+    ) -> io::Result<Self> {
+        let environment = Environment::load(settings, cx, policy).await?;
+        let mut process = Self::spawn(settings, &environment, cx).await?;
+        process.capture(capture);
+        Ok(process)
+    }
+}
+
+/// Returns the child's index if it is a replica.
+pub(super) fn replica_index(spec: &ChildSpec) -> Option<u32> {
+    spec.labels.get(REPLICA_INDEX_LABEL)?.parse().ok()
 }

@@ -10,9 +10,9 @@ pub enum CommandError {
     /// A string contains a NUL character, which cannot be passed to a process.
     #[error("{0:?} contains a NUL character, which cannot be passed to a process")]
     Nul(String),
-    /// An environment variable has an invalid name or controls the dynamic loader.
+    /// An environment variable has an invalid name or can inject code into a program.
     #[error(
-        "variable {0:?} cannot be set (invalid name or dynamic loader variable): remove it from `env`"
+        "variable {0:?} cannot be set (the name is invalid, or it can inject code): remove it from `env`"
     )]
     Variable(String),
     /// The schedule, time zone or time limit is invalid.
@@ -24,6 +24,22 @@ pub enum CommandError {
     /// The working directory is not an absolute path.
     #[error("`dir` {0:?} is not an absolute path: use a path such as \"/var/tmp\"")]
     Folder(String),
+    /// This member does not allow specs to set the variable.
+    #[error(
+        "this member does not allow the variable {0:?}: add it to `allow_env` in [command] of its settings, or set it in an environment file"
+    )]
+    VariableNotAllowed(String),
+    /// An environment file is not allowed, unreadable or invalid.
+    #[error("cannot use the environment file {file:?}: {reason}")]
+    EnvFile {
+        /// The file's path.
+        file: String,
+        /// The reason, which never contains a value from the file.
+        reason: String,
+    },
+    /// The health check is invalid.
+    #[error("invalid `health`: {0}")]
+    Health(String),
     /// This member does not allow the program.
     #[error("this member does not allow {0:?}: add it to `allow` in [command] of its settings")]
     NotAllowed(String),

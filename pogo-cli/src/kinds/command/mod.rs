@@ -13,8 +13,10 @@ mod cgroup;
 mod continuous;
 #[cfg(target_os = "linux")]
 mod control_socket;
+mod env_file;
 mod environment;
 mod error;
+mod health;
 #[cfg(target_os = "linux")]
 mod orphans;
 mod output_capture;
@@ -36,15 +38,15 @@ mod shim;
 #[cfg(target_os = "linux")]
 mod shim_protocol;
 mod user;
+mod variables;
 #[cfg(target_os = "linux")]
 mod watchdog;
-
-use std::path::Path;
 
 pub use pogo::schedule::{Missed, Overlap, ScheduleState};
 use pogo::{Child, ChildContext, ChildError, Exit, Only, http::Output};
 
 pub(crate) use self::output_capture::OUTPUT;
+pub(crate) use self::policy::{AllowedVariables, Policy, SharedPolicy};
 #[cfg(target_os = "linux")]
 use self::process::Process;
 #[cfg(not(target_os = "linux"))]
@@ -60,9 +62,8 @@ pub use self::{
 use self::{
     args::Settings,
     continuous::{DESCENDANTS_TIMEOUT, finish_expired, has_expired},
-    environment::set_environment,
+    environment::Environment,
     error::DeadlineExpired,
-    policy::find,
 };
 
 #[doc(hidden)]
@@ -77,7 +78,7 @@ pub use self::reexec::run_helper as play_part;
 /// The `command` kind, configured with the programs that this member allows.
 #[derive(Debug, Clone)]
 pub struct Command {
-    allowed: AllowedPrograms,
+    policy: SharedPolicy,
     /// The buffer that captures program output.
     output: Output,
     punctuality: ScheduleMetrics,
@@ -86,8 +87,14 @@ pub struct Command {
 impl Command {
     /// Creates the kind. Returns `None` if no programs are allowed.
     pub fn new(allowed: AllowedPrograms, output: Output) -> Option<Self> {
-        let punctuality = ScheduleMetrics::default();
-        (!allowed.0.is_empty()).then_some(Self { allowed, output, punctuality })
+        let is_offered = !allowed.0.is_empty();
+        let policy = SharedPolicy::new(Policy { programs: allowed, ..Policy::default() });
+        is_offered.then(|| Self::with_policy(policy, output))
+    }
+
+    /// Creates the kind with a policy that can be replaced later.
+    pub(crate) fn with_policy(policy: SharedPolicy, output: Output) -> Self {
+        Self { policy, output, punctuality: ScheduleMetrics::default() }
     }
 
     /// Returns a handle to the metrics of scheduled runs.
@@ -102,33 +109,22 @@ impl Child for Command {
     type State = ScheduleState;
 
     fn only(&self) -> Option<Only> {
-        Some(Only::new("program", self.allowed.0.iter().cloned()))
+        Some(Only::new("program", self.policy.current().programs.0.iter().cloned()))
     }
 
     fn accepts(&self, Program(settings): &Program) -> Result<(), ChildError> {
-        let program = settings.program.clone();
-        if !self.allowed.0.contains(&program) {
-            return Err(CommandError::NotAllowed(program).into());
-        }
-        let refuse = |reason: String| {
-            let program = program.clone();
-            CommandError::NotThere { program, reason }
-        };
-        find(&program).map_err(|error| refuse(error.to_string()))?;
-        if let Some(dir) = settings.dir.as_ref().filter(|dir| !Path::new(dir).is_dir()) {
-            return Err(refuse(format!("`dir` {dir:?} is not a directory")).into());
-        }
-        Ok(settings.user.as_deref().map_or(Ok(()), user::check).map_err(refuse)?)
+        let policy = self.policy.current();
+        policy.check(settings)?;
+        Ok(policy.read_env_files(settings).map(drop)?)
     }
 
     #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
     async fn run(&self, program: Program, cx: ChildContext<ScheduleState>) -> Exit {
-        self.accepts(&program)?;
         let Program(settings) = program;
         if let Some(schedule) = schedule::parse(&settings)? {
             return schedule::run(self, schedule, &settings, &cx).await;
         }
-        continuous::run(&settings, &self.output, &cx).await
+        continuous::run(&settings, &self.output, &cx, &self.policy).await
     }
 }
 

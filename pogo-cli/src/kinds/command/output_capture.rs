@@ -38,11 +38,6 @@ impl OutputCapture {
         Self { output: output.clone(), child, member, run: cx.run().get(), tail: Arc::default() }
     }
 
-    /// Returns the id of the child whose output is captured.
-    pub(super) const fn child(&self) -> &ChildId {
-        &self.child
-    }
-
     /// Returns the program's last lines in this run, oldest first. Long lines are truncated.
     pub(super) fn last_lines(&self) -> Vec<String> {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()

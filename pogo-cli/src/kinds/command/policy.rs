@@ -1,10 +1,125 @@
-//! The programs that this member allows.
+//! The programs, variables and environment files that this member allows.
 
-use std::{collections::BTreeSet, fs, io};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{Arc, PoisonError, RwLock},
+};
 
 use serde::Deserialize;
 
-use super::{CommandError, args::check_program};
+use super::{
+    CommandError, Settings, args::check_program, env_file, environment::REPLICA_INDEX,
+    schedule::DUE, user, variables,
+};
+
+/// The `[command]` table of a member's settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Policy {
+    pub(crate) programs: AllowedPrograms,
+    pub(crate) variables: AllowedVariables,
+    pub(crate) env_dirs: Vec<PathBuf>,
+}
+
+impl Policy {
+    /// Checks that this member allows and can run the program and its health check.
+    pub(super) fn check(&self, settings: &Settings) -> Result<(), CommandError> {
+        let refuse =
+            |program: &str, reason| CommandError::NotThere { program: program.to_owned(), reason };
+        let health = settings.health.as_ref().and_then(|health| health.program.as_ref());
+        for program in std::iter::once(&settings.program).chain(health) {
+            if !self.programs.0.contains(program) {
+                return Err(CommandError::NotAllowed(program.clone()));
+            }
+            find(program).map_err(|error| refuse(program, error.to_string()))?;
+        }
+        if let Some(name) = settings.env.keys().find(|name| !self.variables.allows(name)) {
+            return Err(CommandError::VariableNotAllowed(name.clone()));
+        }
+        if let Some(dir) = settings.dir.as_ref().filter(|dir| !Path::new(dir).is_dir()) {
+            return Err(refuse(&settings.program, format!("`dir` {dir:?} is not a directory")));
+        }
+        settings
+            .user
+            .as_deref()
+            .map_or(Ok(()), user::check)
+            .map_err(|it| refuse(&settings.program, it))
+    }
+
+    /// Returns the variables in the program's environment files. Later files override earlier ones.
+    pub(super) fn read_env_files(
+        &self,
+        settings: &Settings,
+    ) -> Result<BTreeMap<String, String>, CommandError> {
+        let mut variables = BTreeMap::new();
+        for file in &settings.env_files {
+            let read = env_file::read(Path::new(file), &self.env_dirs);
+            variables.extend(
+                read.map_err(|reason| CommandError::EnvFile { file: file.clone(), reason })?,
+            );
+        }
+        Ok(variables)
+    }
+}
+
+/// A handle to the member's current policy, which a reload replaces.
+#[derive(Debug, Clone)]
+pub(crate) struct SharedPolicy(Arc<RwLock<Arc<Policy>>>);
+
+impl SharedPolicy {
+    pub(crate) fn new(policy: Policy) -> Self {
+        Self(Arc::new(RwLock::new(Arc::new(policy))))
+    }
+
+    pub(crate) fn current(&self) -> Arc<Policy> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn set(&self, policy: impl Into<Arc<Policy>>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = policy.into();
+    }
+}
+
+/// The variables that specs may set on this member.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "BTreeSet<String>")]
+pub(crate) struct AllowedVariables(BTreeSet<String>);
+
+impl AllowedVariables {
+    /// The entry that stands for every variable that is not restricted.
+    const ORDINARY: &str = "*";
+
+    fn allows(&self, name: &str) -> bool {
+        matches!(name, DUE | REPLICA_INDEX)
+            || self.0.contains(name)
+            || (self.0.contains(Self::ORDINARY) && !variables::is_restricted(name))
+    }
+}
+
+impl Default for AllowedVariables {
+    fn default() -> Self {
+        Self([Self::ORDINARY.to_owned()].into())
+    }
+}
+
+impl TryFrom<BTreeSet<String>> for AllowedVariables {
+    type Error = String;
+
+    fn try_from(names: BTreeSet<String>) -> Result<Self, String> {
+        for name in &names {
+            if variables::is_forbidden(name) {
+                return Err(format!(
+                    "{name:?} is invalid or can inject code: remove it from `allow_env`"
+                ));
+            }
+            if name.contains('*') && name != Self::ORDINARY {
+                return Err(format!("{name:?} is a pattern: list each name in `allow_env`"));
+            }
+        }
+        Ok(Self(names))
+    }
+}
 
 /// Programs that a member may run, by absolute path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -21,11 +136,41 @@ impl TryFrom<Vec<String>> for AllowedPrograms {
 }
 
 /// Checks that `program` is an executable file.
-pub(super) fn find(program: &str) -> io::Result<()> {
+fn find(program: &str) -> io::Result<()> {
     let file = fs::metadata(program)?;
     #[cfg(unix)]
     let can_run = std::os::unix::fs::MetadataExt::mode(&file) & 0o111 != 0;
     #[cfg(not(unix))]
     let can_run = true;
     if file.is_file() && can_run { Ok(()) } else { Err(io::Error::other("not an executable file")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn restricted_variables_must_be_listed_by_name() {
+        let allows = |list: AllowedVariables| {
+            ["PORT", "OTHER", "PYTHONPATH", REPLICA_INDEX].map(|it| list.allows(it))
+        };
+        assert_eq!(allows(AllowedVariables::default()), [true, true, false, true]);
+        assert_eq!(allows(from_value(json!([])).unwrap()), [false, false, false, true]);
+        assert_eq!(allows(from_value(json!(["PORT"])).unwrap()), [true, false, false, true]);
+        assert_eq!(allows(from_value(json!(["*", "PYTHONPATH"])).unwrap()), [true; 4]);
+        for name in ["BASH_ENV", "APP_*", ""] {
+            from_value::<AllowedVariables>(json!([name])).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn health_check_program_must_be_allowed() {
+        let policy =
+            Policy { programs: from_value(json!(["/bin/sh"])).unwrap(), ..Policy::default() };
+        let settings =
+            from_value(json!({"program": "/bin/sh", "health": {"program": "/bin/ls"}})).unwrap();
+        assert_eq!(policy.check(&settings), Err(CommandError::NotAllowed("/bin/ls".to_owned())));
+    }
 }

@@ -12,17 +12,17 @@ use pogo::{ChildContext, Exit, http::Pen};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
     net::UnixStream,
-    process::Command,
+    process::{ChildStderr, ChildStdout, Command},
     task::JoinSet,
     time::timeout,
 };
 
 use super::{
-    DeadlineExpired, ScheduleState, Settings,
+    DeadlineExpired, Environment, ScheduleState, Settings,
     orphans::{self, Shim},
     output_capture::OutputCapture,
     reexec::SHIM_ARG,
-    run_lock, set_environment,
+    run_lock,
     shim_protocol::{Control, LaunchRequest, ShimStatus},
     watchdog::{Deadline, Renewal},
 };
@@ -48,26 +48,18 @@ pub(super) struct Process {
 
 impl Process {
     /// Starts the program under a shim. A failure to execute it is reported by [`Self::exit`].
-    pub(super) async fn start(
-        capture: &OutputCapture,
+    pub(super) async fn spawn(
         settings: &Settings,
+        environment: &Environment,
         cx: &ChildContext<ScheduleState>,
     ) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let mut agent = UnixStream::from_std(ours)?;
-        let mut shim = orphans::start(command(settings, cx, theirs.into()))?;
-        let mut copies = JoinSet::new();
-        let (stdout, stderr) = shim.outputs();
-        if let Some(stdout) = stdout {
-            copies.spawn(capture.clone().copy(Pen::Stdout, stdout));
-        }
-        if let Some(stderr) = stderr {
-            copies.spawn(capture.clone().copy(Pen::Stderr, stderr));
-        }
+        let shim = orphans::start(command(environment, theirs.into()))?;
         let deadline = Deadline::of(cx).await.map_err(io::Error::other)?;
         let request = LaunchRequest {
-            lock: run_lock::name(capture.child().as_str(), settings),
+            lock: run_lock::name(cx.id().as_str(), settings),
             program: settings.program.clone(),
             args: settings.args.clone(),
             dir: settings.dir.clone(),
@@ -78,7 +70,29 @@ impl Process {
         agent.write_all(&request.to_bytes()?).await?;
         let renew = |_| Renewal::start(cx.clone(), agent.as_fd().try_clone_to_owned()?);
         let renewal = deadline.map(renew).transpose()?;
-        Ok(Self { shim, copies, socket: BufReader::new(agent).lines(), is_gone: false, renewal })
+        Ok(Self {
+            shim,
+            copies: JoinSet::new(),
+            socket: BufReader::new(agent).lines(),
+            is_gone: false,
+            renewal,
+        })
+    }
+
+    /// Takes the program's stdout and stderr pipes. The program blocks unless they are read.
+    pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
+        self.shim.outputs()
+    }
+
+    /// Copies the program's output to `capture`.
+    pub(super) fn capture(&mut self, capture: &OutputCapture) {
+        let (stdout, stderr) = self.outputs();
+        if let Some(stdout) = stdout {
+            self.copies.spawn(capture.clone().copy(Pen::Stdout, stdout));
+        }
+        if let Some(stderr) = stderr {
+            self.copies.spawn(capture.clone().copy(Pen::Stderr, stderr));
+        }
     }
 
     /// Asks the shim to send SIGTERM to the program and its descendants.
@@ -168,11 +182,7 @@ impl Drop for Process {
     }
 }
 
-fn command(
-    settings: &Settings,
-    cx: &ChildContext<ScheduleState>,
-    socket: std::os::fd::OwnedFd,
-) -> Command {
+fn command(environment: &Environment, socket: std::os::fd::OwnedFd) -> Command {
     // This path names the running binary even if an upgrade has replaced the file.
     let mut command = Command::new("/proc/self/exe");
     command
@@ -181,6 +191,6 @@ fn command(
         .stdin(Stdio::from(socket))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    set_environment(&mut command, settings, cx.token());
+    environment.apply(&mut command);
     command
 }

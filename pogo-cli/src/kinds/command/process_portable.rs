@@ -4,9 +4,9 @@
 use std::{io, process::Stdio};
 
 use pogo::{ChildContext, Exit, http::Pen};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
-use super::{ScheduleState, Settings, output_capture::OutputCapture, set_environment};
+use super::{Environment, ScheduleState, Settings, output_capture::OutputCapture};
 
 /// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
@@ -18,27 +18,36 @@ pub(super) struct Process {
 impl Process {
     /// Starts the program. A failure to execute it is reported by [`Self::exit`].
     #[expect(clippy::unused_async, reason = "the Linux version is async")]
-    pub(super) async fn start(
-        capture: &OutputCapture,
+    pub(super) async fn spawn(
         settings: &Settings,
-        cx: &ChildContext<ScheduleState>,
+        environment: &Environment,
+        _cx: &ChildContext<ScheduleState>,
     ) -> io::Result<Self> {
         let mut command = command(settings)?;
-        set_environment(&mut command, settings, cx.token());
+        environment.apply(&mut command);
         if let Some(dir) = &settings.dir {
             command.current_dir(dir);
         }
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.kill_on_drop(true).spawn()?;
-        // These tasks end when the last writer closes the pipe.
-        if let Some(stdout) = child.stdout.take() {
-            tokio::spawn(capture.clone().copy(Pen::Stdout, stdout));
-        }
-        if let Some(stderr) = child.stderr.take() {
-            tokio::spawn(capture.clone().copy(Pen::Stderr, stderr));
-        }
+        let child = command.kill_on_drop(true).spawn()?;
         let group = Group::of(&child);
         Ok(Self { child, group })
+    }
+
+    /// Takes the program's stdout and stderr pipes. The program blocks unless they are read.
+    pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
+        (self.child.stdout.take(), self.child.stderr.take())
+    }
+
+    /// Copies the program's output to `capture`.
+    pub(super) fn capture(&mut self, capture: &OutputCapture) {
+        // These tasks end when the last writer closes the pipe.
+        if let Some(stdout) = self.child.stdout.take() {
+            tokio::spawn(capture.clone().copy(Pen::Stdout, stdout));
+        }
+        if let Some(stderr) = self.child.stderr.take() {
+            tokio::spawn(capture.clone().copy(Pen::Stderr, stderr));
+        }
     }
 
     /// Sends SIGTERM to the process group.

@@ -85,7 +85,7 @@ async fn execute(
     settings.env.insert(DUE.to_owned(), rfc3339(run.due()));
     let capture = OutputCapture::new(&command.output, cx);
     let _last_lines = LastLines(&capture, &run);
-    let process = Process::start(&capture, &settings, cx).await;
+    let process = Process::start(&capture, &settings, cx, &command.policy).await;
     let mut process = process.map_err(|error| format!("cannot start: {error}"))?;
     let exit = tokio::select! {
         // Check for an exit first, so that a finished run is not reported as interrupted.

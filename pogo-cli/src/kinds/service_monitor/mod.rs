@@ -19,7 +19,10 @@ use pogo::{Callable, Child, ChildContext, ChildId, Exit, FindingError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-pub(crate) use self::{metrics::register_metrics, service::Settings};
+pub(crate) use self::{
+    metrics::register_metrics,
+    service::{Period, Settings, check_status},
+};
 pub use self::{
     probe::{Probe, ProbeError, probe},
     readings::{Board, Reading, Tally, Totals},

@@ -243,7 +243,7 @@ fn check_name(name: &str) -> Result<(), ServiceError> {
     Ok(())
 }
 
-fn check_status(code: u16) -> Result<StatusCode, ServiceError> {
+pub(crate) fn check_status(code: u16) -> Result<StatusCode, ServiceError> {
     match StatusCode::from_u16(code) {
         Ok(status) if code < 600 => Ok(status),
         _ => Err(ServiceError::Status(code)),
@@ -291,8 +291,8 @@ impl From<Service> for Settings {
 }
 
 /// A positive duration, serialised in a readable form such as `5s`.
-#[derive(Debug, Clone, Copy)]
-struct Period(Duration);
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Period(pub(crate) Duration);
 
 impl Serialize for Period {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,0 +1,19 @@
+//! Hides this process's credentials from other processes of the same user, such as its programs.
+
+use std::io;
+
+/// Makes this process non-dumpable. Reading its environment, memory or open files through `/proc`,
+/// or tracing it, then needs `CAP_SYS_PTRACE`. Programs that it executes are not affected.
+#[cfg(target_os = "linux")]
+pub(super) fn protect() -> io::Result<()> {
+    use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+
+    Ok(set_dumpable_behavior(DumpableBehavior::NotDumpable)?)
+}
+
+/// Does nothing, because the protection is specific to Linux.
+#[cfg(not(target_os = "linux"))]
+#[expect(clippy::unnecessary_wraps, reason = "the Linux version can fail")]
+pub(super) const fn protect() -> io::Result<()> {
+    Ok(())
+}
