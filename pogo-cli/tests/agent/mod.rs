@@ -10,6 +10,8 @@ mod documented_settings;
 mod fencing;
 mod gossip;
 mod health;
+#[cfg(target_os = "linux")]
+mod health_checks;
 mod http;
 #[cfg(target_os = "linux")]
 mod keys;
@@ -29,6 +31,10 @@ mod process_cleanup;
 #[cfg(target_os = "linux")]
 mod schedules;
 mod sets;
+#[cfg(target_os = "linux")]
+mod reload;
+#[cfg(target_os = "linux")]
+mod secrets;
 mod settings;
 #[cfg(unix)]
 mod signals;

@@ -163,7 +163,8 @@ fn sighup_changes_what_can_change_and_names_the_rest() {
     fs::write(&config, "[agent]\nweight = 3\n[command]\nallow = [\"/bin/sh\"]\n").unwrap();
     agent.signal("HUP");
     let text = message(1, "require a restart");
-    assert!(text.contains("HTTP token") && text.contains("weight, allowed programs"), "{text}");
+    assert!(text.contains("HTTP token, allow") && text.contains("weight"), "{text}");
+    assert!(!text.contains("allowed programs"), "{text}");
     assert_eq!(status("GET", "/v1/members", "old", "").0, 401);
     assert_eq!(status("GET", "/v1/members", "new", "").0, 200);
 }

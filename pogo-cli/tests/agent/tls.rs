@@ -5,6 +5,7 @@ use std::{fs, path::Path, process::Output};
 use super::{
     command::{member, shell},
     process::{Agent, pogo, wait_for},
+    reload::{ALLOW_SHELL, Member},
 };
 use pogo::{Supervisor, http};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
@@ -99,4 +100,25 @@ async fn logs_fall_back_to_https_and_verify_the_peer() {
         (text.contains("from trusted") && text.contains("cannot reach untrusted")).then_some(text)
     });
     assert!(!text.contains("from untrusted"), "{text}");
+}
+
+#[test]
+fn renewed_certificate_is_served_after_a_reload_unless_its_key_does_not_match() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [[cert, key], [new_cert, new_key]] = dirs.each_ref().map(|dir| certificate(dir.path(), "127.0.0.1"));
+    let old_cert = format!("{cert}.old");
+    fs::copy(&cert, &old_cert).unwrap();
+    let member = Member::start("a", "memory://x", "", &["--http-cert", &cert, "--http-key", &key]);
+    let members = |ca: &str| ask(&format!("https://{}", member.agent.address), &["members", "--json", "--http-ca", ca]);
+
+    fs::copy(&new_cert, &cert).unwrap();
+    assert!(!member.reload(ALLOW_SHELL));
+    let (output, listing) = members(&old_cert);
+    assert!(output.status.success() && !listing.contains("\"command\""), "{listing}");
+
+    fs::copy(&new_key, &key).unwrap();
+    assert!(member.reload(ALLOW_SHELL));
+    let (output, listing) = members(&new_cert);
+    assert!(output.status.success() && listing.contains("\"command\""), "{listing}");
+    assert!(!members(&old_cert).0.status.success());
 }
