@@ -33,10 +33,13 @@ fn readiness_and_health_follow_the_check() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let check = ": > checked; echo diagnosis; test -e $FLAG-$POGO_REPLICA_INDEX";
-    let mut spec = spec("", json!({
-        "program": "/bin/sh", "args": ["-c", check],
-        "interval": "300ms", "timeout": "30s", "start_period": "1h", "failure_threshold": 100,
-    }));
+    let mut spec = spec(
+        "",
+        json!({
+            "program": "/bin/sh", "args": ["-c", check],
+            "interval": "300ms", "timeout": "30s", "start_period": "1h", "failure_threshold": 100,
+        }),
+    );
     spec["args"]["dir"] = json!(dir.path());
     spec["args"]["env"] = json!({"FLAG": "ready"});
     spec["labels"] = json!({"pogo.replica-index": "7"});
@@ -64,10 +67,13 @@ fn readiness_and_health_follow_the_check() {
 fn hung_program_is_killed_and_restarted() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    let mut spec = spec("trap '' TERM; echo $$ > pid", json!({
-        "program": "/bin/sh", "args": ["-c", "test -s pid"],
-        "interval": "100ms", "timeout": "30s", "start_period": "1h",
-    }));
+    let mut spec = spec(
+        "trap '' TERM; echo $$ > pid",
+        json!({
+            "program": "/bin/sh", "args": ["-c", "test -s pid"],
+            "interval": "100ms", "timeout": "30s", "start_period": "1h",
+        }),
+    );
     spec["args"]["dir"] = json!(dir.path());
     agent.run_child("p", &spec);
     let (current, first) = (dir.path().join("pid"), dir.path().join("first"));
@@ -82,9 +88,12 @@ fn check_program_that_hangs_is_killed() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let check = format!("trap '' TERM; test -s pid || echo $$ > pid; {FOREVER}");
-    let mut spec = spec("", json!({
-        "program": "/bin/sh", "args": ["-c", check], "interval": "100ms", "timeout": "1s", "start_period": "0s",
-    }));
+    let mut spec = spec(
+        "",
+        json!({
+            "program": "/bin/sh", "args": ["-c", check], "interval": "100ms", "timeout": "1s", "start_period": "0s",
+        }),
+    );
     spec["args"]["dir"] = json!(dir.path());
     submit(&agent, "p", &spec);
     wait_for_text(&agent, "p/logs", "no answer in time");
@@ -100,12 +109,20 @@ fn network_checks_pass_only_if_the_target_responds() {
     let mut replica = spec("", json!({"tcp": format!("127.0.0.1:{}", port - 6), "port_step": 2}));
     replica["labels"] = json!({"pogo.replica-index": "3"});
     agent.run_child("tcp", &replica);
-    agent.run_child("http", &spec("", json!({"http": format!("http://{}/healthz", agent.address)})));
+    agent
+        .run_child("http", &spec("", json!({"http": format!("http://{}/healthz", agent.address)})));
     for (id, url, timeout, reason) in [
         ("wrong", format!("http://{}/missing", agent.address), "30s", "status 404"),
         ("silent", format!("http://127.0.0.1:{port}/"), "100ms", "no answer in time"),
     ] {
-        submit(&agent, id, &spec("", json!({"http": url, "interval": "50ms", "timeout": timeout, "start_period": "0s"})));
+        submit(
+            &agent,
+            id,
+            &spec(
+                "",
+                json!({"http": url, "interval": "50ms", "timeout": timeout, "start_period": "0s"}),
+            ),
+        );
         wait_for_text(&agent, id, &format!("(3 of 3): {url}: {reason}"));
     }
 }

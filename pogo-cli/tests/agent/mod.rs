@@ -29,12 +29,12 @@ pub(crate) mod process;
 #[cfg(target_os = "linux")]
 mod process_cleanup;
 #[cfg(target_os = "linux")]
-mod schedules;
-mod sets;
-#[cfg(target_os = "linux")]
 mod reload;
 #[cfg(target_os = "linux")]
+mod schedules;
+#[cfg(target_os = "linux")]
 mod secrets;
+mod sets;
 mod settings;
 #[cfg(unix)]
 mod signals;

@@ -24,7 +24,16 @@ impl Member {
     pub(super) fn start(name: &str, backend: &str, table: &str, flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         write_settings(dir.path(), table);
-        let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", name, "--backend", backend]);
+        let mut command = pogo(&[
+            "agent",
+            "--json",
+            "--http",
+            "127.0.0.1:0",
+            "--name",
+            name,
+            "--backend",
+            backend,
+        ]);
         command.args(flags).arg("--config").arg(dir.path().join("pogo.toml"));
         command.stderr(fs::File::create(dir.path().join("log")).unwrap());
         Self { agent: Agent::spawn(&mut command), dir }
@@ -36,7 +45,8 @@ impl Member {
 
     /// Rewrites the `[command]` table, sends SIGHUP and returns whether the reload succeeded.
     pub(super) fn reload(&self, table: &str) -> bool {
-        let outcomes = || ["configuration reloaded", "cannot reload"].map(|it| self.log().matches(it).count());
+        let outcomes =
+            || ["configuration reloaded", "cannot reload"].map(|it| self.log().matches(it).count());
         let before = outcomes();
         write_settings(self.dir.path(), table);
         self.agent.signal("HUP");
@@ -51,10 +61,18 @@ fn write_settings(dir: &Path, table: &str) {
 #[test]
 fn placement_on_every_member_follows_a_reloaded_list() {
     let a = Member::start("a", "gossip://127.0.0.1:0", "allow = ['/usr/bin/env']", &[]);
-    let b = Member::start("b", &format!("gossip://127.0.0.1:0?seeds={}", a.agent.gossip_address()), "", &[]);
+    let b = Member::start(
+        "b",
+        &format!("gossip://127.0.0.1:0?seeds={}", a.agent.gossip_address()),
+        "",
+        &[],
+    );
     let wait_until_on = |name: &str| {
-        let expected = ["plain", "spread"].map(|id| (id.to_owned(), Some(name.to_owned()), "running".to_owned()));
-        wait_for(name, || (a.agent.children() == expected && b.agent.children() == expected).then_some(()));
+        let expected = ["plain", "spread"]
+            .map(|id| (id.to_owned(), Some(name.to_owned()), "running".to_owned()));
+        wait_for(name, || {
+            (a.agent.children() == expected && b.agent.children() == expected).then_some(())
+        });
     };
     submit(&a.agent, "plain", &json!({"kind": "command", "args": shell(FOREVER)}));
     submit(&a.agent, "spread", &json!({"kind": "command", "args": shell(FOREVER), "spread": "g"}));
@@ -82,7 +100,8 @@ fn program_that_no_member_allows_keeps_running_but_is_not_started_again() {
     assert!(member.reload(""));
     wait_for_text(agent, "job", "does not allow");
     assert_eq!(lives(&pid), Some(true));
-    let kill = std::process::Command::new("kill").arg(fs::read_to_string(&pid).unwrap().trim()).status();
+    let kill =
+        std::process::Command::new("kill").arg(fs::read_to_string(&pid).unwrap().trim()).status();
     assert!(kill.unwrap().success());
     wait_for_text(agent, "service", "does not allow");
     assert_eq!(lives(&pid), Some(false));

@@ -26,10 +26,26 @@ fn member_with_tokens(dir: &Path) -> Member {
         fs::write(dir.join(token), token).unwrap();
         dir.join(token).display().to_string()
     });
-    let member = Member::start("a", "memory://x", ALLOW_SHELL, &["--http-token-file", &write, "--http-read-token-file", &read]);
+    let member = Member::start(
+        "a",
+        "memory://x",
+        ALLOW_SHELL,
+        &["--http-token-file", &write, "--http-read-token-file", &read],
+    );
     let mut args = shell(FOREVER);
     args["env"] = json!({"PASSWORD": SECRET});
-    member.agent.done(&["start", "p", "--kind", "command", "--args", &args.to_string(), "--wait", "30s", "--http-token-file", &write]);
+    member.agent.done(&[
+        "start",
+        "p",
+        "--kind",
+        "command",
+        "--args",
+        &args.to_string(),
+        "--wait",
+        "30s",
+        "--http-token-file",
+        &write,
+    ]);
     member
 }
 
@@ -52,7 +68,9 @@ fn open(agent: &Agent, request: &str) -> BufReader<TcpStream> {
 /// Reads until `end` has appeared or the connection is closed.
 fn read_until(stream: &mut impl BufRead, end: &str) -> String {
     let mut text = String::new();
-    wait_for(end, || (stream.read_line(&mut text).unwrap() == 0 || text.contains(end)).then_some(()));
+    wait_for(end, || {
+        (stream.read_line(&mut text).unwrap() == 0 || text.contains(end)).then_some(())
+    });
     text
 }
 
@@ -92,7 +110,11 @@ fn redacted_export_cannot_replace_a_spec() {
     }
     let file = dir.path().join("export.json");
     fs::write(&file, redacted).unwrap();
-    let output = pogo(&["apply", "--http", &member.agent.address]).arg(file).env("POGO_HTTP_TOKEN", "write").output().unwrap();
+    let output = pogo(&["apply", "--http", &member.agent.address])
+        .arg(file)
+        .env("POGO_HTTP_TOKEN", "write")
+        .output()
+        .unwrap();
     assert!(!output.status.success() && format!("{output:?}").contains("redacted"), "{output:?}");
     assert!(export("write").contains(SECRET));
 }
@@ -107,11 +129,13 @@ fn revoking_a_token_ends_its_streams_and_requests_only() {
         assert!(read_until(&mut stream, "data: ").starts_with("HTTP/1.1 200"));
         stream
     };
-    let streams = ["/v1/events", "/v1/live", "/v1/children/p/logs?follow=true"].map(|path| follow(path, "write"));
+    let streams = ["/v1/events", "/v1/live", "/v1/children/p/logs?follow=true"]
+        .map(|path| follow(path, "write"));
     let mut unaffected = follow("/v1/events", "read");
     let body = r#"{"kind": "idle"}"#;
     let put = request("PUT /v1/children/late", "write", body);
-    let mut upload = open(agent, &put.replace(&format!("\r\n{body}"), "Expect: 100-continue\r\n\r\n"));
+    let mut upload =
+        open(agent, &put.replace(&format!("\r\n{body}"), "Expect: 100-continue\r\n\r\n"));
     assert!(read_until(&mut upload, "\r\n\r\n").contains("100 Continue"));
 
     fs::write(dir.path().join("write"), "renewed").unwrap();
@@ -127,7 +151,9 @@ fn revoking_a_token_ends_its_streams_and_requests_only() {
 
     fs::write(dir.path().join("read"), "renewed-read").unwrap();
     assert!(member.reload(ALLOW_SHELL));
-    wait_for("the end of the stream", || (unaffected.read_line(&mut response).unwrap() == 0).then_some(()));
+    wait_for("the end of the stream", || {
+        (unaffected.read_line(&mut response).unwrap() == 0).then_some(())
+    });
 }
 
 #[test]
@@ -150,10 +176,14 @@ fn environment_file_is_read_at_each_start_and_stays_on_the_member() {
     assert!(member.reload(&format!("{table}\nenv_dirs = [{}]", json!(dir.path()))));
     let restart_and_expect = |password: &str| {
         member.agent.done(&["restart", "p"]);
-        wait_for(password, || fs::read_to_string(&out).ok().filter(|it| *it == format!("{password} 2\n")));
+        wait_for(password, || {
+            fs::read_to_string(&out).ok().filter(|it| *it == format!("{password} 2\n"))
+        });
     };
     restart_and_expect(SECRET);
-    assert!(!member.agent.get("/v1/children/p").body.contains(SECRET) && !member.log().contains(SECRET));
+    assert!(
+        !member.agent.get("/v1/children/p").body.contains(SECRET) && !member.log().contains(SECRET)
+    );
     fs::write(&file, "PASSWORD=rotated").unwrap();
     restart_and_expect("rotated");
 }
@@ -165,7 +195,17 @@ fn program_cannot_open_the_environment_or_memory_of_its_agent() {
     // Executing an open file works even if the user cannot enter the build directory.
     let mut command = Command::new("/proc/self/fd/0");
     command.stdin(fs::File::open(env!("CARGO_BIN_EXE_pogo")).unwrap());
-    command.args(["agent", "--json", "--http", "127.0.0.1:0", "--name", "a", "--backend", "memory://x", "--config"]);
+    command.args([
+        "agent",
+        "--json",
+        "--http",
+        "127.0.0.1:0",
+        "--name",
+        "a",
+        "--backend",
+        "memory://x",
+        "--config",
+    ]);
     command.arg(config.path()).env_clear().env("POGO_LOG", "warn").current_dir("/");
     if rustix::process::geteuid().is_root() {
         std::os::unix::fs::chown(config.path(), Some(65_534), None).unwrap();

@@ -105,11 +105,14 @@ async fn logs_fall_back_to_https_and_verify_the_peer() {
 #[test]
 fn renewed_certificate_is_served_after_a_reload_unless_its_key_does_not_match() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let [[cert, key], [new_cert, new_key]] = dirs.each_ref().map(|dir| certificate(dir.path(), "127.0.0.1"));
+    let [[cert, key], [new_cert, new_key]] =
+        dirs.each_ref().map(|dir| certificate(dir.path(), "127.0.0.1"));
     let old_cert = format!("{cert}.old");
     fs::copy(&cert, &old_cert).unwrap();
     let member = Member::start("a", "memory://x", "", &["--http-cert", &cert, "--http-key", &key]);
-    let members = |ca: &str| ask(&format!("https://{}", member.agent.address), &["members", "--json", "--http-ca", ca]);
+    let members = |ca: &str| {
+        ask(&format!("https://{}", member.agent.address), &["members", "--json", "--http-ca", ca])
+    };
 
     fs::copy(&new_cert, &cert).unwrap();
     assert!(!member.reload(ALLOW_SHELL));
