@@ -58,10 +58,9 @@ pub(super) async fn check(
 ) -> Result<Json<Vec<Unrunnable>>, ApiError> {
     let supervisor = api.supervisor()?;
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
-    let mut specs = Vec::new();
-    for spec in batch::split(&body)? {
-        specs.push(Arc::new(batch::read(spec)?.0));
-    }
+    // The routes that start children report invalid specs.
+    let valid = batch::split(&body)?.into_iter().filter_map(|spec| batch::read(spec).ok());
+    let specs: Vec<_> = valid.map(|(spec, _)| Arc::new(spec)).collect();
     let matching = supervisor.matching_members(&specs).await?;
     let mut open = Vec::with_capacity(specs.len());
     for (spec, matching) in specs.into_iter().zip(matching) {

@@ -206,6 +206,7 @@ pub(super) async fn replace(
 }
 
 fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError> {
+    args.placement.warn_of_repeated_labels(&args.labels, &args.require);
     let value: Value = serde_json::from_str(&args.args).map_err(ClientError::Args)?;
     let id = ChildId::new(text::option_name(id)?)?;
     let kind = Kind::new(text::option_name(kind)?)?;
@@ -283,7 +284,7 @@ async fn wait_until_running(
 }
 
 /// Fetches the final outcome of a child that is no longer listed, if the agent knows it.
-async fn ending(client: &Client, id: &str) -> Result<Option<Ending>, ClientError> {
+pub(super) async fn ending(client: &Client, id: &str) -> Result<Option<Ending>, ClientError> {
     let path = format!("{}/ending", path_of(id)?);
     match client.agent.request(Method::GET, &path, None).await {
         Ok(ending) => Ok(Some(ending)),

@@ -1,6 +1,6 @@
 //! Command-line options of the client commands.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, io::{self, Write as _}, num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser};
 use pogo::{ChildSpec, Restart, Status};
@@ -281,16 +281,34 @@ pub struct ChildFilter {
 
 /// Options of `pogo apply`.
 #[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
 pub struct ApplyArgs {
     /// Spec files or directories; use - for standard input
     #[arg(required = true, value_name = "FILE|DIR")]
     pub paths: Vec<PathBuf>,
-    /// Stop every child in the cluster that the files do not define
+    /// Stop every child in the cluster, or in the --set, that the files do not define
     #[arg(long)]
     pub prune: bool,
-    /// Print the planned changes without applying them
+    /// Print the planned changes, field by field, without applying them
     #[arg(long)]
     pub dry_run: bool,
+    /// Put the children into this set, and limit --prune to it
+    #[arg(long, value_name = "NAME", value_parser = option_name)]
+    pub set: Option<String>,
+    /// Replace N children at a time, and restore the previous specs if one fails
+    #[arg(long, value_name = "N", value_parser = batch_size)]
+    pub rolling: Option<NonZeroUsize>,
+    /// Wait up to this long for the children, or each batch of --rolling, to become healthy
+    /// [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = duration, num_args = 0..=1, default_missing_value = "5m")]
+    pub wait: Option<Duration>,
+    /// How long the children must stay healthy [default: 10s with --rolling, otherwise 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "waiting")]
+    pub healthy_for: Option<Duration>,
+}
+
+fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
 }
 
 /// Options of `pogo start`.
@@ -390,6 +408,20 @@ pub struct PlacementArgs {
 }
 
 impl PlacementArgs {
+    /// Warns about a key that `--label`, `--require` or `--prefer` gives two different values.
+    pub(super) fn warn_of_repeated_labels(&self, labels: &[(String, String)], require: &[(String, String)]) {
+        for (option, pairs) in [("--label", labels), ("--require", require), ("--prefer", &self.prefer)] {
+            let mut seen = BTreeMap::new();
+            for (key, value) in pairs {
+                if let Some(other) = seen.insert(key, value).filter(|other| *other != value) {
+                    drop(writeln!(io::stderr(),
+                        "pogo: warning: {option} {key}={value} overrides {key}={other}: a label can have only one value"
+                    ));
+                }
+            }
+        }
+    }
+
     /// Adds the given rules to `spec`.
     pub(super) fn apply(&self, spec: ChildSpec) -> ChildSpec {
         let spec = self.prefer.iter().fold(spec, |spec, (label, value)| spec.prefer(label, value));

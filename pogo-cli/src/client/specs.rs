@@ -49,6 +49,7 @@ pub(super) async fn changed(
     id: &str,
     change: &ReplaceArgs,
 ) -> Result<ChildSpec, ClientError> {
+    change.placement.warn_of_repeated_labels(&change.labels, &change.require);
     let mut spec = read(client, id).await?;
     spec.id = ChildId::new(id)?;
     if let Some(kind) = &change.kind {

@@ -61,7 +61,8 @@ pub fn in_bodies(specs: &[impl Serialize], together: bool) -> Result<Vec<Bytes>,
     in_bodies_of(BODY_BYTES, specs, together)
 }
 
-fn in_bodies_of(
+/// Like [`in_bodies`], with a limit of `max_bytes` per body.
+pub(crate) fn in_bodies_of(
     max_bytes: usize,
     specs: &[impl Serialize],
     together: bool,

@@ -1,0 +1,93 @@
+//! `pogo apply`: creates, updates and prunes children to match spec files.
+
+mod diff;
+mod journal;
+mod legacy;
+mod plan;
+mod prune;
+mod requests;
+mod rolling;
+mod watch;
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    io::{self, Write as _},
+    time::Duration,
+};
+
+use pogo::{ChildId, ChildInfo};
+
+use self::{plan::Plan, requests::Cluster, watch::Watch};
+use super::{Answered, ApplyArgs, Client, ClientError};
+use crate::text::{SpecFiles, printable};
+
+/// Default of `--healthy-for` without `--rolling`. It catches a program that exits at start-up.
+const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
+
+/// The listed children, by id.
+type Children = BTreeMap<ChildId, ChildInfo>;
+
+pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, ClientError> {
+    let files = read(args)?;
+    let cluster = Cluster::connect(client, args.set.as_deref()).await?;
+    if cluster.is_legacy && (args.set.is_some() || args.rolling.is_some() || args.wait.is_some()) {
+        let error = "--set, --rolling and --wait need an agent of version 0.2.0 or later; nothing was changed";
+        return Err(ClientError::Refused { error: error.to_owned(), code: "needs_upgrade".to_owned() });
+    }
+    let before = cluster.children().await?;
+    let unrunnable = cluster.check(&files.specs).await?;
+    let specs: Vec<_> = files.specs.iter().collect();
+    let report = cluster.apply(&specs, args.dry_run || args.rolling.is_some()).await?;
+    let mut plan = Plan::new(&report, &files, unrunnable);
+    for warning in &plan.warnings {
+        note(format_args!("warning: {} cannot run: {}", warning.id, warning.reason));
+    }
+    if args.dry_run {
+        plan.preview(&report.previous, &files);
+    } else if let Some(batch_size) = args.rolling {
+        rolling::deploy(&cluster, args, batch_size, (&files, &report), &mut plan).await?;
+    } else if let Some(timeout) = args.wait.filter(|_| plan.is_success()) {
+        let mut watch = Watch::new(timeout, args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
+        watch.add(files.sources.keys());
+        plan.failed = watch.until_healthy(&cluster).await?;
+    }
+    // Print the changes that were made, even if the agent fails during pruning.
+    let pruned = prune::run(&cluster, &files, &before, args.prune, &mut plan).await;
+    client.show(&plan, Plan::to_text)?;
+    pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
+}
+
+/// Reads the files, and rejects input that would destroy children or their secrets.
+fn read(args: &ApplyArgs) -> Result<SpecFiles, ClientError> {
+    let files = SpecFiles::read(&args.paths).map_err(|(path, reason)| ClientError::File { path, reason })?;
+    for path in &files.empty {
+        if args.prune {
+            let reason = "no specs found, so --prune could stop children by mistake; nothing was \
+                          changed. Restore or remove this path, or use `pogo stop`";
+            return Err(ClientError::File { path: path.clone(), reason: reason.to_owned() });
+        }
+        note(format_args!("warning: {}: no specs found", path.display()));
+    }
+    for spec in &files.specs {
+        if let Err(error) = pogo_http::redaction::check(spec)
+            && let Some(source) = files.sources.get(&spec.id)
+        {
+            let reason = format!("{}: {error}", source.locate(&error.to_string()));
+            return Err(ClientError::File { path: source.path().to_owned(), reason });
+        }
+    }
+    Ok(files)
+}
+
+/// Prints progress or a warning to stderr, which leaves stdout to the result.
+fn note(message: impl Display) {
+    drop(writeln!(io::stderr(), "pogo: {}", printable(&message.to_string())));
+}
+
+/// Lists the first few ids.
+fn names(ids: &[ChildId]) -> String {
+    const SHOWN: usize = 5;
+    let shown = ids.iter().take(SHOWN).map(ChildId::as_str).collect::<Vec<_>>().join(", ");
+    if ids.len() > SHOWN { format!("{shown} and {} more", ids.len() - SHOWN) } else { shown }
+}

@@ -1,0 +1,292 @@
+//! `pogo apply --rolling`: replaces children in batches, and rolls back if one fails.
+//!
+//! A healthy child is replaced only while every child that was replaced before is healthy. This
+//! holds across an interruption, and for the batches of a rollback.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    num::NonZeroUsize,
+    time::Duration,
+};
+
+use pogo::{ChildId, ChildSpec, Restart};
+use pogo_core::id::Generation;
+
+use super::{
+    Children,
+    journal::{Entry, Journal},
+    names, note,
+    plan::Plan,
+    requests::{Cluster, Failure, Report},
+    watch::{FailedChild, Watch, is_healthy, is_suspended},
+};
+use crate::{
+    client::{ApplyArgs, ClientError, is_unknown_outcome},
+    text::SpecFiles,
+};
+
+/// Default of `--healthy-for`.
+const HEALTHY_FOR: Duration = Duration::from_secs(10);
+/// Default of `--wait`.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Applies the changes that the dry run `preview` found, and records the result in `plan`.
+pub(super) async fn deploy(
+    cluster: &Cluster<'_>,
+    args: &ApplyArgs,
+    batch_size: NonZeroUsize,
+    (files, preview): (&SpecFiles, &Report),
+    plan: &mut Plan,
+) -> Result<(), ClientError> {
+    let pending: BTreeSet<_> = plan.created.drain(..).chain(plan.changed.drain(..)).collect();
+    plan.failed = plan.warnings.iter().find(|it| pending.contains(&it.id)).map(|it| FailedChild {
+        id: it.id.clone(),
+        reason: "no live member can run the new spec".to_owned(),
+        output: Vec::new(),
+    });
+    if !plan.is_success() {
+        note("the deploy was not started; nothing was changed");
+        return Ok(());
+    }
+    let specs = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
+    let mut deploy = Deploy {
+        cluster,
+        journal: Journal::open(&specs, &cluster.members),
+        specs,
+        batch_size: batch_size.get(),
+        watch: Watch::new(args.wait.unwrap_or(TIMEOUT), args.healthy_for.unwrap_or(HEALTHY_FOR)),
+        plan,
+    };
+    let result = deploy.run(preview).await;
+    if result.is_err() {
+        note("the deploy was interrupted: run the same command again, through any agent, to continue");
+    }
+    result
+}
+
+struct Deploy<'a> {
+    cluster: &'a Cluster<'a>,
+    specs: BTreeMap<&'a ChildId, &'a ChildSpec>,
+    batch_size: usize,
+    journal: Journal,
+    watch: Watch,
+    plan: &'a mut Plan,
+}
+
+/// The children of a deploy, in the order in which they are handled.
+#[derive(Default)]
+struct Stages {
+    /// New children and finished jobs, which start together because nothing has to stop for them.
+    start: Vec<ChildId>,
+    replace: Vec<ChildId>,
+    /// The changes that start and stop nothing, and so cannot be verified.
+    last: Vec<ChildId>,
+}
+
+impl Deploy<'_> {
+    async fn run(&mut self, preview: &Report) -> Result<(), ClientError> {
+        let children = self.cluster.children().await?;
+        self.verify_unchanged(&preview.unchanged, &children).await?;
+        match &self.plan.failed {
+            Some(FailedChild { id, .. }) if !self.journal.entries.contains_key(id) => {
+                note(format_args!(
+                    "nothing was changed, because {id} already has the spec in the files and is failing: \
+                     apply a spec that works, pause it, or leave its file out"
+                ));
+                return Ok(());
+            }
+            Some(_) => return self.roll_back().await,
+            None => self.watch.retain(|id| self.journal.entries.contains_key(id)),
+        }
+        let stages = self.stages(preview, &children);
+        if !self.journal.entries.is_empty() {
+            self.journal.save();
+        }
+        if !stages.start.is_empty() {
+            note(format_args!("starting {}", names(&stages.start)));
+            self.apply_and_verify(&stages.start).await?;
+        }
+        self.replace_in_batches(stages.replace).await?;
+        if !self.plan.is_success() {
+            return self.roll_back().await;
+        }
+        self.journal.delete();
+        self.apply(&stages.last).await
+    }
+
+    /// Verifies the children that an interrupted run may have changed.
+    async fn verify_unchanged(&mut self, unchanged: &[ChildId], children: &Children) -> Result<(), ClientError> {
+        let mut saved = mem::take(&mut self.journal.entries);
+        let mut ids = Vec::new();
+        for id in unchanged {
+            let generation = children.get(id).map(|child| child.generation);
+            // An entry is obsolete if the child has been changed again since.
+            let entry = saved.remove(id).filter(|it| Some(it.generation.unwrap_or_default().next()) == generation);
+            if entry.is_some() || generation != Some(Generation::default().next()) {
+                ids.push(id.clone());
+            }
+            self.journal.entries.extend(entry.map(|entry| (id.clone(), entry)));
+        }
+        if !ids.is_empty() {
+            note(format_args!("checking the children that are already up to date: {}", names(&ids)));
+            self.watch.add(&ids);
+            self.plan.failed = self.watch.until_healthy(self.cluster).await?;
+        }
+        Ok(())
+    }
+
+    /// Assigns each change to a stage, and records how to undo it.
+    fn stages(&mut self, preview: &Report, children: &Children) -> Stages {
+        let previous: BTreeMap<_, _> = preview.previous.iter().map(|it| (&it.id, it)).collect();
+        let mut stages = Stages::default();
+        for id in preview.created.iter().chain(&preview.changed) {
+            let (previous, child) = previous.get(id).copied().zip(children.get(id)).unzip();
+            if child.is_some_and(is_suspended) || previous.is_some_and(|it| self.keeps_running(it)) {
+                stages.last.push(id.clone());
+                continue;
+            }
+            let stage = if child.is_some() { &mut stages.replace } else { &mut stages.start };
+            stage.push(id.clone());
+            let entry = Entry {
+                previous: previous.cloned(),
+                generation: child.map(|it| it.generation),
+                was_healthy: child.is_some_and(is_healthy),
+            };
+            self.journal.entries.insert(id.clone(), entry);
+        }
+        if self.cluster.set.is_some() {
+            // They may still have to join the set.
+            stages.last.extend_from_slice(&preview.unchanged);
+        }
+        stages
+    }
+
+    /// Returns whether only labels change, and no member runs 0.1.0, which would restart the child.
+    fn keeps_running(&self, previous: &ChildSpec) -> bool {
+        let Some(spec) = self.specs.get(&previous.id) else { return false };
+        let mut relabelled = previous.clone();
+        relabelled.labels.clone_from(&spec.labels);
+        relabelled == **spec && !self.cluster.members.iter().any(|it| it.features.is_empty())
+    }
+
+    async fn replace_in_batches(&mut self, mut remaining: Vec<ChildId>) -> Result<(), ClientError> {
+        let total = remaining.len();
+        while !remaining.is_empty() && self.plan.is_success() {
+            least_healthy_first(&mut remaining, &self.cluster.children().await?);
+            let batch: Vec<_> = remaining.drain(..self.batch_size.min(remaining.len())).collect();
+            self.watch.until_between_runs(self.cluster, &batch).await?;
+            note(format_args!("replacing {} ({} of {total})", names(&batch), total - remaining.len()));
+            self.apply_and_verify(&batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_and_verify(&mut self, ids: &[ChildId]) -> Result<(), ClientError> {
+        self.apply(ids).await?;
+        if self.plan.is_success() {
+            self.watch.add(ids);
+            self.plan.failed = self.watch.until_healthy(self.cluster).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, ids: &[ChildId]) -> Result<(), ClientError> {
+        let specs: Vec<_> = ids.iter().filter_map(|id| self.specs.get(id).copied()).collect();
+        let report = apply_with_retry(self.cluster, &specs).await?;
+        self.plan.created.extend(report.created);
+        self.plan.changed.extend(report.changed);
+        self.plan.record_failures(report.failed);
+        Ok(())
+    }
+
+    async fn roll_back(&mut self) -> Result<(), ClientError> {
+        let failed = self.plan.failed.as_ref().map(|it| it.id.clone());
+        note(failed.as_ref().map_or_else(|| "a change failed".to_owned(), |id| format!("{id} failed")));
+        self.watch.retain(|_| false);
+        let (mut remaining, started) = self.reversible().await?;
+        let stopped = self.cluster.stop(started, false).await?;
+        self.record_rollback(&stopped.stopped, stopped.failed);
+        while !remaining.is_empty() {
+            let mut children = self.cluster.children().await?;
+            // The failed child counts as down, even if it is running between two crashes.
+            children.retain(|id, _| Some(id) != failed.as_ref());
+            let down = least_healthy_first(&mut remaining, &children);
+            let size = self.batch_size.max(down).min(remaining.len());
+            let batch: Vec<_> = remaining.drain(..size).collect();
+            if let Some((id, reason)) = self.restore(&batch).await? {
+                note(format_args!("the rollback failed at {id}: {reason}"));
+                if !remaining.is_empty() {
+                    note(format_args!("the new spec remains on {}", names(&remaining)));
+                }
+                return Ok(());
+            }
+        }
+        self.journal.delete();
+        Ok(())
+    }
+
+    /// Returns the replaced children, the latest first, and the started ones.
+    ///
+    /// Leaves out a child that another command has changed since. Also leaves out finished jobs and
+    /// temporary children, because restoring a spec would run it again.
+    async fn reversible(&self) -> Result<(Vec<ChildId>, Vec<ChildId>), ClientError> {
+        let (mut replaced, mut started) = (Vec::new(), Vec::new());
+        for spec in self.cluster.get::<Vec<ChildSpec>>("/v1/specs").await? {
+            let Some(Entry { previous, .. }) = self.journal.entries.get(&spec.id) else { continue };
+            let is_temporary = previous.as_ref().unwrap_or(&spec).restart == Restart::Temporary;
+            if self.specs.get(&spec.id) == Some(&&spec) && !is_temporary {
+                let list = if previous.is_some() { &mut replaced } else { &mut started };
+                list.push(spec.id);
+            }
+        }
+        let order: BTreeMap<_, _> = self.plan.changed.iter().zip(0_usize..).collect();
+        replaced.sort_by_key(|id| Reverse(order.get(id).copied()));
+        Ok((replaced, started))
+    }
+
+    /// Restores the previous specs of a batch. Returns the child for which that failed, and why.
+    async fn restore(&mut self, batch: &[ChildId]) -> Result<Option<(ChildId, String)>, ClientError> {
+        note(format_args!("rolling back {}", names(batch)));
+        let entries = &self.journal.entries;
+        let specs: Vec<_> = batch.iter().filter_map(|id| entries.get(id)?.previous.as_ref()).collect();
+        let failures = apply_with_retry(self.cluster, &specs).await?.failed;
+        self.watch.add(batch.iter().filter(|id| entries.get(*id).is_some_and(|it| it.was_healthy)));
+        let refusal = failures.first().map(|it| (it.id.clone(), it.error.clone()));
+        self.record_rollback(batch, failures);
+        if refusal.is_some() {
+            return Ok(refusal);
+        }
+        Ok(self.watch.until_healthy(self.cluster).await?.map(|it| (it.id, it.reason)))
+    }
+
+    fn record_rollback(&mut self, ids: &[ChildId], failures: Vec<Failure>) {
+        let mut undone: BTreeSet<_> = ids.iter().collect();
+        for failure in &failures {
+            undone.remove(&failure.id);
+        }
+        self.plan.created.retain(|id| !undone.contains(id));
+        self.plan.changed.retain(|id| !undone.contains(id));
+        self.plan.rolled_back.extend(undone.into_iter().cloned());
+        self.plan.record_failures(failures);
+    }
+}
+
+/// Applies `specs`, and repeats the request once if a member or the backend failed during it.
+async fn apply_with_retry(cluster: &Cluster<'_>, specs: &[&ChildSpec]) -> Result<Report, ClientError> {
+    let mut report = cluster.apply(specs, false).await?;
+    if report.failed.iter().any(|it| it.code == "unavailable" || is_unknown_outcome(&it.code)) {
+        let retried = mem::replace(&mut report.failed, cluster.apply(specs, false).await?.failed);
+        report.changed.extend(retried.into_iter().map(|it| it.id));
+    }
+    Ok(report)
+}
+
+/// Sorts first the children that are down, and then those that have crashed before. Replacing them
+/// costs the least availability. Returns how many are down.
+fn least_healthy_first(ids: &mut [ChildId], children: &Children) -> usize {
+    let healthy = |id: &ChildId| children.get(id).filter(|child| is_healthy(child));
+    ids.sort_by_cached_key(|id| healthy(id).map(|child| child.restarts == 0));
+    ids.partition_point(|id| healthy(id).is_none())
+}

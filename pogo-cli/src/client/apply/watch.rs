@@ -1,0 +1,256 @@
+//! Waits until children have stayed healthy, for `--wait` and `--rolling`.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use humantime::format_duration;
+use pogo::{Child, ChildId, ChildInfo, Ending, MemberName, Status};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{names, note, requests::Cluster};
+use crate::{
+    client::{ClientError, children, display, members::POLL_INTERVAL},
+    kinds::service_monitor::ServiceMonitor,
+};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of output lines shown for a failed child.
+const OUTPUT_LINES: usize = 20;
+
+/// A child that failed, or did not become healthy in time.
+#[derive(Debug, Serialize)]
+pub(super) struct FailedChild {
+    pub(super) id: ChildId,
+    pub(super) reason: String,
+    pub(super) output: Vec<String>,
+}
+
+impl FailedChild {
+    async fn with_output(cluster: &Cluster<'_>, id: &ChildId, reason: String) -> Result<Self, ClientError> {
+        #[derive(Deserialize)]
+        struct Line {
+            text: String,
+        }
+        let path = format!("{}/logs?lines={OUTPUT_LINES}", children::path_of(id.as_str())?);
+        // Only programs have output, and its absence must not prevent a rollback.
+        let lines: Vec<Line> = cluster.get(&path).await.unwrap_or_default();
+        Ok(Self { id: id.clone(), reason, output: lines.into_iter().map(|it| it.text).collect() })
+    }
+}
+
+/// The children that must be healthy.
+pub(super) struct Watch {
+    /// How long a child may take to become healthy.
+    timeout: Duration,
+    healthy_for: Duration,
+    children: BTreeMap<ChildId, Tracker>,
+}
+
+impl Watch {
+    pub(super) const fn new(timeout: Duration, healthy_for: Duration) -> Self {
+        Self { timeout, healthy_for, children: BTreeMap::new() }
+    }
+
+    pub(super) fn add<'a>(&mut self, ids: impl IntoIterator<Item = &'a ChildId>) {
+        self.children.extend(ids.into_iter().map(|id| (id.clone(), Tracker::default())));
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&ChildId) -> bool) {
+        self.children.retain(|id, _| keep(id));
+    }
+
+    /// Waits until every child has stayed healthy, or returns the first one that fails.
+    pub(super) async fn until_healthy(&mut self, cluster: &Cluster<'_>) -> Result<Option<FailedChild>, ClientError> {
+        let began = Instant::now();
+        let mut reported = began;
+        loop {
+            let polled = Instant::now();
+            let (mut healthy, mut obstacle) = (0, None);
+            for (id, condition) in self.poll(cluster).await? {
+                let reason = match condition {
+                    Condition::Failed(reason) => reason,
+                    Condition::Waiting(status) if polled - began >= self.timeout => {
+                        format!("not healthy after {}: {status}", format_duration(self.timeout))
+                    }
+                    Condition::Waiting(status) => {
+                        obstacle.get_or_insert_with(|| format!("; {id}: {status}"));
+                        continue;
+                    }
+                    Condition::Healthy(time) if time < self.healthy_for => continue,
+                    Condition::Healthy(_) | Condition::Exempt => {
+                        healthy += 1;
+                        continue;
+                    }
+                };
+                return FailedChild::with_output(cluster, &id, reason).await.map(Some);
+            }
+            let total = self.children.len();
+            if healthy == total {
+                return Ok(None);
+            }
+            if reported.elapsed() >= PROGRESS_INTERVAL {
+                reported = Instant::now();
+                let (time, obstacle) = (format_duration(self.healthy_for), obstacle.unwrap_or_default());
+                note(format_args!("waiting: {healthy} of {total} have been healthy for {time}{obstacle}"));
+            }
+            pause_after(polled).await;
+        }
+    }
+
+    async fn poll(&mut self, cluster: &Cluster<'_>) -> Result<Vec<(ChildId, Condition)>, ClientError> {
+        let (listed, now) = (cluster.children().await?, Instant::now());
+        let mut conditions = Vec::new();
+        for (id, tracker) in &mut self.children {
+            let condition = match listed.get(id) {
+                Some(child) => tracker.observe(child, now),
+                None if tracker.has_completed => Condition::Exempt,
+                None => tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?),
+            };
+            conditions.push((id.clone(), condition));
+        }
+        Ok(conditions)
+    }
+
+    /// Waits, at most for the timeout, until none of `ids` is in the middle of a scheduled run.
+    pub(super) async fn until_between_runs(&self, cluster: &Cluster<'_>, ids: &[ChildId]) -> Result<(), ClientError> {
+        let (began, mut is_reported) = (Instant::now(), false);
+        while began.elapsed() < self.timeout {
+            let (polled, listed) = (Instant::now(), cluster.children().await?);
+            let busy = ids.iter().filter(|id| listed.get(*id).is_some_and(|it| reports(it, "running_since")));
+            let busy: Vec<_> = busy.cloned().collect();
+            if busy.is_empty() {
+                break;
+            }
+            if !std::mem::replace(&mut is_reported, true) {
+                note(format_args!("waiting for the scheduled run of {} to end", names(&busy)));
+            }
+            pause_after(polled).await;
+        }
+        Ok(())
+    }
+}
+
+/// Waits between polls. In a large cluster, polling then takes at most a third of the time.
+async fn pause_after(polled: Instant) {
+    sleep(2 * polled.elapsed().max(POLL_INTERVAL)).await;
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Condition {
+    /// The child has been healthy for this long.
+    Healthy(Duration),
+    /// The child is paused, idle or completed, so it is not expected to run.
+    Exempt,
+    Waiting(String),
+    Failed(String),
+}
+
+/// The observations of one child.
+#[derive(Debug, Default)]
+struct Tracker {
+    /// The member and restart count of the last instance seen with the current spec.
+    instance: Option<(MemberName, u32)>,
+    healthy_since: Option<Instant>,
+    has_completed: bool,
+}
+
+impl Tracker {
+    fn observe(&mut self, child: &ChildInfo, now: Instant) -> Condition {
+        let healthy_since = self.healthy_since.take();
+        if is_suspended(child) {
+            return Condition::Exempt;
+        }
+        if child.outdated {
+            return Condition::Waiting("the previous version has not stopped yet".to_owned());
+        }
+        if let Status::Backoff { last } | Status::Quarantined { last } = &child.status {
+            return Condition::Failed(last.clone());
+        }
+        // A move or failover is not the child's failure, but its time starts again.
+        let before = self.instance.take().filter(|(member, _)| Some(member) == child.member.as_ref());
+        self.instance = child.member.clone().map(|member| (member, child.restarts));
+        if before.as_ref().is_some_and(|(_, restarts)| child.restarts > *restarts) {
+            return Condition::Failed("it exited or failed its health check, and was restarted".to_owned());
+        }
+        if !is_healthy(child) {
+            return Condition::Waiting(child.unhealthy.clone().unwrap_or_else(|| display::status(&child.status)));
+        }
+        Condition::Healthy(now - *self.healthy_since.insert(before.and(healthy_since).unwrap_or(now)))
+    }
+
+    fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
+        *self = Self { has_completed: ending == Some(Ending::Completed), ..Self::default() };
+        match ending {
+            Some(Ending::Completed) => Condition::Exempt,
+            Some(Ending::Failed { reason }) => Condition::Failed(reason),
+            Some(_) => Condition::Failed("another command stopped it".to_owned()),
+            None => Condition::Waiting("not listed yet".to_owned()),
+        }
+    }
+}
+
+pub(super) const fn is_suspended(child: &ChildInfo) -> bool {
+    matches!(child.status, Status::Idle | Status::Paused)
+}
+
+/// Returns whether a child runs and works. The health that a monitor or schedule reports is ignored,
+/// because it describes another service or an earlier run.
+pub(super) fn is_healthy(child: &ChildInfo) -> bool {
+    child.status == Status::Running
+        && (child.unhealthy.is_none() || child.kind.as_str() == ServiceMonitor::KIND || reports(child, "schedule"))
+}
+
+/// Returns whether the child's application-defined status has `field`.
+fn reports(child: &ChildInfo, field: &str) -> bool {
+    let status = child.finding.as_ref().and_then(|finding| finding.decode::<Value>().ok());
+    status.is_some_and(|status| status.get(field).is_some_and(|value| !value.is_null()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Observes a running child once a second, with the given fields overridden each time.
+    fn after(observations: &Value) -> Condition {
+        let (mut tracker, mut now, mut last) = (Tracker::default(), Instant::now(), None);
+        for fields in observations.as_array().unwrap() {
+            let mut child = json!({
+                "id": "w", "kind": "command", "member": "a", "restarts": 0, "generation": 2,
+                "status": {"state": "running"}, "labels": {}
+            });
+            child.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+            now += Duration::from_secs(1);
+            last = Some(tracker.observe(&serde_json::from_value(child).unwrap(), now));
+        }
+        last.unwrap()
+    }
+
+    #[test]
+    fn only_uninterrupted_health_of_the_new_version_counts() {
+        for (observations, seconds) in [
+            (json!([{}, {}, {}]), 2),
+            (json!([{"outdated": true}, {"outdated": true}, {}]), 0),
+            (json!([{}, {"unhealthy": "timed out"}, {}, {}]), 1),
+            (json!([{}, {}, {"member": "b", "restarts": 1}]), 0),
+            (json!([{"restarts": 3}, {"restarts": 3}]), 1),
+            (json!([{}, {"unhealthy": "down", "kind": "service_monitor"}]), 1),
+            (json!([{}, {"unhealthy": "last run failed", "finding": {"schedule": "@daily"}}]), 1),
+        ] {
+            assert_eq!(after(&observations), Condition::Healthy(Duration::from_secs(seconds)), "{observations}");
+        }
+    }
+
+    #[test]
+    fn only_crashes_of_the_new_version_are_failures() {
+        let backoff = json!({"state": "backoff", "last": "exit status: 3"});
+        assert!(matches!(after(&json!([{"status": backoff}])), Condition::Failed(_)));
+        assert!(matches!(after(&json!([{}, {"restarts": 1}])), Condition::Failed(_)));
+        assert!(matches!(after(&json!([{"status": backoff, "outdated": true}])), Condition::Waiting(_)));
+        for status in [Status::Idle, Status::Paused] {
+            assert_eq!(after(&json!([{"status": status}])), Condition::Exempt);
+        }
+    }
+}
