@@ -1,6 +1,12 @@
 //! Command-line options of the client commands.
 
-use std::{collections::BTreeMap, io::{self, Write as _}, num::NonZeroUsize, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write as _},
+    num::NonZeroUsize,
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser};
 use pogo::{ChildSpec, Restart, Status};
@@ -409,12 +415,19 @@ pub struct PlacementArgs {
 
 impl PlacementArgs {
     /// Warns about a key that `--label`, `--require` or `--prefer` gives two different values.
-    pub(super) fn warn_of_repeated_labels(&self, labels: &[(String, String)], require: &[(String, String)]) {
-        for (option, pairs) in [("--label", labels), ("--require", require), ("--prefer", &self.prefer)] {
+    pub(super) fn warn_of_repeated_labels(
+        &self,
+        labels: &[(String, String)],
+        require: &[(String, String)],
+    ) {
+        for (option, pairs) in
+            [("--label", labels), ("--require", require), ("--prefer", &self.prefer)]
+        {
             let mut seen = BTreeMap::new();
             for (key, value) in pairs {
                 if let Some(other) = seen.insert(key, value).filter(|other| *other != value) {
-                    drop(writeln!(io::stderr(),
+                    drop(writeln!(
+                        io::stderr(),
                         "pogo: warning: {option} {key}={value} overrides {key}={other}: a label can have only one value"
                     ));
                 }

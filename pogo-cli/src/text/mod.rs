@@ -23,5 +23,6 @@ pub use self::{
 pub(crate) use self::{
     redact::{without_login, without_passwords},
     replicas::REPLICA_OF,
-    spec_dir::SpecFiles, spec_files::in_bodies_of,
+    spec_dir::SpecFiles,
+    spec_files::in_bodies_of,
 };

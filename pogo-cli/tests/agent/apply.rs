@@ -163,3 +163,39 @@ fn batches_replace_and_stop_with_one_outcome_per_child() {
     assert_eq!(agent.get("/v1/children/a/spec").status, 404);
     assert_eq!(agent.get("/v1/children/b/spec").json()["args"], 2);
 }
+
+#[test]
+fn many_children_are_applied_in_a_few_requests() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, file) = (dir.path().join("log"), dir.path().join("specs.json"));
+    let mut agent =
+        pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--backend", "memory://bulk"]);
+    let agent = Agent::spawn(agent.stderr(fs::File::create(&log).unwrap()));
+    let count = pogo_test_support::by_tier(500, 10_000);
+    for (replicas, args, list) in [(count, 1, "created"), (count, 2, "changed"), (0, 2, "stopped")]
+    {
+        let spec = json!({"id": "w", "kind": "idle", "args": args, "replicas": replicas});
+        fs::write(&file, spec.to_string()).unwrap();
+        let result = agent.done_json(&["apply", file.to_str().unwrap()]);
+        assert_eq!(result[list].as_array().unwrap().len(), count);
+    }
+    let log = wait_for("the audit log", || {
+        fs::read_to_string(&log).ok().filter(|it| it.contains("/v1/stop"))
+    });
+    assert!(log.matches("change requested").count() < 10, "{log}");
+}
+
+#[test]
+fn label_with_two_values_causes_a_warning() {
+    let agent = Agent::alone();
+    for option in ["--require", "--prefer", "--label"] {
+        let id = option.trim_start_matches('-');
+        for command in [&["start", id, "--kind", "idle"][..], &["replace", id]] {
+            let output =
+                agent.command(&[command, &[option, "z=a", option, "z=a", option, "z=b"]].concat());
+            let errors = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(errors.lines().count(), 1, "{errors}");
+            assert!(errors.contains(&format!("{option} z=b overrides z=a")), "{errors}");
+        }
+    }
+}

@@ -5,6 +5,8 @@ mod calls;
 mod client;
 #[cfg(unix)]
 mod command;
+#[cfg(target_os = "linux")]
+mod deploys;
 mod documented_settings;
 #[cfg(target_os = "linux")]
 mod fencing;

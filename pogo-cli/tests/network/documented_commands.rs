@@ -95,3 +95,23 @@ fn encrypted_agent_answers_the_commands_of_the_manual() {
     let shell_output = shell_output(dir.path(), &format!("{block}{stop}\nkill %1\n"));
     assert!(shell_output.contains("hello"), "{shell_output}");
 }
+
+#[test]
+fn workers_are_deployed_and_rolled_back_by_the_commands_of_the_manual() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let headings = ["## Start the workers", "## Deploy a change", "## Roll back", "## Secrets"];
+    let commands = headings.map(|heading| blocks("docs/deploys.md", heading).concat()).concat();
+    let output = shell_output(dir.path(), &commands);
+    for expected in [
+        "4 created",
+        "~ args.env.VERSION",
+        "4 changed",
+        "| cannot start",
+        "2 rolled back",
+        "exit code 1",
+        "password has 7 characters",
+    ] {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+    assert!(!output.contains("example"), "{output}");
+}

@@ -48,7 +48,8 @@ fn compare(path: &[&str], old: &Value, new: &Value, changes: &mut Vec<Change>) {
     if old == new {
         return;
     }
-    let keys: BTreeSet<_> = [old, new].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
+    let keys: BTreeSet<_> =
+        [old, new].into_iter().filter_map(Value::as_object).flat_map(Map::keys).collect();
     // The entries of a map are listed separately, also if it replaces another type of value.
     let [from, to] = [old, new].map(|value| {
         if value.is_null() || value.is_object() && !keys.is_empty() {
@@ -84,16 +85,26 @@ mod tests {
     fn added_removed_and_changed_fields_are_listed() {
         let old = json!({"args": {"program": "/a", "dir": "/d"}});
         let new = json!({"args": {"program": "/a"}, "grace": "1m", "labels": {"env": "test"}});
-        let expected = [r#"- args.dir: "/d""#, r#"~ grace: "5s" -> "1m""#, r#"+ labels.env: "test""#];
+        let expected =
+            [r#"- args.dir: "/d""#, r#"~ grace: "5s" -> "1m""#, r#"+ labels.env: "test""#];
         assert_eq!(lines(old, new), expected);
     }
 
     #[test]
     fn environment_values_are_hidden_however_they_change() {
         let secret = json!({"args": {"env": {"KEY": "secret"}}});
-        for args in [json!(null), json!(1), json!({}), json!({"env": ["KEY=secret"]}), json!({"env": {"KEY": "secret2"}})] {
+        for args in [
+            json!(null),
+            json!(1),
+            json!({}),
+            json!({"env": ["KEY=secret"]}),
+            json!({"env": {"KEY": "secret2"}}),
+        ] {
             let other = json!({"args": args});
-            for text in [lines(secret.clone(), other.clone()).concat(), lines(other, secret.clone()).concat()] {
+            for text in [
+                lines(secret.clone(), other.clone()).concat(),
+                lines(other, secret.clone()).concat(),
+            ] {
                 assert!(text.contains("args.env.KEY") && !text.contains("secret"), "{text}");
             }
         }

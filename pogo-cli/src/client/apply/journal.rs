@@ -47,7 +47,9 @@ impl Journal {
     }
 
     fn at(path: Option<PathBuf>, members: BTreeSet<String>) -> Self {
-        let saved = path.as_ref().and_then(|path| serde_json::from_slice::<Self>(&fs::read(path).ok()?).ok());
+        let saved = path
+            .as_ref()
+            .and_then(|path| serde_json::from_slice::<Self>(&fs::read(path).ok()?).ok());
         let saved = saved.filter(|saved| !saved.members.is_disjoint(&members));
         Self { path, members, entries: saved.unwrap_or_default().entries }
     }
@@ -93,7 +95,8 @@ mod tests {
     fn journal_is_private_and_applies_only_to_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("pogo/deploy.json");
-        let open = |members: [&str; 2]| Journal::at(Some(path.clone()), members.map(str::to_owned).into());
+        let open =
+            |members: [&str; 2]| Journal::at(Some(path.clone()), members.map(str::to_owned).into());
         let mut journal = open(["a", "b"]);
         let entry = Entry { previous: None, generation: None, was_healthy: false };
         journal.entries.insert("w".parse().unwrap(), entry);

@@ -23,7 +23,11 @@ pub(super) fn check(cluster: &Cluster<'_>, specs: &[ChildSpec]) -> Vec<Unrunnabl
     specs.iter().filter_map(unoffered).collect()
 }
 
-pub(super) async fn apply(cluster: &Cluster<'_>, specs: &[&ChildSpec], dry_run: bool) -> Result<Report, ClientError> {
+pub(super) async fn apply(
+    cluster: &Cluster<'_>,
+    specs: &[&ChildSpec],
+    dry_run: bool,
+) -> Result<Report, ClientError> {
     let mut report = compare(specs, cluster.get("/v1/specs").await?);
     let by_id: BTreeMap<_, _> = specs.iter().map(|spec| (&spec.id, *spec)).collect();
     let [mut batch, mut changed] = [&report.created, &report.changed]
@@ -35,7 +39,9 @@ pub(super) async fn apply(cluster: &Cluster<'_>, specs: &[&ChildSpec], dry_run: 
     report.failed = cluster.post_batch(path, &batch).await?;
     for spec in changed {
         let body = serde_json::to_vec(spec).map_err(io::Error::from)?.into();
-        report.failed.extend(change(cluster, Method::PUT, &spec.id, "?replace=true", Some(body)).await?);
+        report
+            .failed
+            .extend(change(cluster, Method::PUT, &spec.id, "?replace=true", Some(body)).await?);
     }
     Ok(report)
 }
@@ -58,12 +64,18 @@ fn compare(specs: &[&ChildSpec], present: Vec<ChildSpec>) -> Report {
 }
 
 /// Returns the children that are not in the sorted list `keep`.
-pub(super) async fn others(cluster: &Cluster<'_>, keep: &[&ChildId]) -> Result<Vec<ChildId>, ClientError> {
+pub(super) async fn others(
+    cluster: &Cluster<'_>,
+    keep: &[&ChildId],
+) -> Result<Vec<ChildId>, ClientError> {
     let present: Vec<ChildSpec> = cluster.get("/v1/specs").await?;
     Ok(present.into_iter().map(|it| it.id).filter(|id| keep.binary_search(&id).is_err()).collect())
 }
 
-pub(super) async fn stop(cluster: &Cluster<'_>, ids: &[ChildId]) -> Result<Vec<Failure>, ClientError> {
+pub(super) async fn stop(
+    cluster: &Cluster<'_>,
+    ids: &[ChildId],
+) -> Result<Vec<Failure>, ClientError> {
     let mut failures = Vec::new();
     for id in ids {
         failures.extend(change(cluster, Method::DELETE, id, "", None).await?);
@@ -72,11 +84,19 @@ pub(super) async fn stop(cluster: &Cluster<'_>, ids: &[ChildId]) -> Result<Vec<F
 }
 
 /// Changes one child. An error response is returned as a failure of that child.
-async fn change(cluster: &Cluster<'_>, method: Method, id: &ChildId, query: &str, body: Option<Bytes>) -> Result<Option<Failure>, ClientError> {
+async fn change(
+    cluster: &Cluster<'_>,
+    method: Method,
+    id: &ChildId,
+    query: &str,
+    body: Option<Bytes>,
+) -> Result<Option<Failure>, ClientError> {
     let path = path_of(id.as_str())? + query;
     match cluster.client.agent.request::<IgnoredAny>(method, &path, body).await {
         Ok(_) => Ok(None),
-        Err(ClientError::Refused { error, code }) => Ok(Some(Failure { id: id.clone(), error, code })),
+        Err(ClientError::Refused { error, code }) => {
+            Ok(Some(Failure { id: id.clone(), error, code }))
+        }
         Err(error) => Err(error),
     }
 }

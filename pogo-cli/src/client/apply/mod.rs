@@ -33,7 +33,10 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, C
     let cluster = Cluster::connect(client, args.set.as_deref()).await?;
     if cluster.is_legacy && (args.set.is_some() || args.rolling.is_some() || args.wait.is_some()) {
         let error = "--set, --rolling and --wait need an agent of version 0.2.0 or later; nothing was changed";
-        return Err(ClientError::Refused { error: error.to_owned(), code: "needs_upgrade".to_owned() });
+        return Err(ClientError::Refused {
+            error: error.to_owned(),
+            code: "needs_upgrade".to_owned(),
+        });
     }
     let before = cluster.children().await?;
     let unrunnable = cluster.check(&files.specs).await?;
@@ -60,7 +63,8 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, C
 
 /// Reads the files, and rejects input that would destroy children or their secrets.
 fn read(args: &ApplyArgs) -> Result<SpecFiles, ClientError> {
-    let files = SpecFiles::read(&args.paths).map_err(|(path, reason)| ClientError::File { path, reason })?;
+    let files = SpecFiles::read(&args.paths)
+        .map_err(|(path, reason)| ClientError::File { path, reason })?;
     for path in &files.empty {
         if args.prune {
             let reason = "no specs found, so --prune could stop children by mistake; nothing was \

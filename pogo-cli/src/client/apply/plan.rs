@@ -46,11 +46,12 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(report: &Report, files: &SpecFiles, mut warnings: Vec<Unrunnable>) -> Self {
-        let [created, changed, unchanged] = [&report.created, &report.changed, &report.unchanged].map(|ids| {
-            let mut ids = ids.clone();
-            ids.sort();
-            ids
-        });
+        let [created, changed, unchanged] = [&report.created, &report.changed, &report.unchanged]
+            .map(|ids| {
+                let mut ids = ids.clone();
+                ids.sort();
+                ids
+            });
         let done = report.finished.iter().filter(|id| unchanged.binary_search(id).is_ok());
         let not_run: BTreeSet<_> = done.chain(report.failed.iter().map(|it| &it.id)).collect();
         warnings.retain(|warning| !not_run.contains(&warning.id));
@@ -84,7 +85,10 @@ impl Plan {
     }
 
     pub(super) fn is_success(&self) -> bool {
-        self.refused.is_empty() && self.unknown.is_empty() && self.not_pruned.is_empty() && self.failed.is_none()
+        self.refused.is_empty()
+            && self.unknown.is_empty()
+            && self.not_pruned.is_empty()
+            && self.failed.is_none()
     }
 
     /// Records the failed changes and removes them from the lists of successful changes.
@@ -94,14 +98,22 @@ impl Plan {
             list.retain(|id| !not_done.contains(id));
         }
         for failure in failures {
-            let list = if is_unknown_outcome(&failure.code) { &mut self.unknown } else { &mut self.refused };
+            let list = if is_unknown_outcome(&failure.code) {
+                &mut self.unknown
+            } else {
+                &mut self.refused
+            };
             list.push(failure);
         }
     }
 
     pub(super) fn to_text(&self) -> String {
         let mut lines = self.change_lines();
-        lines.extend(self.due_times.iter().map(|(id, times)| format!("{id} is next due at {}", times.join(", "))));
+        lines.extend(
+            self.due_times
+                .iter()
+                .map(|(id, times)| format!("{id} is next due at {}", times.join(", "))),
+        );
         let refused = if self.dry_run { "would be refused" } else { "was refused" };
         for (what, failures) in [(refused, &self.refused), ("was not confirmed", &self.unknown)] {
             lines.extend(failures.iter().map(|it| format!("{} {what}: {}", it.id, it.error)));
@@ -111,7 +123,10 @@ impl Plan {
             lines.extend(output.iter().map(|line| format!("  | {line}")));
         }
         if !self.not_pruned.is_empty() {
-            lines.push(format!("not pruned because of the problems above: {}", names(&self.not_pruned)));
+            lines.push(format!(
+                "not pruned because of the problems above: {}",
+                names(&self.not_pruned)
+            ));
         }
         lines.push(format!(
             "{} created, {} changed, {} stopped, {} unchanged{}",
@@ -131,7 +146,12 @@ impl Plan {
     fn change_lines(&self) -> Vec<String> {
         let would = if self.dry_run { "would be " } else { "" };
         let (mut lines, mut above) = (Vec::new(), None);
-        for (what, ids) in [("created", &self.created), ("changed", &self.changed), ("stopped", &self.stopped), ("rolled back", &self.rolled_back)] {
+        for (what, ids) in [
+            ("created", &self.created),
+            ("changed", &self.changed),
+            ("stopped", &self.stopped),
+            ("rolled back", &self.rolled_back),
+        ] {
             for id in ids {
                 let changes = self.diffs.get(id).filter(|changes| !changes.is_empty());
                 if changes.is_some() && changes == above {
@@ -163,8 +183,10 @@ mod tests {
 
     #[test]
     fn unknown_outcome_is_listed_apart_from_refusals() {
-        let failures = [("a", "unavailable"), ("b", "unknown_outcome")].map(|(id, code)| {
-            Failure { id: id.parse().unwrap(), error: "cause".to_owned(), code: code.to_owned() }
+        let failures = [("a", "unavailable"), ("b", "unknown_outcome")].map(|(id, code)| Failure {
+            id: id.parse().unwrap(),
+            error: "cause".to_owned(),
+            code: code.to_owned(),
         });
         let mut plan = Plan::default();
         plan.record_failures(failures.into());

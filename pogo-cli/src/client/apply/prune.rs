@@ -11,7 +11,13 @@ use crate::{
 };
 
 /// Stops the surplus replicas or, if `all` is set, every child that is not in the files.
-pub(super) async fn run(cluster: &Cluster<'_>, files: &SpecFiles, before: &Children, all: bool, plan: &mut Plan) -> Result<(), ClientError> {
+pub(super) async fn run(
+    cluster: &Cluster<'_>,
+    files: &SpecFiles,
+    before: &Children,
+    all: bool,
+    plan: &mut Plan,
+) -> Result<(), ClientError> {
     // A child that was refused or cannot run may be the replacement of one that would be stopped.
     let is_safe = plan.is_success() && plan.warnings.is_empty();
     let dry_run = plan.dry_run || !is_safe;
@@ -26,7 +32,8 @@ pub(super) async fn run(cluster: &Cluster<'_>, files: &SpecFiles, before: &Child
         });
         let mut surplus: Vec<_> = surplus.map(|child| child.id.clone()).collect();
         if cluster.set.is_some() && !surplus.is_empty() {
-            let in_set: BTreeSet<_> = cluster.prune(&keep, true).await?.stopped.into_iter().collect();
+            let in_set: BTreeSet<_> =
+                cluster.prune(&keep, true).await?.stopped.into_iter().collect();
             surplus.retain(|id| in_set.contains(id));
         }
         cluster.stop(surplus, dry_run).await?
@@ -42,9 +49,11 @@ pub(super) async fn run(cluster: &Cluster<'_>, files: &SpecFiles, before: &Child
 
 /// Warns about the children that a spec had before `replicas` was added to it or removed from it.
 fn warn_of_leftovers<'a>(others: impl Iterator<Item = &'a ChildInfo>, files: &SpecFiles) {
-    let is_single = |group: &String| group.parse::<ChildId>().is_ok_and(|id| files.sources.contains_key(&id));
+    let is_single =
+        |group: &String| group.parse::<ChildId>().is_ok_and(|id| files.sources.contains_key(&id));
     let leftovers = others.filter(|child| {
-        files.replicated.contains(child.id.as_str()) || child.labels.get(REPLICA_OF).is_some_and(is_single)
+        files.replicated.contains(child.id.as_str())
+            || child.labels.get(REPLICA_OF).is_some_and(is_single)
     });
     let ids: Vec<_> = leftovers.map(|child| child.id.clone()).collect();
     if !ids.is_empty() {

@@ -63,8 +63,12 @@ pub(super) struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) async fn connect(client: &'a Client, set: Option<&'a str>) -> Result<Self, ClientError> {
-        let members: Vec<MemberView> = client.agent.request(Method::GET, "/v1/members", None).await?;
+    pub(super) async fn connect(
+        client: &'a Client,
+        set: Option<&'a str>,
+    ) -> Result<Self, ClientError> {
+        let members: Vec<MemberView> =
+            client.agent.request(Method::GET, "/v1/members", None).await?;
         // A newer agent also lists no features while it joins, so confirm that it lacks the route.
         let is_legacy = !members.iter().any(|member| member.is_me && !member.features.is_empty())
             && matches!(
@@ -88,11 +92,19 @@ impl<'a> Cluster<'a> {
         if self.is_legacy {
             return Ok(legacy::check(self, specs));
         }
-        self.post_list("/v1/check", &specs.iter().map(ChildSpec::without_defaults).collect::<Vec<_>>()).await
+        self.post_list(
+            "/v1/check",
+            &specs.iter().map(ChildSpec::without_defaults).collect::<Vec<_>>(),
+        )
+        .await
     }
 
     /// Creates or replaces the children that differ from `specs`.
-    pub(super) async fn apply(&self, specs: &[&ChildSpec], dry_run: bool) -> Result<Report, ClientError> {
+    pub(super) async fn apply(
+        &self,
+        specs: &[&ChildSpec],
+        dry_run: bool,
+    ) -> Result<Report, ClientError> {
         const OPEN: &[u8] = b"{\"specs\":";
         if self.is_legacy {
             return legacy::apply(self, specs, dry_run).await;
@@ -101,7 +113,9 @@ impl<'a> Cluster<'a> {
         let lists = text::in_bodies_of(text::BODY_BYTES - OPEN.len() - 1, &specs, false);
         let mut all = Report::default();
         for list in lists.map_err(io::Error::other)? {
-            let part = self.post_apply(&format!("dry_run={dry_run}"), [OPEN, &list, b"}"].concat()).await?;
+            let part = self
+                .post_apply(&format!("dry_run={dry_run}"), [OPEN, &list, b"}"].concat())
+                .await?;
             all.created.extend(part.created);
             all.changed.extend(part.changed);
             all.unchanged.extend(part.unchanged);
@@ -113,7 +127,11 @@ impl<'a> Cluster<'a> {
     }
 
     /// Stops the children of the set or cluster, except for those in the sorted list `keep`.
-    pub(super) async fn prune(&self, keep: &[&ChildId], dry_run: bool) -> Result<Report, ClientError> {
+    pub(super) async fn prune(
+        &self,
+        keep: &[&ChildId],
+        dry_run: bool,
+    ) -> Result<Report, ClientError> {
         if self.is_legacy {
             return self.stop(legacy::others(self, keep).await?, dry_run).await;
         }
@@ -121,7 +139,11 @@ impl<'a> Cluster<'a> {
         self.post_apply(&format!("prune=true&dry_run={dry_run}"), body.into()).await
     }
 
-    pub(super) async fn stop(&self, stopped: Vec<ChildId>, dry_run: bool) -> Result<Report, ClientError> {
+    pub(super) async fn stop(
+        &self,
+        stopped: Vec<ChildId>,
+        dry_run: bool,
+    ) -> Result<Report, ClientError> {
         let mut failed = if dry_run {
             Vec::new()
         } else if self.is_legacy {
@@ -140,12 +162,20 @@ impl<'a> Cluster<'a> {
     }
 
     /// Posts specs or ids to a batch route, and returns the failures.
-    pub(super) async fn post_batch(&self, path: &str, items: &[impl Serialize]) -> Result<Vec<Failure>, ClientError> {
+    pub(super) async fn post_batch(
+        &self,
+        path: &str,
+        items: &[impl Serialize],
+    ) -> Result<Vec<Failure>, ClientError> {
         let failure = |Outcome { id, error, code }| Some(Failure { id, error: error?, code });
         Ok(self.post_list(path, items).await?.into_iter().filter_map(failure).collect())
     }
 
-    async fn post_list<T: DeserializeOwned>(&self, path: &str, items: &[impl Serialize]) -> Result<Vec<T>, ClientError> {
+    async fn post_list<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        items: &[impl Serialize],
+    ) -> Result<Vec<T>, ClientError> {
         let mut results = Vec::new();
         if !items.is_empty() {
             for body in text::in_bodies(items, false).map_err(io::Error::other)? {

@@ -61,7 +61,9 @@ pub(super) async fn deploy(
     };
     let result = deploy.run(preview).await;
     if result.is_err() {
-        note("the deploy was interrupted: run the same command again, through any agent, to continue");
+        note(
+            "the deploy was interrupted: run the same command again, through any agent, to continue",
+        );
     }
     result
 }
@@ -117,20 +119,29 @@ impl Deploy<'_> {
     }
 
     /// Verifies the children that an interrupted run may have changed.
-    async fn verify_unchanged(&mut self, unchanged: &[ChildId], children: &Children) -> Result<(), ClientError> {
+    async fn verify_unchanged(
+        &mut self,
+        unchanged: &[ChildId],
+        children: &Children,
+    ) -> Result<(), ClientError> {
         let mut saved = mem::take(&mut self.journal.entries);
         let mut ids = Vec::new();
         for id in unchanged {
             let generation = children.get(id).map(|child| child.generation);
             // An entry is obsolete if the child has been changed again since.
-            let entry = saved.remove(id).filter(|it| Some(it.generation.unwrap_or_default().next()) == generation);
+            let entry = saved
+                .remove(id)
+                .filter(|it| Some(it.generation.unwrap_or_default().next()) == generation);
             if entry.is_some() || generation != Some(Generation::default().next()) {
                 ids.push(id.clone());
             }
             self.journal.entries.extend(entry.map(|entry| (id.clone(), entry)));
         }
         if !ids.is_empty() {
-            note(format_args!("checking the children that are already up to date: {}", names(&ids)));
+            note(format_args!(
+                "checking the children that are already up to date: {}",
+                names(&ids)
+            ));
             self.watch.add(&ids);
             self.plan.failed = self.watch.until_healthy(self.cluster).await?;
         }
@@ -143,7 +154,8 @@ impl Deploy<'_> {
         let mut stages = Stages::default();
         for id in preview.created.iter().chain(&preview.changed) {
             let (previous, child) = previous.get(id).copied().zip(children.get(id)).unzip();
-            if child.is_some_and(is_suspended) || previous.is_some_and(|it| self.keeps_running(it)) {
+            if child.is_some_and(is_suspended) || previous.is_some_and(|it| self.keeps_running(it))
+            {
                 stages.last.push(id.clone());
                 continue;
             }
@@ -177,7 +189,11 @@ impl Deploy<'_> {
             least_healthy_first(&mut remaining, &self.cluster.children().await?);
             let batch: Vec<_> = remaining.drain(..self.batch_size.min(remaining.len())).collect();
             self.watch.until_between_runs(self.cluster, &batch).await?;
-            note(format_args!("replacing {} ({} of {total})", names(&batch), total - remaining.len()));
+            note(format_args!(
+                "replacing {} ({} of {total})",
+                names(&batch),
+                total - remaining.len()
+            ));
             self.apply_and_verify(&batch).await?;
         }
         Ok(())
@@ -203,7 +219,11 @@ impl Deploy<'_> {
 
     async fn roll_back(&mut self) -> Result<(), ClientError> {
         let failed = self.plan.failed.as_ref().map(|it| it.id.clone());
-        note(failed.as_ref().map_or_else(|| "a change failed".to_owned(), |id| format!("{id} failed")));
+        note(
+            failed
+                .as_ref()
+                .map_or_else(|| "a change failed".to_owned(), |id| format!("{id} failed")),
+        );
         self.watch.retain(|_| false);
         let (mut remaining, started) = self.reversible().await?;
         let stopped = self.cluster.stop(started, false).await?;
@@ -247,10 +267,14 @@ impl Deploy<'_> {
     }
 
     /// Restores the previous specs of a batch. Returns the child for which that failed, and why.
-    async fn restore(&mut self, batch: &[ChildId]) -> Result<Option<(ChildId, String)>, ClientError> {
+    async fn restore(
+        &mut self,
+        batch: &[ChildId],
+    ) -> Result<Option<(ChildId, String)>, ClientError> {
         note(format_args!("rolling back {}", names(batch)));
         let entries = &self.journal.entries;
-        let specs: Vec<_> = batch.iter().filter_map(|id| entries.get(id)?.previous.as_ref()).collect();
+        let specs: Vec<_> =
+            batch.iter().filter_map(|id| entries.get(id)?.previous.as_ref()).collect();
         let failures = apply_with_retry(self.cluster, &specs).await?.failed;
         self.watch.add(batch.iter().filter(|id| entries.get(*id).is_some_and(|it| it.was_healthy)));
         let refusal = failures.first().map(|it| (it.id.clone(), it.error.clone()));
@@ -274,7 +298,10 @@ impl Deploy<'_> {
 }
 
 /// Applies `specs`, and repeats the request once if a member or the backend failed during it.
-async fn apply_with_retry(cluster: &Cluster<'_>, specs: &[&ChildSpec]) -> Result<Report, ClientError> {
+async fn apply_with_retry(
+    cluster: &Cluster<'_>,
+    specs: &[&ChildSpec],
+) -> Result<Report, ClientError> {
     let mut report = cluster.apply(specs, false).await?;
     if report.failed.iter().any(|it| it.code == "unavailable" || is_unknown_outcome(&it.code)) {
         let retried = mem::replace(&mut report.failed, cluster.apply(specs, false).await?.failed);

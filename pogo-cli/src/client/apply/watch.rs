@@ -27,7 +27,11 @@ pub(super) struct FailedChild {
 }
 
 impl FailedChild {
-    async fn with_output(cluster: &Cluster<'_>, id: &ChildId, reason: String) -> Result<Self, ClientError> {
+    async fn with_output(
+        cluster: &Cluster<'_>,
+        id: &ChildId,
+        reason: String,
+    ) -> Result<Self, ClientError> {
         #[derive(Deserialize)]
         struct Line {
             text: String,
@@ -61,7 +65,10 @@ impl Watch {
     }
 
     /// Waits until every child has stayed healthy, or returns the first one that fails.
-    pub(super) async fn until_healthy(&mut self, cluster: &Cluster<'_>) -> Result<Option<FailedChild>, ClientError> {
+    pub(super) async fn until_healthy(
+        &mut self,
+        cluster: &Cluster<'_>,
+    ) -> Result<Option<FailedChild>, ClientError> {
         let began = Instant::now();
         let mut reported = began;
         loop {
@@ -91,21 +98,29 @@ impl Watch {
             }
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 reported = Instant::now();
-                let (time, obstacle) = (format_duration(self.healthy_for), obstacle.unwrap_or_default());
-                note(format_args!("waiting: {healthy} of {total} have been healthy for {time}{obstacle}"));
+                let (time, obstacle) =
+                    (format_duration(self.healthy_for), obstacle.unwrap_or_default());
+                note(format_args!(
+                    "waiting: {healthy} of {total} have been healthy for {time}{obstacle}"
+                ));
             }
             pause_after(polled).await;
         }
     }
 
-    async fn poll(&mut self, cluster: &Cluster<'_>) -> Result<Vec<(ChildId, Condition)>, ClientError> {
+    async fn poll(
+        &mut self,
+        cluster: &Cluster<'_>,
+    ) -> Result<Vec<(ChildId, Condition)>, ClientError> {
         let (listed, now) = (cluster.children().await?, Instant::now());
         let mut conditions = Vec::new();
         for (id, tracker) in &mut self.children {
             let condition = match listed.get(id) {
                 Some(child) => tracker.observe(child, now),
                 None if tracker.has_completed => Condition::Exempt,
-                None => tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?),
+                None => {
+                    tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?)
+                }
             };
             conditions.push((id.clone(), condition));
         }
@@ -113,11 +128,17 @@ impl Watch {
     }
 
     /// Waits, at most for the timeout, until none of `ids` is in the middle of a scheduled run.
-    pub(super) async fn until_between_runs(&self, cluster: &Cluster<'_>, ids: &[ChildId]) -> Result<(), ClientError> {
+    pub(super) async fn until_between_runs(
+        &self,
+        cluster: &Cluster<'_>,
+        ids: &[ChildId],
+    ) -> Result<(), ClientError> {
         let (began, mut is_reported) = (Instant::now(), false);
         while began.elapsed() < self.timeout {
             let (polled, listed) = (Instant::now(), cluster.children().await?);
-            let busy = ids.iter().filter(|id| listed.get(*id).is_some_and(|it| reports(it, "running_since")));
+            let busy = ids
+                .iter()
+                .filter(|id| listed.get(*id).is_some_and(|it| reports(it, "running_since")));
             let busy: Vec<_> = busy.cloned().collect();
             if busy.is_empty() {
                 break;
@@ -168,15 +189,22 @@ impl Tracker {
             return Condition::Failed(last.clone());
         }
         // A move or failover is not the child's failure, but its time starts again.
-        let before = self.instance.take().filter(|(member, _)| Some(member) == child.member.as_ref());
+        let before =
+            self.instance.take().filter(|(member, _)| Some(member) == child.member.as_ref());
         self.instance = child.member.clone().map(|member| (member, child.restarts));
         if before.as_ref().is_some_and(|(_, restarts)| child.restarts > *restarts) {
-            return Condition::Failed("it exited or failed its health check, and was restarted".to_owned());
+            return Condition::Failed(
+                "it exited or failed its health check, and was restarted".to_owned(),
+            );
         }
         if !is_healthy(child) {
-            return Condition::Waiting(child.unhealthy.clone().unwrap_or_else(|| display::status(&child.status)));
+            return Condition::Waiting(
+                child.unhealthy.clone().unwrap_or_else(|| display::status(&child.status)),
+            );
         }
-        Condition::Healthy(now - *self.healthy_since.insert(before.and(healthy_since).unwrap_or(now)))
+        Condition::Healthy(
+            now - *self.healthy_since.insert(before.and(healthy_since).unwrap_or(now)),
+        )
     }
 
     fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
@@ -198,7 +226,9 @@ pub(super) const fn is_suspended(child: &ChildInfo) -> bool {
 /// because it describes another service or an earlier run.
 pub(super) fn is_healthy(child: &ChildInfo) -> bool {
     child.status == Status::Running
-        && (child.unhealthy.is_none() || child.kind.as_str() == ServiceMonitor::KIND || reports(child, "schedule"))
+        && (child.unhealthy.is_none()
+            || child.kind.as_str() == ServiceMonitor::KIND
+            || reports(child, "schedule"))
 }
 
 /// Returns whether the child's application-defined status has `field`.
@@ -239,7 +269,11 @@ mod tests {
             (json!([{}, {"unhealthy": "down", "kind": "service_monitor"}]), 1),
             (json!([{}, {"unhealthy": "last run failed", "finding": {"schedule": "@daily"}}]), 1),
         ] {
-            assert_eq!(after(&observations), Condition::Healthy(Duration::from_secs(seconds)), "{observations}");
+            assert_eq!(
+                after(&observations),
+                Condition::Healthy(Duration::from_secs(seconds)),
+                "{observations}"
+            );
         }
     }
 
@@ -248,7 +282,10 @@ mod tests {
         let backoff = json!({"state": "backoff", "last": "exit status: 3"});
         assert!(matches!(after(&json!([{"status": backoff}])), Condition::Failed(_)));
         assert!(matches!(after(&json!([{}, {"restarts": 1}])), Condition::Failed(_)));
-        assert!(matches!(after(&json!([{"status": backoff, "outdated": true}])), Condition::Waiting(_)));
+        assert!(matches!(
+            after(&json!([{"status": backoff, "outdated": true}])),
+            Condition::Waiting(_)
+        ));
         for status in [Status::Idle, Status::Paused] {
             assert_eq!(after(&json!([{"status": status}])), Condition::Exempt);
         }
