@@ -26,7 +26,7 @@ fn pair(dir: &Path) -> [Agent; 2] {
 }
 
 fn put_job(agent: &Agent, spec: &Value) {
-    let response = agent.ask("PUT", "/v1/children/job", Some(spec));
+    let response = agent.ask("PUT", "/v1/children/job?replace=true", Some(spec));
     assert_eq!(response.status, 200, "{response:?}");
 }
 
