@@ -4,11 +4,13 @@ import { act, childPath, read, request } from "./actions.js";
 import { readEvents } from "./feed.js";
 import { fields, withLocalTime } from "./fields.js";
 import { RunHistory } from "./runs.js";
-import { clock, count, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
+import { clock, count, duration, exclusion, labels, make, now, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
 
 const MOST_LINES = 500;
 const AGAIN = 500;
 const id = (name) => document.getElementById(name);
+
+const skipped = (lines) => ({ at: new Date(now()).toISOString(), stream: "pogo", text: `${count(lines, "line")} skipped` });
 
 export class ChildPage {
   constructor(model) {
@@ -146,7 +148,7 @@ export class ChildPage {
     try {
       const response = await request(`${childPath(this.id)}/logs?lines=200&follow=true`, { signal });
       log.hidden = false;
-      await readEvents(response, (line) => this.line(log, line));
+      await readEvents(response, (line) => this.line(log, line.missed ? skipped(line.missed) : line));
       if (!signal.aborted) setText(note, "The log has ended.");
     } catch (error) {
       if (signal.aborted) return;
@@ -157,7 +159,7 @@ export class ChildPage {
   line(log, { at, member, run, stream, text }) {
     const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 24;
     const time = make("span", "when", clock(at));
-    time.title = printable(`${at} on ${member}, run ${run}, ${stream}`);
+    if (member) time.title = printable(`${at} on ${member}, run ${run}, ${stream}`);
     const line = make("div", `line-${stream === "stderr" || stream === "pogo" ? stream : "stdout"}`, time, stream === "stdout" ? null : make("span", "stream", stream));
     line.append(printableLines(text));
     log.append(line);

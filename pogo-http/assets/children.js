@@ -61,7 +61,7 @@ export class Children {
   draw() {
     this.options();
     const matches = this.filtered();
-    const grouped = this.sort.by === null && matches === this.model.ordered;
+    const grouped = this.model.replicas > 0 && this.sort.by === null && matches === this.model.ordered;
     this.grid.classList.toggle("grouped", grouped);
     this.view = grouped ? this.groups.arrange(matches) : this.sorted(matches);
     const all = this.model.children.size;
@@ -107,7 +107,7 @@ export class Children {
   /** Children stand in the order of their ids already, so the other orders only deal them out. */
   sorted(children) {
     const { by, down } = this.sort;
-    if (by === null) return problemsFirst(children);
+    if (by === null) return this.model.problems > 0 ? problemsFirst(children) : children;
     if (by === "id") return down ? children.toReversed() : children;
     const piles = new Map();
     for (const child of children) {

@@ -27,6 +27,8 @@ export class Model {
     this.byStatus = new Array(STATES.length).fill(0);
     /** The number of children that need attention. */
     this.problems = 0;
+    /** The number of children that are replicas. */
+    this.replicas = 0;
     /** Children by the member's place in `names`. */
     this.loads = [];
   }
@@ -127,6 +129,7 @@ export class Model {
   add(child, by) {
     this.byStatus[child.status] += by;
     if (child.problem) this.problems += by;
+    if (child.group) this.replicas += by;
     if (child.member >= 0) this.loads[child.member] = (this.loads[child.member] ?? 0) + by;
   }
 

@@ -41,7 +41,6 @@ export class ReplicaGroups {
   arrange(children) {
     const byGroup = Map.groupBy(children.filter((child) => child.group), (child) => child.group);
     this.groups = new Map([...byGroup].map(([id, replicas]) => [id, this.summarize(id, replicas)]));
-    if (this.groups.size === 0) return problemsFirst(children);
     /** @type {(Child | Group)[]} */
     const rows = [];
     for (const child of children) {

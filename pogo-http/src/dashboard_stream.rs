@@ -296,6 +296,14 @@ mod tests {
     }
 
     #[test]
+    fn page_lists_the_states_in_the_order_of_their_indexes() {
+        let lines = include_str!("../assets/words.js").lines();
+        let names: Vec<_> =
+            lines.filter_map(|line| line.strip_prefix("  { name: \"")?.split('"').next()).collect();
+        assert_eq!(names.split_at(UNHEALTHY), (&Status::ALL_NAMES[..], &["unhealthy"][..]));
+    }
+
+    #[test]
     fn large_snapshot_is_sent_in_chunks() {
         let running = json!({"state": "running"});
         let children: Vec<_> = (0..=FIRST_CHUNK + LATER_CHUNK)

@@ -15,6 +15,11 @@ pub struct EvolvingChildren;
 #[doc = include_str!("../../docs/library.md")]
 pub struct Library;
 
+/// Compiles the example in `docs/health.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/health.md")]
+struct Health;
+
 /// Runs the example in `docs/moves.md` as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/moves.md")]
