@@ -308,7 +308,8 @@ pub struct ApplyArgs {
     /// [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = duration, num_args = 0..=1, default_missing_value = "5m")]
     pub wait: Option<Duration>,
-    /// How long the children must stay healthy [default: 10s with --rolling, otherwise 2s]
+    /// How long the children must stay healthy [default: 10s with --rolling, or longer to cover a
+    /// second health check; 2s with only --wait]
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "waiting")]
     pub healthy_for: Option<Duration>,
 }

@@ -256,6 +256,8 @@ mod tests {
             ("a.yaml", "id: a\nkind: k\nreplicas: -1", "line 3, key `replicas`"),
             ("a.yaml", "id: a\nkind: k\nreplicas:", "line 3, key `replicas`"),
             ("a.yaml", "id: a\nkind: k\nreplicas: 100001", "from 0 to 100000"),
+            ("a.yaml", "id:\u{a0}a\nkind: k", "non-breaking"),
+            ("a.yaml", "id: a\rkind: k\rrestart: 3", "line 3, key `restart`"),
             ("a.yaml", "id: a\nkind: k\nreplica: 1", "`replicas`"),
             ("a.yaml", "id: a\nkind: k\nkind: l", "line 3"),
             ("a.yaml", "- {id: a, kind: k, replicas: 2}\n- {id: a-1, kind: k}", "duplicate"),

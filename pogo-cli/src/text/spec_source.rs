@@ -1,6 +1,7 @@
 //! One spec in a file: reads its values as they were written, and locates errors in it.
 
 use std::{
+    cmp::Reverse,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -10,7 +11,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use serde_path_to_error::Segment;
 
-use super::{document::Node, replicas::Template};
+use super::{
+    document::{Content, Node},
+    replicas::Template,
+};
 use crate::kinds::{
     command::{Command, Program},
     service_monitor::{Service, ServiceMonitor},
@@ -45,7 +49,8 @@ pub(super) struct SourceFile {
 
 impl SourceFile {
     pub(super) fn new(path: &Path, text: &str) -> Self {
-        let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
+        let line_end = if text.contains('\n') { '\n' } else { '\r' };
+        let line_ends = text.match_indices(line_end).map(|(offset, _)| offset).collect();
         Self { path: path.to_owned(), line_ends }
     }
 
@@ -93,7 +98,7 @@ impl SpecSource {
 
     /// Prefixes `error` with its line, its key and the child's id.
     pub(super) fn describe(&self, error: &str) -> String {
-        let id = self.node.get("id").map(|id| format!("child {}: ", id.to_value()));
+        let id = self.node.get("id").and_then(Node::as_str).map(|id| format!("child {id:?}: "));
         format!("{}: {}{error}", self.locate(error), id.unwrap_or_default())
     }
 
@@ -160,23 +165,37 @@ fn argument_path<A: DeserializeOwned>(args: Value, error: &str) -> Option<Vec<St
     error.contains(&cause.inner().to_string()).then_some(path)
 }
 
-/// Finds the entry below `node` whose key or, failing that, whose value is quoted in `error`.
+/// Finds the entry below `node` that `error` quotes.
+///
+/// A quoted key takes precedence over a quoted value, and a nested key over its parent. Among values,
+/// the one quoted last wins, because a message ends with its cause.
 fn quoted_in<'a>(error: &str, node: &'a Node) -> Option<(Vec<String>, &'a Node)> {
-    let is_quoted =
-        |text: &str| error.contains(&format!("`{text}`")) || error.contains(&format!("{text:?}"));
-    find(node, &|key, _| is_quoted(key))
-        .or_else(|| find(node, &|key, node| key != "id" && node.as_str().is_some_and(is_quoted)))
+    let position = |text: &str| {
+        error.rfind(&format!("`{text}`")).or_else(|| error.rfind(&format!("{text:?}")))
+    };
+    let ranked = descendants(node).into_iter().filter_map(|(path, node)| {
+        let rank = if position(path.last()?).is_some() {
+            (path.len(), 0)
+        } else {
+            (0, position(node.as_str().filter(|_| path != ["id"])?)?)
+        };
+        Some((rank, (path, node)))
+    });
+    ranked.min_by_key(|(rank, _)| Reverse(*rank)).map(|(_, found)| found)
 }
 
-/// Returns the first matching entry and its path. A nested entry takes precedence over its parent.
-fn find<'a>(
-    node: &'a Node,
-    matches: &impl Fn(&str, &Node) -> bool,
-) -> Option<(Vec<String>, &'a Node)> {
-    node.entries().iter().find_map(|(key, value)| {
-        let here = || matches(key, value).then(|| (Vec::new(), value));
-        let (mut path, found) = find(value, matches).or_else(here)?;
-        path.insert(0, key.clone());
-        Some((path, found))
-    })
+/// Returns the values below `node` with their paths. A list item has the path of its list.
+fn descendants(node: &Node) -> Vec<(Vec<String>, &Node)> {
+    if let Content::List(items) = &node.content {
+        return items.iter().map(|item| (Vec::new(), item)).collect();
+    }
+    let mut all = Vec::new();
+    for (key, value) in node.entries() {
+        all.push((vec![key.clone()], value));
+        for (mut path, nested) in descendants(value) {
+            path.insert(0, key.clone());
+            all.push((path, nested));
+        }
+    }
+    all
 }

@@ -21,8 +21,10 @@ use super::{
 pub(super) fn parse(text: &str) -> Result<Vec<Node>, String> {
     let documents = serde_saphyr::from_multiple_with_options(text, options()).map_err(|error| {
         let number = error.location().and_then(|at| usize::try_from(at.line()).ok());
-        let line = number.and_then(|number| text.lines().nth(number.saturating_sub(1)));
-        error.render_with_formatter(&UserMessageFormatter) + advice(line.unwrap_or_default())
+        // The parser may notice a mistake only on the next line.
+        let lines: String =
+            text.lines().skip(number.unwrap_or_default().saturating_sub(2)).take(2).collect();
+        error.render_with_formatter(&UserMessageFormatter) + advice(&lines)
     })?;
     Ok(documents.into_iter().map(|document| node(document, text)).collect())
 }

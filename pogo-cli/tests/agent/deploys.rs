@@ -107,8 +107,7 @@ impl Cluster {
     fn begin(&self, specs: &Value, options: &[&str]) -> Child {
         let deploy =
             self.apply(specs, options).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-        let version = specs["args"]["env"]["VERSION"].as_str().unwrap();
-        wait_for("the first batch", || (self.count(version) >= 2).then_some(()));
+        wait_for("the first batch", || (self.record().matches("down").count() >= 2).then_some(()));
         deploy.unwrap()
     }
 
@@ -195,7 +194,9 @@ fn eighteen_of_twenty_serve_during_good_crashing_and_hanging_deploys() {
     assert_eq!(cluster.record().matches("up").count(), 20);
     let good = cluster.specs();
 
-    let text = cluster.expect(1, &workers("crashing", 20), &["--rolling", "2"]);
+    let mut crashing = workers("crashing", 20);
+    crashing["args"]["health"]["timeout"] = json!("5s");
+    let text = cluster.expect(1, &crashing, &["--rolling", "2"]);
     assert!(text.contains("| this is crashing") && text.contains(", 2 rolled back"), "{text}");
     assert_eq!(cluster.specs(), good);
 
@@ -206,15 +207,16 @@ fn eighteen_of_twenty_serve_during_good_crashing_and_hanging_deploys() {
 }
 
 #[test]
-fn deploy_continues_if_a_member_is_killed() {
-    let mut cluster = Cluster::with_workers(3, 20);
-    let lost = cluster.workers_on(2);
-    let deploy = cluster.begin(&workers("v2", 20), &ROLLING);
-    cluster.agents[2].kill();
-    let output = deploy.wait_with_output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(cluster.count("v2"), 20);
-    cluster.assert_at_most_two_were_down(&lost);
+fn deploy_and_rollback_continue_if_a_member_is_killed() {
+    for (specs, code, version) in [(workers("v2", 20), 0, "v2"), (hanging(20), 1, "v1")] {
+        let mut cluster = Cluster::with_workers(3, 20);
+        let lost = cluster.workers_on(2);
+        let deploy = cluster.begin(&specs, &ROLLING);
+        cluster.agents[2].kill();
+        let output = deploy.wait_with_output().unwrap();
+        assert_eq!((output.status.code(), cluster.count(version)), (Some(code), 20), "{output:?}");
+        cluster.assert_at_most_two_were_down(&lost);
+    }
 }
 
 #[test]
@@ -343,6 +345,7 @@ fn spec_that_cannot_run_is_located_and_prunes_nothing() {
         ("/bin/sh", "/bin/shh", "line 5, key `args.program`"),
         ("/tmp", "/no/such", "line 6, key `args.dir`"),
         ("dir: /tmp", "user: no-such", "line 6, key `args.user`"),
+        ("dir: /tmp", "env_files: [/no/such]", "line 6, key `args.env_files`"),
         ("dir: /tmp", "evn: {}", "line 6, key `args.evn`"),
         ("dir: /tmp", "env:\n    A: [1]", "line 7, key `args.env.A`"),
         ("dir: /tmp", "schedule: '@daily'\nhandover: start-first", "line "),

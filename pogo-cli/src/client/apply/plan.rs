@@ -119,7 +119,7 @@ impl Plan {
             lines.extend(failures.iter().map(|it| format!("{} {what}: {}", it.id, it.error)));
         }
         if let Some(FailedChild { id, reason, output }) = &self.failed {
-            lines.push(format!("{id} failed: {reason}"));
+            lines.push(format!("{id} failed: {}", reason.trim_start_matches("failed: ")));
             lines.extend(output.iter().map(|line| format!("  | {line}")));
         }
         if !self.not_pruned.is_empty() {

@@ -26,7 +26,9 @@ pub(super) async fn run(
         cluster.prune(&keep, dry_run).await?
     } else {
         let others = || before.values().filter(|child| !files.sources.contains_key(&child.id));
-        warn_of_leftovers(others(), files);
+        if is_safe {
+            warn_of_leftovers(others(), files);
+        }
         let surplus = others().filter(|child| {
             child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
         });

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::{ChildId, ChildSpec, Restart};
+use pogo::{Child, ChildId, ChildSpec, Restart};
 use pogo_core::id::Generation;
 
 use super::{
@@ -24,11 +24,14 @@ use super::{
 };
 use crate::{
     client::{ApplyArgs, ClientError, is_unknown_outcome},
+    kinds::command::{Command, Program},
     text::SpecFiles,
 };
 
 /// Default of `--healthy-for`.
 const HEALTHY_FOR: Duration = Duration::from_secs(10);
+/// The time allowed for the result of a health check to reach the connected agent.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 /// Default of `--wait`.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -50,13 +53,15 @@ pub(super) async fn deploy(
         note("the deploy was not started; nothing was changed");
         return Ok(());
     }
+    let changing = files.specs.iter().filter(|spec| pending.contains(&spec.id));
+    let healthy_for = args.healthy_for.unwrap_or_else(|| default_healthy_for(changing));
     let specs = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
     let mut deploy = Deploy {
         cluster,
         journal: Journal::open(&specs, &cluster.members),
         specs,
         batch_size: batch_size.get(),
-        watch: Watch::new(args.wait.unwrap_or(TIMEOUT), args.healthy_for.unwrap_or(HEALTHY_FOR)),
+        watch: Watch::new(args.wait.unwrap_or(TIMEOUT), healthy_for),
         plan,
     };
     let result = deploy.run(preview).await;
@@ -66,6 +71,14 @@ pub(super) async fn deploy(
         );
     }
     result
+}
+
+/// Extends the default to cover a second health check. Otherwise a program that hangs after its
+/// first check would pass.
+fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>) -> Duration {
+    let programs = specs.filter(|spec| spec.kind.as_str() == Command::KIND);
+    let periods = programs.filter_map(|spec| spec.args.decode::<Program>().ok()?.health_period());
+    periods.map(|period| period + REPORT_DELAY).fold(HEALTHY_FOR, Duration::max)
 }
 
 struct Deploy<'a> {
@@ -316,4 +329,24 @@ fn least_healthy_first(ids: &mut [ChildId], children: &Children) -> usize {
     let healthy = |id: &ChildId| children.get(id).filter(|child| is_healthy(child));
     ids.sort_by_cached_key(|id| healthy(id).map(|child| child.restarts == 0));
     ids.partition_point(|id| healthy(id).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn default_observation_time_covers_a_second_health_check() {
+        for (health, seconds) in [
+            (json!(null), 10),
+            (json!({"tcp": "a:1", "interval": "1s"}), 10),
+            (json!({"tcp": "a:1"}), 13),
+        ] {
+            let args = json!({"program": "/a", "health": health});
+            let spec = crate::text::spec(json!({"id": "w", "kind": "command", "args": args}));
+            assert_eq!(default_healthy_for([spec.unwrap()].iter()), Duration::from_secs(seconds));
+        }
+    }
 }

@@ -31,6 +31,14 @@ pub(super) struct Monitor<'a> {
     pub(super) cx: &'a ChildContext<ScheduleState>,
 }
 
+impl super::Program {
+    /// Returns the longest time between the results of two health checks, if there is a check.
+    pub(crate) fn health_period(&self) -> Option<std::time::Duration> {
+        let timing = self.0.health.as_ref()?.resolve(0).ok()?.timing;
+        Some(timing.interval + timing.timeout)
+    }
+}
+
 impl Monitor<'_> {
     /// Reports the child's readiness and health, and returns when the failure threshold is reached.
     ///
