@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     chromium::Page,
     dashboard::{confirm, page},
-    process::Agent,
+    process::{Agent, wait_for},
 };
 
 fn agent(dir: &Path) -> Agent {
@@ -52,7 +52,10 @@ fn failed_job_and_down_service_are_on_the_first_screen_of_desktop_and_phone() {
     let args = json!({"name": "db", "tcp": address.to_string(), "interval": "300ms"});
     agent.run_child("database", &json!({"kind": "service_monitor", "args": args}));
     agent.run_child("backup", &job("exit 3"));
-    agent.done(&["trigger", "backup"]);
+    wait_for("the job has published its schedule", || {
+        agent.get("/v1/children/backup").json()["finding"].is_object().then_some(())
+    });
+    assert_eq!(agent.ask("POST", "/v1/children/backup/trigger", None).status, 200);
 
     let mut page = page(&agent, 1280);
     for (width, height) in [(1280, 720), (360, 640)] {
