@@ -193,6 +193,7 @@ const LOGS: &[&str] = &[
     "pogo-membership-gossip/src",
     "pogo-membership-libp2p/src",
     "pogo-membership-redis/src",
+    "pogo-schedule/src",
 ];
 
 #[test]

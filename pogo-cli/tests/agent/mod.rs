@@ -16,6 +16,8 @@ mod health;
 mod health_checks;
 mod http;
 #[cfg(target_os = "linux")]
+mod jobs;
+#[cfg(target_os = "linux")]
 mod keys;
 #[cfg(feature = "libp2p")]
 mod libp2p;

@@ -71,7 +71,7 @@ fn schedule_of_the_manual_is_applied_as_a_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = "docs/operating.md";
     let (applied, specs) =
-        (blocks(page, "## Children as files"), code(page, "## Programs on a schedule", "json"));
+        (blocks(page, "## Children as files"), code("docs/schedules.md", "## Programs on a schedule", "json"));
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
     fs::create_dir(dir.path().join("children")).expect("a directory");
     fs::write(dir.path().join("children/backup.json"), spec).expect("a file");
@@ -84,6 +84,18 @@ fn schedule_of_the_manual_is_applied_as_a_file() {
     );
     let [would, is] = ["backup would be created", "backup created"].map(|it| shell_output.find(it));
     assert!(would.is_some() && would < is, "{shell_output}");
+}
+
+#[test]
+fn job_of_the_manual_is_triggered_and_shows_its_history() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (page, section) = ("docs/schedules.md", "## Programs on a schedule");
+    fs::write(dir.path().join("job.json"), code(page, section, "json").concat()).expect("a file");
+    fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
+    let commands = blocks(page, section).concat();
+    let script = format!("pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --wait 10s\nkill %1\n");
+    let output = shell_output(dir.path(), &script);
+    assert!(output.matches("T03:00:00+0").count() >= 3 && output.contains("triggered"), "{output}");
 }
 
 #[test]

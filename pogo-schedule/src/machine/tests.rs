@@ -127,7 +127,7 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
 
 #[test]
 fn changed_schedule_keeps_its_history_and_does_not_catch_up() {
-    let (old, changed) = (every(60), every(70).retry(true));
+    let (old, changed) = (every(60), every(30).retry(true));
     let mut machine = new(&old);
     machine.start_at(60);
     let mut machine = resume(&changed, &machine.state(), 200);

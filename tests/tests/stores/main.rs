@@ -80,4 +80,6 @@ mod temp_dirs;
 #[cfg(test)]
 mod tokens_after_wipe;
 #[cfg(test)]
+mod triggers;
+#[cfg(test)]
 mod wait;
