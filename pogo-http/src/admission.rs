@@ -8,7 +8,7 @@ use pogo_core::{
 };
 use serde_json::Value;
 
-use super::{error::ApiError, redaction};
+use super::{error::ApiError, jobs, redaction};
 
 /// Checks the specs of one request.
 pub(super) struct Admission<'a> {
@@ -22,9 +22,15 @@ impl<'a> Admission<'a> {
         Self { supervisor, members: None }
     }
 
-    /// Refuses a spec that is redacted, or that an older member could take but not run.
+    /// Refuses a spec that is redacted, that has an unusable schedule, or that an older member could take but not run.
     pub(super) async fn check(&mut self, spec: &ChildSpec) -> Result<(), ApiError> {
         redaction::check(spec).map_err(|it| ApiError::bad_request("bad_spec", it.to_string()))?;
+        // A file that 0.1.0 accepted can be applied again while it is unchanged.
+        if let Err(error) = jobs::check_schedule(spec)
+            && self.supervisor.spec(&spec.id).await?.as_deref() != Some(spec)
+        {
+            return Err(error);
+        }
         let Some(feature) = required_feature(spec) else { return Ok(()) };
         if self.members.is_none() {
             self.members = Some(self.supervisor.members().await?);
@@ -38,6 +44,9 @@ fn required_feature(spec: &ChildSpec) -> Option<Feature> {
         return None;
     }
     let args: Value = spec.args.decode().ok()?;
+    if args.get("schedule").and_then(Value::as_str).is_some_and(jobs::is_extended_schedule) {
+        return Some(Feature::ExtendedSchedules);
+    }
     args.get("health").or_else(|| args.get("env_files")).map(|_| Feature::HealthChecksAndEnvFiles)
 }
 

@@ -31,13 +31,19 @@ fn any_agent_triggers_a_job_and_shows_its_outcome() {
 
     let failed = other.command(&["trigger", "job", "--wait"]);
     assert_eq!(failed.status.code(), Some(1), "{failed:?}");
-    assert!(String::from_utf8_lossy(&failed.stdout).contains("exit status: 3\n  disk full"), "{failed:?}");
+    assert!(
+        String::from_utf8_lossy(&failed.stdout).contains("exit status: 3\n  disk full"),
+        "{failed:?}"
+    );
     let is_healthy = || other.get("/v1/children/job").json()["unhealthy"].is_null();
     wait_for("the job is unhealthy", || (!is_healthy()).then_some(()));
 
     assert!(other.done(&["trigger", "--wait", "job"]).contains("succeeded on worker"));
     wait_for("the job is healthy", || is_healthy().then_some(()));
-    assert_eq!(other.ask("POST", "/v1/children/job/trigger?wait=50s", None).json()["outcome"], "succeeded");
+    assert_eq!(
+        other.ask("POST", "/v1/children/job/trigger?wait=50s", None).json()["outcome"],
+        "succeeded"
+    );
 
     drop(worker);
     let history = other.done(&["history", "job"]);
@@ -55,7 +61,9 @@ fn program_that_outlasts_its_grace_is_counted_and_leaves_its_output() {
     agent.done(&["trigger", "job"]);
     wait_for_line(&agent, "stubborn");
     assert_eq!(agent.command(&["trigger", "job", "--wait", "10ms"]).status.code(), Some(1));
-    let failure = wait_for("the first run ends", || agent.get("/v1/children/job/runs").json().get("last_failure").cloned());
+    let failure = wait_for("the first run ends", || {
+        agent.get("/v1/children/job/runs").json().get("last_failure").cloned()
+    });
     assert_eq!(failure["output"], json!(["stubborn"]));
     let metrics = agent.get("/metrics").body;
     assert!(metrics.contains("pogo_schedule_runs_total{outcome=\"interrupted\"} 1"), "{metrics}");
@@ -75,7 +83,10 @@ fn invalid_requests_are_refused_with_the_remedy() {
     agent.run_child("idle", &json!({"kind": "idle"}));
     for (id, code) in [("job", "not_found"), ("idle", "not_scheduled")] {
         for (method, route) in [("GET", "runs"), ("POST", "trigger")] {
-            assert_eq!(agent.ask(method, &format!("/v1/children/{id}/{route}"), None).json()["code"], code);
+            assert_eq!(
+                agent.ask(method, &format!("/v1/children/{id}/{route}"), None).json()["code"],
+                code
+            );
         }
     }
     assert_eq!(agent.ask("POST", "/v1/children/idle/trigger?wait=1h", None).status, 400);

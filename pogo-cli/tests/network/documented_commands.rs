@@ -70,8 +70,10 @@ fn service_is_watched_by_the_commands_of_the_manual() {
 fn schedule_of_the_manual_is_applied_as_a_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = "docs/operating.md";
-    let (applied, specs) =
-        (blocks(page, "## Children as files"), code("docs/schedules.md", "## Programs on a schedule", "json"));
+    let (applied, specs) = (
+        blocks(page, "## Children as files"),
+        code("docs/schedules.md", "## Programs on a schedule", "json"),
+    );
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
     fs::create_dir(dir.path().join("children")).expect("a directory");
     fs::write(dir.path().join("children/backup.json"), spec).expect("a file");
@@ -93,7 +95,9 @@ fn job_of_the_manual_is_triggered_and_shows_its_history() {
     fs::write(dir.path().join("job.json"), code(page, section, "json").concat()).expect("a file");
     fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
     let commands = blocks(page, section).concat();
-    let script = format!("pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --wait 10s\nkill %1\n");
+    let script = format!(
+        "pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --wait 10s\nkill %1\n"
+    );
     let output = shell_output(dir.path(), &script);
     assert!(output.matches("T03:00:00+0").count() >= 3 && output.contains("triggered"), "{output}");
 }

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use pogo::{Args, prelude::*, schedule::{self, Outcome, Schedule, ScheduleState}};
+use pogo::{
+    Args,
+    prelude::*,
+    schedule::{self, Outcome, Schedule, ScheduleState},
+};
 use tokio::time::timeout;
 
 use crate::{etcd::EtcdServer, redis::RedisServer};
