@@ -28,7 +28,7 @@ pub struct Moves;
 /// Compiles the example in `docs/sets.md` as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/sets.md")]
-struct Sets;
+pub struct Sets;
 
 /// Compiles the example in `docs/snapshots.md` as a doctest.
 #[cfg(doctest)]

@@ -64,7 +64,7 @@ fn unknown_and_temporary_children_cannot_be_paused() {
     let agent = Agent::alone();
     agent.run_child("job", &json!({"kind": "idle", "restart": "temporary"}));
     for (action, id, status, code) in [
-        ("pause", "job", 409, "temporary_child"),
+        ("pause", "job", 422, "refused"),
         ("pause", "none", 404, "not_found"),
         ("resume", "none", 404, "not_found"),
     ] {

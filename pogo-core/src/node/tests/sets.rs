@@ -101,7 +101,8 @@ fn list_that_is_superseded_midway_writes_nothing_more() {
     apply(&mut solo, 3, Some(&spec("x")));
     apply(&mut solo, 2, None);
     apply(&mut solo, 2, Some(&with_other_args(spec("x"))));
-    assert_eq!(solo.puts.len(), 1);
+    // Confirming an unchanged spec replicates the same record again (R3).
+    assert!(solo.puts.iter().all(|put| put.record == solo.puts[0].record), "{:?}", solo.puts);
 }
 
 #[test]
