@@ -142,7 +142,8 @@ async fn members(config: HubConfig) -> (Arc<MemoryBackend>, Vec<Supervisor>) {
     let backend = Arc::new(MemoryBackend::with_config(config));
     let mut members = Vec::new();
     for name in ["a", "b", "c"] {
-        let builder = alone().cluster("sets").name(name);
+        // Only one member runs children, so that no move adds to their runs.
+        let builder = alone().cluster("sets").name(name).weight((name == "a").into());
         members.push(member(builder.membership(Arc::<MemoryBackend>::clone(&backend))).await);
     }
     (backend, members)
