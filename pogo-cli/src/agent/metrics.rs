@@ -14,13 +14,13 @@ use crate::kinds::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct AgentMetrics {
     pub(super) board: Board,
-    punctuality: Option<ScheduleMetrics>,
+    punctuality: ScheduleMetrics,
     supervisor: Arc<OnceLock<Supervisor>>,
 }
 
 impl AgentMetrics {
-    pub(super) fn new(programs: Option<&Command>) -> Self {
-        Self { punctuality: programs.map(Command::punctuality), ..Self::default() }
+    pub(super) fn new(programs: &Command) -> Self {
+        Self { punctuality: programs.punctuality(), ..Self::default() }
     }
 
     /// Attaches the supervisor once it has started.
@@ -45,9 +45,7 @@ impl AgentMetrics {
             let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
             register_metrics(&registry, &self.board, &local);
         }
-        if let Some(schedules) = &self.punctuality {
-            register_schedules(&registry, schedules);
-        }
+        register_schedules(&registry, &self.punctuality);
         registry
     }
 }

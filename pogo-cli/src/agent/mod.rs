@@ -203,7 +203,7 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let Prepared { settings, mut http, spans, listener, address } = prepared;
     let policy = SharedPolicy::new(settings.command.clone());
     let programs = Command::with_policy(policy.clone(), http.output.clone());
-    let metrics = AgentMetrics::new(Some(&programs));
+    let metrics = AgentMetrics::new(&programs);
     let board = metrics.board.clone();
     http.metrics = Some(metrics.to_callback());
     let scheme = scheme(&http);

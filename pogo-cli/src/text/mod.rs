@@ -22,7 +22,7 @@ pub use self::{
 };
 pub(crate) use self::{
     redact::{without_login, without_passwords},
-    replicas::REPLICA_OF,
+    replicas::{REPLICA_INDEX, REPLICA_OF},
     spec_dir::SpecFiles,
     spec_files::in_bodies_of,
 };

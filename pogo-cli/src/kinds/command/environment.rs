@@ -11,7 +11,6 @@ use super::{Process, ScheduleState, Settings, SharedPolicy, output_capture::Outp
 const FENCING_TOKEN: &str = "POGO_FENCING_TOKEN";
 /// Environment variable that holds the index of a replica.
 pub(super) const REPLICA_INDEX: &str = "POGO_REPLICA_INDEX";
-const REPLICA_INDEX_LABEL: &str = "pogo.replica-index";
 
 /// The variables that one run of a program gets in addition to the agent's. They may be secrets,
 /// so this type does not implement `Debug`.
@@ -68,5 +67,5 @@ impl Process {
 
 /// Returns the child's index if it is a replica.
 pub(super) fn replica_index(spec: &ChildSpec) -> Option<u32> {
-    spec.labels.get(REPLICA_INDEX_LABEL)?.parse().ok()
+    spec.labels.get(crate::text::REPLICA_INDEX)?.parse().ok()
 }
