@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Three members run in this process. The default backends are `memory://` and gossip on loopback.
-//! Use port 0 for listeners, and add `calls=127.0.0.1:0` to an etcd or Redis URL.
+//! Gossip and libp2p use free loopback ports. Add `calls=127.0.0.1:0` to an etcd or Redis URL.
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
@@ -71,16 +71,29 @@ async fn join(name: &str, url: &str) -> Outcome<Supervisor> {
     Ok(member)
 }
 
+/// Gives each member of a peer-to-peer backend its own port, with the first member as the seed.
+fn member_urls(scheme: &str, url: &str) -> Outcome<[String; 3]> {
+    let parameter = match scheme {
+        "gossip" => "seeds",
+        "libp2p" => "bootstrap",
+        _ => return Ok([url; 3].map(str::to_owned)),
+    };
+    let query = url.split_once('?').map(|(_, query)| format!("&{query}")).unwrap_or_default();
+    let bind = || std::net::TcpListener::bind("127.0.0.1:0");
+    let (a, b, c) = (bind()?, bind()?, bind()?);
+    let seed = a.local_addr()?;
+    Ok([seed, b.local_addr()?, c.local_addr()?].map(|address| format!("{scheme}://{address}?{parameter}={seed}{query}")))
+}
+
 async fn measure(url: &str) -> Outcome {
-    let first = join("a", url).await?;
     let scheme = url.split(':').next().unwrap_or_default();
-    let seed = first.me().await?.address.filter(|_| matches!(scheme, "gossip" | "libp2p"));
-    let parameter = if scheme == "libp2p" { "bootstrap" } else { "seeds" };
-    let separator = if url.contains('?') { '&' } else { '?' };
-    let url =
-        seed.map_or_else(|| url.to_owned(), |seed| format!("{url}{separator}{parameter}={seed}"));
-    let others = [join("b", &url).await?, join("c", &url).await?];
-    println!("{scheme}, {} members", first.members().await?.len());
+    let [a, b, c] = member_urls(scheme, url)?;
+    let first = join("a", &a).await?;
+    let others = [join("b", &b).await?, join("c", &c).await?];
+    if first.members().await?.len() != 3 {
+        return Err("the three members did not form one cluster".into());
+    }
+    println!("{scheme}");
     first_calls(&first).await?;
     for (children, size) in [(1, 100), (50, 100), (1, 100_000)] {
         checkpoints(&first, children, size).await?;
