@@ -82,7 +82,8 @@ fn member_urls(scheme: &str, url: &str) -> Outcome<[String; 3]> {
     let bind = || std::net::TcpListener::bind("127.0.0.1:0");
     let (a, b, c) = (bind()?, bind()?, bind()?);
     let seed = a.local_addr()?;
-    Ok([seed, b.local_addr()?, c.local_addr()?].map(|address| format!("{scheme}://{address}?{parameter}={seed}{query}")))
+    Ok([seed, b.local_addr()?, c.local_addr()?]
+        .map(|address| format!("{scheme}://{address}?{parameter}={seed}{query}")))
 }
 
 async fn measure(url: &str) -> Outcome {

@@ -123,6 +123,8 @@ async fn every_call_wakes_but_only_an_on_demand_reference_creates() {
     let listed = a.metrics().await.unwrap().children;
     assert_eq!((listed["idle"], listed["pending"]), (1, 0));
 
+    a.pause_child(plain.id()).await.unwrap();
+    assert!(matches!(on_demand.call(&1).await, Err(CallError::Paused { .. })));
     a.terminate_child(plain.id()).await.unwrap();
     assert!(matches!(plain.call(&1).await, Err(CallError::NotFound { .. })));
     assert_eq!(add(&on_demand, 1).await, 1);
