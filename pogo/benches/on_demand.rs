@@ -31,8 +31,8 @@ impl Child for Entity {
     type Args = usize;
     type State = String;
 
-    async fn run(&self, size: usize, cx: ChildContext<String>) -> Exit {
-        let state = cx.inherited()?.unwrap_or_else(|| "x".repeat(size));
+    async fn run(&self, args: usize, cx: ChildContext<String>) -> Exit {
+        let state = cx.inherited()?.unwrap_or_else(|| "x".repeat(args));
         cx.stop_when_idle(Duration::from_millis(5));
         cx.ready();
         while let Some((time, reply)) = cx.next_request::<Self>().await {
@@ -95,7 +95,7 @@ async fn measure(url: &str) -> Outcome {
         return Err("the three members did not form one cluster".into());
     }
     println!("{scheme}");
-    first_calls(&first).await?;
+    first_calls(&first, &others).await?;
     for (children, size) in [(1, 100), (50, 100), (1, 100_000)] {
         checkpoints(&first, children, size).await?;
     }
@@ -109,18 +109,19 @@ async fn measure(url: &str) -> Outcome {
     Ok(())
 }
 
-/// Waits until a child is idle and its last write has had time to finish.
-async fn idle(member: &Supervisor, id: &ChildId) -> Outcome {
-    let mut child = member.watch(id).await?;
-    while timeout(TIMEOUT, child.changed()).await?
-        && child.latest().is_none_or(|it| it.status != Status::Idle)
-    {}
-    tokio::time::sleep(Duration::from_millis(10)).await;
+/// Waits until all members list a child as idle, so that its writes do not overlap the next sample.
+async fn idle(members: [&Supervisor; 3], id: &ChildId) -> Outcome {
+    for member in members {
+        let mut child = member.watch(id).await?;
+        while timeout(TIMEOUT, child.changed()).await?
+            && child.latest().is_none_or(|it| it.status != Status::Idle)
+        {}
+    }
     Ok(())
 }
 
 /// Alternates between the three ways to reach a stopped child, so that noise affects them equally.
-async fn first_calls(member: &Supervisor) -> Outcome {
+async fn first_calls(member: &Supervisor, [b, c]: &[Supervisor; 2]) -> Outcome {
     let (mut explicit, mut woken, mut created) = (Vec::new(), Vec::new(), Vec::new());
     for number in 0..SAMPLES {
         let spec = ChildSpec::new::<Entity>(number, &100)?;
@@ -129,14 +130,14 @@ async fn first_calls(member: &Supervisor) -> Outcome {
         member.start_child(spec).await?;
         member.call::<Entity>(existing.id(), &Duration::ZERO).await?;
         explicit.push(began.elapsed());
-        idle(member, existing.id()).await?;
+        idle([member, b, c], existing.id()).await?;
 
         let new = member.on_demand::<Entity>(SAMPLES + number, &100)?;
         for (child, latencies) in [(existing, &mut woken), (new, &mut created)] {
             let began = Instant::now();
             child.call(&Duration::ZERO).await?;
             latencies.push(began.elapsed());
-            idle(member, child.id()).await?;
+            idle([member, b, c], child.id()).await?;
         }
     }
     let baseline = percentile(&mut explicit, 50);

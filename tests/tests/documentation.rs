@@ -229,7 +229,7 @@ fn every_rule_that_the_code_cites_is_explained() {
     let algorithm = page("docs/algorithm.md");
     let explained: BTreeSet<u32> =
         between(&algorithm, "### R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=31).collect(), "rules that docs/algorithm.md explains");
+    assert_eq!(explained, (1..=34).collect(), "rules that docs/algorithm.md explains");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {

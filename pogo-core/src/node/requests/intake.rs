@@ -41,7 +41,7 @@ impl Node {
             Request::Restart(id) => self.open_one(request, id, Change::Restart),
             Request::Pause(id) => self.open_one(request, id, Change::Activation(Transition::Pause)),
             Request::Resume(id) => {
-                self.open_one(request, id, Change::Activation(Transition::Resume))
+                self.open_one(request, id, Change::Activation(Transition::Resume));
             }
             Request::Activate { id, spec } => self.on_activate(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
