@@ -110,7 +110,12 @@ fn scheduled_program_runs_when_due_and_reports_its_outcome() {
     assert!(last.contains("exit status: 4"), "{last}");
     let page = agent.get("/metrics").body;
     assert!(page.contains("pogo_schedule_runs_total{outcome=\"failed\"}"), "{page}");
-    assert!(agent.done(&["children"]).contains("last: exit status: 4"));
+    wait_for("the table shows the failure", || {
+        agent
+            .done(&["children"])
+            .contains("unhealthy: the last run failed: exit status: 4")
+            .then_some(())
+    });
 }
 
 #[test]
