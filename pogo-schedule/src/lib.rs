@@ -6,7 +6,7 @@
 //!
 //! ```
 //! # use pogo_core::{runtime::{Child, ChildContext, Exit, MemoryOnly}, spec::ChildSpec};
-//! # use pogo_schedule::{self as schedule, Outcome, Run, Schedule, ScheduleState};
+//! # use pogo_schedule::{self as schedule, Run, Schedule, ScheduleState};
 //! # type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
 //! struct Report;
 //!

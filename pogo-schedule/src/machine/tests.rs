@@ -203,7 +203,7 @@ fn schedule_continues_after_a_clock_error_and_repeats_nothing() {
             .flat_map(|hour| machine.run_all_at(hour * 3_600))
             .map(|due| due / 3_600)
             .collect();
-        assert_eq!(hours, Vec::from_iter((2..=24).chain([26])));
+        assert_eq!(hours, (2..=24).chain([26]).collect::<Vec<_>>());
     }
 }
 
@@ -219,7 +219,7 @@ fn trigger_follows_the_overlap_policy_and_is_handled_once() {
         machine.trigger(&[1]);
         assert_eq!(machine.start_at(0), Some(0));
         machine.advance(at(6));
-        let raised = Vec::from_iter(1..50);
+        let raised: Vec<_> = (1..50).collect();
         machine.trigger(&raised);
         assert_eq!(machine.grace_left(), grace);
         let mut machine = resume(&schedule, &machine.state(), 30);
