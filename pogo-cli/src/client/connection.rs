@@ -35,6 +35,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     address: String,
+    /// The path under which an application has mounted the API. Empty for an agent.
+    prefix: String,
     /// Whether to use HTTPS.
     is_encrypted: bool,
     #[cfg(feature = "tls")]
@@ -63,8 +65,10 @@ impl Connection {
     pub(crate) fn new(address: &str, token: Option<Token>) -> Self {
         let is_encrypted = address.starts_with("https://");
         let address = address.split_once("://").map_or(address, |(_, address)| address);
+        let (address, prefix) = address.split_at(address.find('/').unwrap_or(address.len()));
         Self {
-            address: address.trim_end_matches('/').to_owned(),
+            address: address.to_owned(),
+            prefix: prefix.trim_end_matches('/').to_owned(),
             is_encrypted,
             #[cfg(feature = "tls")]
             trust: None,
@@ -200,7 +204,7 @@ impl Connection {
         tokio::spawn(connection);
         let mut request = Request::builder()
             .method(method)
-            .uri(path)
+            .uri(format!("{}{path}", self.prefix))
             .header(HOST, &self.address)
             .header(USER_AGENT, concat!("pogo/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "*/*");
@@ -284,7 +288,11 @@ impl Connection {
                 ClientError::Strange { address: self.address.clone(), source }
             }
             Err(_) => {
-                let error = format!("{} returned {status}: is it a Pogo agent?", self.address);
+                let Self { address, prefix, .. } = self;
+                let error = format!(
+                    "{address}{prefix} returned {status}: is it a Pogo agent? If an application \
+                     serves the API under a path, include that path in --http"
+                );
                 ClientError::Refused { error, code: status.as_str().to_owned() }
             }
         }

@@ -253,7 +253,7 @@ pub enum ClientCommand {
 /// Connection and output options shared by all client commands.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// Address (HOST:PORT) or URL of the agent's HTTP API
+    /// Address (HOST:PORT) or URL of the agent's HTTP API, with its path prefix if it has one
     #[arg(long, env = "POGO_HTTP", value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
     pub http: String,
     /// File containing the agent's bearer token; alternatively, put the token in `POGO_HTTP_TOKEN`

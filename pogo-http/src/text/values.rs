@@ -50,18 +50,29 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses an agent's address or URL into `HOST:PORT`, or `https://HOST:PORT` for HTTPS.
+/// Parses an agent's address or URL into `HOST:PORT`, or `https://HOST:PORT` for HTTPS. A path prefix
+/// is preserved. A URL with a prefix belongs to an application's server, and may omit port 80 or 443.
 ///
 /// # Errors
-/// Fails if the scheme, host or port is invalid.
+/// Fails if the scheme, host, port or path is invalid.
 pub fn target(text: &str) -> Result<String, String> {
     let plain = BackendUrl::plain(text);
-    match plain.split_at_checked(8) {
-        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https://") => {
-            address(rest).map(|address| format!("https://{address}"))
-        }
-        _ => address(text),
+    let (scheme, rest) = plain.split_once("://").unwrap_or(("", plain));
+    let rest = rest.trim_end_matches('/');
+    let (host, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (scheme, default_port) = match scheme.to_ascii_lowercase().as_str() {
+        "https" => ("https://", ":443"),
+        "http" if !prefix.is_empty() => ("", ":80"),
+        "" if !prefix.is_empty() && !host.is_empty() => ("", ""),
+        _ => return address(text),
+    };
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:@".contains(c);
+    if let Some(invalid) = prefix.chars().find(|c| !is_valid(*c)) {
+        return Err(format!("the path contains {invalid:?}: use a URL such as http://HOST:PORT/pogo"));
     }
+    let has_port = host.contains(':') && !host.ends_with(']');
+    let port = if has_port || prefix.is_empty() { "" } else { default_port };
+    Ok(format!("{scheme}{}{prefix}", address(&format!("{host}{port}"))?))
 }
 
 /// Parses an address or `http://` URL into `HOST:PORT`.
@@ -134,6 +145,12 @@ mod tests {
         }
         assert_eq!(target("HTTPS://host:1/").as_deref(), Ok("https://host:1"));
         assert_eq!(target("http://host:1").as_deref(), Ok("host:1"));
+        assert_eq!(target("host:1/admin/pogo/").as_deref(), Ok("host:1/admin/pogo"));
+        assert_eq!(target("https://host/pogo").as_deref(), Ok("https://host:443/pogo"));
+        assert_eq!(target("http://[::1]/pogo").as_deref(), Ok("[::1]:80/pogo"));
+        for invalid in ["host/a", "/a", "ftp://host:1/a", "host:1/a?b", "host:1/#/", "host:1/a b"] {
+            assert!(target(invalid).is_err(), "{invalid}");
+        }
         for (text, expected) in [
             ("127.0.0.1:99999", "port 99999"),
             ("nowhere", "such as 127.0.0.1:7900"),
