@@ -39,7 +39,7 @@ struct LastRun {
 
 /// Summarizes a child's application-defined status in one line.
 pub fn finding(finding: &Finding) -> String {
-    built_in(finding).unwrap_or_else(|| shorten(finding.as_json()))
+    built_in(finding).unwrap_or_else(|| shorten(&fields(&finding.decode().unwrap_or_default())))
 }
 
 /// Summarizes the status of a monitor or schedule.
@@ -66,7 +66,7 @@ fn built_in(finding: &Finding) -> Option<String> {
 }
 
 /// Formats a JSON value as a list of fields, such as `done: 3, queue: (depth: 2)`.
-fn fields(value: &Value) -> String {
+pub fn fields(value: &Value) -> String {
     let nested = |it: &Value| {
         if it.is_object() || it.is_array() { format!("({})", fields(it)) } else { fields(it) }
     };
@@ -96,10 +96,7 @@ pub fn note(child: &ChildInfo) -> String {
         | _ => String::new(),
     };
     let waits = child.waits_for.clone();
-    let found = child
-        .finding
-        .as_ref()
-        .and_then(|it| built_in(it).or_else(|| Some(shorten(&fields(&it.decode().ok()?)))));
+    let found = child.finding.as_ref().map(finding);
     if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
 }
 
@@ -144,7 +141,7 @@ mod tests {
             (json!({"up": true, "latency_ms": 12.0}), "up, 12 ms"),
             (json!({"up": false, "since": "T", "last_error": "refused"}), "DOWN since T: refused"),
             (json!({"next": "T", "last": {"outcome": "ok"}}), "next T, last: ok"),
-            (json!(["else"]), "[\"else\"]"),
+            (json!(["else"]), "else"),
         ] {
             assert_eq!(finding(&Finding::new(&published).unwrap()), expected);
         }

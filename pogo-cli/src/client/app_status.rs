@@ -3,8 +3,9 @@
 use std::time::SystemTime;
 
 use pogo::Finding;
-use pogo_http::display::distance;
+use pogo_http::display::{distance, fields};
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{kinds::service_monitor::ServiceStatus, text::printable};
 
@@ -63,7 +64,7 @@ fn until(now: SystemTime, time: &str) -> Option<String> {
 /// Returns a one-line summary for the status column.
 pub(super) fn summary(finding: &Finding) -> String {
     ScheduleStatus::of(finding).map_or_else(
-        || pogo_http::display::finding(finding),
+        || printable(&pogo_http::display::finding(finding)),
         |table| table.summary(SystemTime::now()),
     )
 }
@@ -79,11 +80,20 @@ pub(super) fn details(finding: &Finding) -> String {
             printable(&format!("the service is {state} since {since}, {latency_ms} ms{error}"))
         }
         Err(_) => ScheduleStatus::of(finding).map_or_else(
-            || printable(&format!("application status: {}", finding.as_json())),
+            || custom(&finding.decode().unwrap_or_default()),
             |table| table.details(SystemTime::now()),
         ),
     };
     format!("\n{text}\n")
+}
+
+/// Formats a custom status with one line per field.
+fn custom(status: &Value) -> String {
+    let Some(map) = status.as_object() else {
+        return printable(&format!("application status: {}", fields(status)));
+    };
+    let lines = map.iter().map(|(name, value)| printable(&format!("  {name}: {}", fields(value))));
+    format!("application status\n{}", lines.collect::<Vec<_>>().join("\n"))
 }
 
 #[cfg(test)]
@@ -108,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn monitor_status_is_formatted_and_other_status_is_raw_json() {
+    fn monitor_status_is_formatted_and_other_status_is_listed_as_fields() {
         let of = |value| Finding::new(&value).unwrap();
         let down = json!({"up": false, "since": "T", "latency_ms": 1.5, "last_error": "refused"});
         assert_eq!(summary(&of(down.clone())), "DOWN since T: refused");
@@ -118,7 +128,11 @@ mod tests {
         );
         let up = json!({"up": true, "since": "T", "latency_ms": 12.0});
         assert_eq!(summary(&of(up)), "up, 12 ms");
-        assert_eq!(summary(&of(json!({"done": 3}))), r#"{"done":3}"#);
+        assert_eq!(summary(&of(json!({"done": 3}))), "done: 3");
+        let nested = of(json!({"done": 3, "queue": {"depth": 2}}));
+        assert_eq!(details(&nested), "\napplication status\n  done: 3\n  queue: depth: 2\n");
+        let coloured = of(json!({"\u{1b}[31m": "\u{1b}[0m"}));
+        assert!(!(summary(&coloured) + &details(&coloured)).contains('\u{1b}'));
         assert_eq!(summary(&of(json!("ü".repeat(90)))).chars().count(), 81);
     }
 }
