@@ -65,11 +65,11 @@ struct Tenant;
 
 impl Child for Tenant {
     const KIND: &'static str = "tenant";
-    type Args = String;
+    type Args = String; // the tenant's name
     type State = ScheduleState;
 
-    async fn run(&self, name: String, cx: ChildContext<ScheduleState>) -> Exit {
-        let room = &cx.supervisor()?.on_demand::<Room>(name, &())?;
+    async fn run(&self, args: String, cx: ChildContext<ScheduleState>) -> Exit {
+        let room = &cx.supervisor()?.on_demand::<Room>(args, &())?;
         let remind = |_run| async move {
             room.call(&Some("Time for the stand-up".to_owned())).await?;
             Ok(())

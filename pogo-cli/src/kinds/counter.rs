@@ -23,15 +23,11 @@ impl Child for Counter {
         let mut tally = cx.inherited()?.unwrap_or_default();
         tally.runs += 1;
         cx.ready();
-        loop {
-            let ((), reply) = tokio::select! {
-                biased;
-                _ = cx.stopping() => return Ok(cx.hand_over(&tally)?),
-                call = cx.called::<Self>() => call,
-            };
+        while let Some(((), reply)) = cx.next_request::<Self>().await {
             tally.calls += 1;
             reply.send(tally);
         }
+        Ok(cx.hand_over(&tally)?)
     }
 }
 

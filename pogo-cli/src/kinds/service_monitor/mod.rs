@@ -90,11 +90,13 @@ impl Child for ServiceMonitor {
             let probe = loop {
                 tokio::select! {
                     probe = &mut next => break probe,
-                    (Question::Status, reply) = cx.called::<Self>() => {
+                    request = cx.next_request::<Self>() => {
+                        let Some((Question::Status, reply)) = request else {
+                            return Ok(cx.hand_over(&state)?);
+                        };
                         let (service, sight) = (service.name().to_owned(), state.told.sight());
                         reply.send(Answer { service, sight: sight.cloned(), tally: state.tally.clone() });
                     }
-                    _ = cx.stopping() => return Ok(cx.hand_over(&state)?),
                 }
             };
             state.tally.count(&probe);

@@ -48,7 +48,7 @@ use super::child::Child;
 use crate::id::FencingToken;
 
 /// A kind of child that handles requests, which it receives from
-/// [`ChildContext::called`](super::ChildContext::called).
+/// [`ChildContext::next_request`](super::ChildContext::next_request).
 pub trait Callable: Child {
     /// The request type. It is sent as JSON between members.
     type Request: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
