@@ -43,8 +43,8 @@ enum Command {
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
-    /// Lists children that are unhealthy, failing or unable to start, members that failed in the
-    /// last hour, and a degraded backend.
+    /// Lists children that are unhealthy, failing or unable to start, failed one-off jobs, members
+    /// that failed in the last hour, and a degraded backend.
     Status(client::Target),
     #[command(flatten)]
     Client(ClientCommand),

@@ -89,6 +89,11 @@ const ACTIONS = {
     text: `The child will stop${member ? ` on ${member}` : ""} and be removed from the cluster. It will not restart automatically.`,
     button: "Stop and remove", method: "DELETE", path: childPath(id), done: `${id} is stopped.`,
   }),
+  dismiss: (id) => ({
+    title: `Dismiss the failure of ${id}?`,
+    text: "The child will be removed from the cluster. Applying its spec again will run it again.",
+    button: "Dismiss", method: "DELETE", path: childPath(id), done: `${id} is dismissed.`,
+  }),
   cordon: (name, { load }) => ({
     title: `Cordon ${name}?`,
     text: `No new children will be placed on this member. ${load > 0 ? `${count(load, "child", "children")} will keep running on it.` : "It currently runs no children."}`,

@@ -4,13 +4,12 @@ import { act, childPath, read, request } from "./actions.js";
 import { readEvents } from "./feed.js";
 import { fields, withLocalTime } from "./fields.js";
 import { RunHistory } from "./runs.js";
-import { clock, count, duration, exclusion, labels, make, now, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
+import { clock, count, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
 
 const MOST_LINES = 500;
+const LOG_DRAW_MS = 50;
 const AGAIN = 500;
 const id = (name) => document.getElementById(name);
-
-const skipped = (lines) => ({ at: new Date(now()).toISOString(), stream: "pogo", text: `${count(lines, "line")} skipped` });
 
 export class ChildPage {
   constructor(model) {
@@ -36,6 +35,7 @@ export class ChildPage {
     for (const part of ["child-facts", "child-why", "child-history", "child-measured", "child-log"]) id(part).replaceChildren();
     id("child-spec").textContent = "";
     setText(id("child-log-note"), "");
+    setText(id("child-log-skipped"), "");
     this.live();
     this.load();
     this.logs();
@@ -60,14 +60,19 @@ export class ChildPage {
   live() {
     const child = this.model.children.get(this.id);
     const known = this.model.at !== null && this.model.toCome === 0;
-    id("child-gone").hidden = Boolean(child) || !known;
+    const failure = child ? undefined : this.model.failed.get(this.id);
+    id("child-gone").hidden = Boolean(child || failure) || !known;
     const state = STATES[child?.status];
     const paused = state?.name === "paused";
-    const offered = { restart: !state?.suspended, pause: !paused, resume: state?.suspended, trigger: !paused, stop: true };
-    for (const button of this.buttons) button.hidden = !child || !this.model.acts || !offered[button.dataset.action];
-    id("child-problem").hidden = !child?.problem;
+    const offered = child
+      ? { restart: !state?.suspended, pause: !paused, resume: state?.suspended, trigger: !paused, stop: true }
+      : { dismiss: failure };
+    for (const button of this.buttons) button.hidden = !this.model.acts || !offered[button.dataset.action];
+    id("child-problem").hidden = !child?.problem && !failure;
     if (!child) {
-      id("child-now").replaceChildren();
+      setText(id("child-problem"), failure?.reason ?? "");
+      const where = failure?.member ? ` on ${failure.member}` : "";
+      id("child-now").replaceChildren(...(failure ? [make("span", "state failed", `failed${where}`)] : []));
       return;
     }
     const member = this.model.memberOf(child);
@@ -148,7 +153,7 @@ export class ChildPage {
     try {
       const response = await request(`${childPath(this.id)}/logs?lines=200&follow=true`, { signal });
       log.hidden = false;
-      await readEvents(response, (line) => this.line(log, line.missed ? skipped(line.missed) : line));
+      await readEvents(response, this.logWriter(log, signal));
       if (!signal.aborted) setText(note, "The log has ended.");
     } catch (error) {
       if (signal.aborted) return;
@@ -156,14 +161,32 @@ export class ChildPage {
     }
   }
 
-  line(log, { at, member, run, stream, text }) {
-    const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 24;
+  /** Returns a handler for log events. It draws in batches, because one layout per line would freeze the page in a burst. */
+  logWriter(log, signal) {
+    const waiting = [];
+    let total = 0;
+    const draw = () => {
+      if (signal.aborted) return;
+      const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 24;
+      log.append(...waiting.splice(0).map((line) => this.line(line)));
+      while (log.childElementCount > MOST_LINES) log.firstElementChild.remove();
+      if (atEnd) log.scrollTop = log.scrollHeight;
+      const skipped = total - log.childElementCount;
+      setText(id("child-log-skipped"), skipped > 0 ? `${count(skipped, "earlier line")} skipped` : "");
+    };
+    return (line) => {
+      total += line.missed ?? 1;
+      if (line.missed) return;
+      if (waiting.push(line) === 1) setTimeout(draw, LOG_DRAW_MS);
+      if (waiting.length > MOST_LINES) waiting.shift();
+    };
+  }
+
+  line({ at, member, run, stream, text }) {
     const time = make("span", "when", clock(at));
     if (member) time.title = printable(`${at} on ${member}, run ${run}, ${stream}`);
     const line = make("div", `line-${stream === "stderr" || stream === "pogo" ? stream : "stdout"}`, time, stream === "stdout" ? null : make("span", "stream", stream));
     line.append(printableLines(text));
-    log.append(line);
-    while (log.childElementCount > MOST_LINES) log.firstElementChild.remove();
-    if (atEnd) log.scrollTop = log.scrollHeight;
+    return line;
   }
 }

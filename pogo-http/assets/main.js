@@ -16,7 +16,7 @@ const openChild = (name) => { location.hash = `#/child/${encodeURIComponent(name
 const placement = new Placement(model, id("picture"), id("tip"), openChild);
 const children = new Children(model, id("children"), openChild);
 const members = new Members(model, id("member-list"));
-const problems = new Problems(model, id("problems"));
+const problems = new Problems(model, id("problems"), () => child.live());
 const child = new ChildPage(model);
 let begun = false;
 
@@ -70,6 +70,7 @@ function take(event) {
   }
   if (!change.all) return null;
   readGone();
+  problems.loadFailures();
   const seen = inSight();
   if (!begun) seen.then(() => performance.mark("pogo-first-content"));
   begun = true;

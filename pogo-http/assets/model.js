@@ -7,6 +7,8 @@ const isOrdered = (children) => children.every((child, at) => at === 0 || childr
 
 export class Model {
   constructor() {
+    /** The problems of children that have ended with a failure, by id. They are polled, not streamed. */
+    this.failed = new Map();
     this.clear();
   }
 

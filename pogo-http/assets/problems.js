@@ -14,13 +14,22 @@ import { count, make, number, setText, stateElement, STATES } from "./words.js";
 const PAGE_SIZE = 10;
 // The stream has no event for a failed member that is forgotten.
 const REFRESH_MS = 30_000;
+// Nor does it include children that have ended.
+const FAILURES_MS = 3_000;
 
 export class Problems {
   /**
    * @param {Model} model
    * @param {HTMLElement} root
+   * @param {() => void} onFailures Called after `model.failed` has changed.
    */
-  constructor(model, root) {
+  constructor(model, root, onFailures) {
+    this.onFailures = onFailures;
+    this.isLoading = false;
+    /** The latest response of `/v1/failures`, as JSON. */
+    this.failures = "";
+    /** The number of failed children that the member does not list. */
+    this.omitted = 0;
     this.model = model;
     this.root = root;
     this.limit = PAGE_SIZE;
@@ -36,6 +45,7 @@ export class Problems {
       this.draw();
     });
     setInterval(() => { if (this.ofMembers.length > 0) this.loadMembers(); }, REFRESH_MS);
+    setInterval(() => { if (!document.hidden) this.loadFailures(); }, FAILURES_MS);
   }
 
   /** Redraws the panel after a change to the model. */
@@ -65,16 +75,41 @@ export class Problems {
     this.draw();
   }
 
+  async loadFailures() {
+    if (this.isLoading || this.model.at === null || document.body.classList.contains("stale")) return;
+    this.isLoading = true;
+    // After an error, the previous list stays until the next attempt.
+    /** @type {{ problems: Problem[], omitted: number } | null} */
+    const response = await read("/v1/failures").catch(() => null);
+    this.isLoading = false;
+    if (!response || JSON.stringify(response) === this.failures) return;
+    this.failures = JSON.stringify(response);
+    this.omitted = response.omitted;
+    this.model.failed = new Map(response.problems.map((problem) => [problem.child, problem]));
+    this.draw();
+    this.onFailures();
+  }
+
   draw() {
     const batches = this.model.problems ? batched(this.model.ordered ?? []) : [];
+    const shown = batches.slice(0, this.limit).map((batch) => this.entry(batch));
+    /** @type {Entry[]} */
+    const failed = [...this.model.failed].map(([id, { member, status, reason }]) => (
+      { name: id, id, status, where: member ? `on ${member}` : "", reason }
+    ));
+    const total = this.ofMembers.length + batches.length + failed.length + this.omitted;
+    if (this.omitted > 0) {
+      failed.push({ name: count(this.omitted, "more child", "more children"), status: "failed", where: "", reason: "not listed" });
+    }
+    const ofChildren = [...shown, ...failed].sort((a, b) => Number(a.status === "pending") - Number(b.status === "pending"));
     /** @type {Entry[]} */
     const entries = [
       ...this.ofMembers.map(({ member, status, reason }) => ({ name: `Member ${member}`, status, where: "", reason })),
-      ...batches.slice(0, this.limit).map((batch) => this.entry(batch)),
+      ...ofChildren.slice(0, this.limit),
     ];
     this.root.hidden = entries.length === 0;
-    setText(this.root.querySelector(".many"), number(this.ofMembers.length + batches.length));
-    this.more.hidden = batches.length <= this.limit;
+    setText(this.root.querySelector(".many"), number(total));
+    this.more.hidden = batches.length + failed.length <= this.limit;
     const drawn = JSON.stringify(entries);
     if (drawn === this.drawn) return;
     this.drawn = drawn;

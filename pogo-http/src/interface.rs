@@ -265,6 +265,7 @@ impl Interface {
             .route("/v1/boot", get(boot))
             .route("/metrics", get(metrics::show).layer(metrics_limit.clone()))
             .route("/v1/openapi.json", get(dashboard::openapi))
+            .route("/v1/failures", get(super::status::failures).layer(metrics_limit.clone()))
             .route("/v1/status", get(super::status::show).layer(metrics_limit.clone()))
             .route("/v1/members", get(members::list))
             .route("/v1/members/{name}/cordon", post(members::cordon))

@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::MemberName,
     membership::{Health, MemberStatus},
-    node::{ChildInfo, Listing, MemberView, PendingReason, Status},
+    node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -27,7 +27,8 @@ pub struct ClusterStatus {
     pub healthy: bool,
     /// The number of members by status, including `cordoned` and `failed`.
     pub members: BTreeMap<String, usize>,
-    /// The number of children by status. An unhealthy child counts only as `unhealthy`.
+    /// The number of children by status. An unhealthy child counts only as `unhealthy`, and one
+    /// that has ended with a failure as `failed`.
     pub children: BTreeMap<String, usize>,
     /// The problems of members, followed by those of at most 100 children.
     pub problems: Vec<Problem>,
@@ -54,6 +55,22 @@ impl Problem {
         let (member, status) = (Some(name.clone()), status.to_owned());
         Self { child: None, member, status, reason: reason.into() }
     }
+
+    fn of_child(child: &ChildInfo) -> Option<Self> {
+        let (reason, status) = (problem(child)?, status_name(child).to_owned());
+        Some(Self {
+            child: Some(child.id.to_string()),
+            member: child.member.clone(),
+            status,
+            reason,
+        })
+    }
+
+    fn of_ended(child: &FailedChild) -> Self {
+        let error = child.reason.strip_prefix("failed: ").unwrap_or(&child.reason);
+        let (reason, status) = (format!("{error} (it will not be restarted)"), "failed".to_owned());
+        Self { child: Some(child.id.to_string()), member: child.member.clone(), status, reason }
+    }
 }
 
 impl ClusterStatus {
@@ -62,24 +79,19 @@ impl ClusterStatus {
         failed: &[MemberName],
         backend: &Health,
         children: &[ChildInfo],
+        ended: &[FailedChild],
     ) -> Self {
         let mut problems: Vec<_> =
             members.iter().filter_map(|member| member_problem(member, backend)).collect();
         let reason = "it stopped responding; restart it, or use `pogo forget` if it was replaced";
         problems.extend(failed.iter().map(|name| Problem::of_member(name, "failed", reason)));
-        let mut of_children: Vec<_> =
-            children.iter().filter_map(|child| Some((child, problem(child)?))).collect();
         // One cause can leave thousands of children pending, which must not hide the failures.
-        of_children.sort_by_key(|(child, _)| child.member.is_none());
-        let omitted = of_children.len().saturating_sub(MAX_CHILDREN);
-        problems.extend(of_children.into_iter().take(MAX_CHILDREN).map(|(child, reason)| {
-            Problem {
-                child: Some(child.id.to_string()),
-                member: child.member.clone(),
-                status: status_name(child).to_owned(),
-                reason,
-            }
-        }));
+        let (assigned, pending): (Vec<_>, Vec<_>) =
+            children.iter().filter_map(Problem::of_child).partition(|it| it.member.is_some());
+        let omitted = (assigned.len() + ended.len() + pending.len()).saturating_sub(MAX_CHILDREN);
+        let of_children = assigned.into_iter().chain(ended.iter().map(Problem::of_ended));
+        problems.extend(of_children.chain(pending).take(MAX_CHILDREN));
+        let statuses = children.iter().map(status_name).chain(ended.iter().map(|_| "failed"));
         let live = members.iter().map(|member| {
             let is_cordoned = member.cordoned && member.status == MemberStatus::Active;
             if is_cordoned { "cordoned".to_owned() } else { member.status.to_string() }
@@ -87,7 +99,7 @@ impl ClusterStatus {
         Self {
             healthy: problems.is_empty(),
             members: count(live.chain(failed.iter().map(|_| "failed".to_owned()))),
-            children: count(children.iter().map(|child| status_name(child).to_owned())),
+            children: count(statuses.map(str::to_owned)),
             problems,
             omitted,
         }
@@ -121,11 +133,15 @@ fn status_name(child: &ChildInfo) -> &'static str {
 
 /// Returns why a child is unhealthy, or `None` if it is not.
 ///
-/// Unlike [`ChildInfo::unhealthy`], this covers monitors and schedules on 0.1.0 members, which
-/// publish only an application status.
+/// Unlike [`ChildInfo::unhealthy`], this covers a running child that keeps failing. It also covers
+/// monitors and schedules on 0.1.0 members, which publish only an application status.
 pub fn unhealthy(child: &ChildInfo) -> Option<String> {
     if child.unhealthy.is_some() {
         return child.unhealthy.clone();
+    }
+    if child.status == Status::Running && child.failed_recently && child.restarts > 1 {
+        let restarts = child.restarts;
+        return Some(format!("it has failed {restarts} times and was restarted only recently"));
     }
     let finding = child.finding.as_ref().filter(|_| child.status == Status::Running)?;
     let status = || finding.decode::<Value>().ok();
@@ -153,8 +169,8 @@ pub fn problem(child: &ChildInfo) -> Option<String> {
             Some("it blocks its thread and cannot be stopped; restart its member".to_owned())
         } else if child.status == Status::Starting {
             // A child that never becomes ready spends most of its time starting, not in backoff.
-            let retry = || "it has failed before and is not ready yet".to_owned();
-            child.waits_for.clone().or_else(|| (child.restarts > 0).then(retry))
+            let retry = || "it failed recently and is not ready yet".to_owned();
+            child.waits_for.clone().or_else(|| child.failed_recently.then(retry))
         } else {
             None
         }
@@ -180,7 +196,21 @@ pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterSta
     let failed = supervisor.metrics().await?.missing_names;
     let backend = supervisor.health().await?;
     let children = supervisor.which_children(Listing::Global).await?;
-    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children)))
+    let ended = supervisor.failed_children().await?;
+    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children, &ended)))
+}
+
+/// The children that have ended with a failure. Unlike the full summary, this is cheap enough to poll.
+#[derive(Debug, Serialize)]
+pub(super) struct Failures {
+    problems: Vec<Problem>,
+    omitted: usize,
+}
+
+pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failures>, ApiError> {
+    let ended = api.supervisor()?.failed_children().await?;
+    let problems = ended.iter().take(MAX_CHILDREN).map(Problem::of_ended).collect();
+    Ok(Json(Failures { problems, omitted: ended.len().saturating_sub(MAX_CHILDREN) }))
 }
 
 #[cfg(test)]
@@ -219,7 +249,8 @@ mod tests {
             (json!({"status": {"state": "quarantined", "last": "exit 3"}}), "exit 3"),
             (json!({"status": {"state": "stuck"}}), "blocks its thread"),
             (json!({"status": {"state": "starting"}, "waits_for": "no space"}), "no space"),
-            (json!({"status": {"state": "starting"}, "restarts": 1}), "not ready"),
+            (json!({"status": {"state": "starting"}, "failed_recently": true}), "not ready"),
+            (json!({"restarts": 2, "failed_recently": true}), "failed 2 times"),
             (pending("no-member-available"), "cordoned"),
             // The application status of 0.1.0 members.
             (json!({"kind": "service_monitor", "finding": {"up": false}}), "DOWN"),
@@ -233,6 +264,8 @@ mod tests {
     fn routine_operations_need_no_attention() {
         let children = [
             json!({"restarts": 3}),
+            json!({"restarts": 1, "failed_recently": true}),
+            json!({"status": {"state": "starting"}, "restarts": 3}),
             json!({"status": {"state": "starting"}}),
             json!({"status": {"state": "moving", "to": "n"}}),
             json!({"status": {"state": "stopping", "suspended": "paused"}}),
@@ -243,7 +276,7 @@ mod tests {
         ];
         let members = [json!({"cordoned": true}), json!({"status": "draining"})];
         let (members, children) = (members.each_ref().map(member), children.each_ref().map(child));
-        let status = ClusterStatus::new(&members, &[], &Health::Healthy, &children);
+        let status = ClusterStatus::new(&members, &[], &Health::Healthy, &children, &[]);
         assert!(status.healthy, "{status:?}");
         assert_eq!(json!(status.members), json!({"cordoned": 1, "draining": 1}));
     }
@@ -255,7 +288,7 @@ mod tests {
         let members = [member(&json!({"is_me": true})), member(&json!({"probation": true}))];
         let backend = Health::Degraded { reason: "timeout".to_owned() };
         let failed = [MemberName::new("x").unwrap()];
-        let status = ClusterStatus::new(&members, &failed, &backend, &children);
+        let status = ClusterStatus::new(&members, &failed, &backend, &children, &[]);
         let first: Vec<_> = status.problems.iter().take(5).map(|it| it.status.as_str()).collect();
         assert_eq!(first, ["degraded", "probation", "failed", "unhealthy", "pending"]);
         assert_eq!((status.healthy, status.problems.len(), status.omitted), (false, 103, 51));

@@ -27,8 +27,8 @@ pub use pogo_core::{
     membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
     node::{
         AllowListError, ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason,
-        Explanation, Feature, LeavePlan, Listing, MemberView, Only, PendingReason, RequestError,
-        StartChildError, Started, Status, StopReason, Terminated,
+        Explanation, FailedChild, Feature, LeavePlan, Listing, MemberView, Only, PendingReason,
+        RequestError, StartChildError, Started, Status, StopReason, Terminated,
     },
     runtime::{
         ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,

@@ -12,8 +12,8 @@ pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
     let client = Client::of(&target)?;
     let status: ClusterStatus = match client.agent.request(Method::GET, "/v1/status", None).await {
         Err(ClientError::Refused { code, .. }) if code == "not_found" => {
-            let error = "this agent is older than 0.2.0 and has no status summary: upgrade it, or \
-                         choose another agent with --http";
+            let error = "there is no status summary at this address: check --http, or upgrade the \
+                         agent if it is older than 0.2.0";
             return Err(ClientError::Refused { error: error.to_owned(), code });
         }
         response => response?,
@@ -36,7 +36,12 @@ fn to_text(status: &ClusterStatus) -> String {
         0 => String::new(),
         omitted => format!("and {omitted} more; `pogo children` lists all children\n"),
     };
-    format!("{summary}{heading}\n{problems}{more}")
+    let hint = if status.children.contains_key("failed") {
+        "\n`pogo logs ID` shows the output of a failed child, and `pogo stop ID` dismisses it\n"
+    } else {
+        ""
+    };
+    format!("{summary}{heading}\n{problems}{more}{hint}")
 }
 
 fn counts(by_status: &BTreeMap<String, usize>) -> String {

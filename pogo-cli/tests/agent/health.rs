@@ -54,3 +54,24 @@ fn status_fails_until_a_failed_member_is_forgotten() {
     a.done(&["forget", "b"]);
     wait_for_status(&a, 0, "nothing needs attention");
 }
+
+#[cfg(unix)]
+#[test]
+fn status_fails_for_a_failed_one_off_job_and_for_a_running_child_that_kept_failing() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("pogo.toml");
+    std::fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
+    let agent = Agent::start(&["--backend", "memory://x", "--config", config.to_str().unwrap()]);
+    let start = |id: &str, restart: &str, script: &str| {
+        let args = json!({"program": "/bin/sh", "args": ["-c", script, dir.path().join(id)]});
+        let specs = json!([{"id": id, "kind": "command", "restart": restart, "args": args}]);
+        assert_eq!(agent.ask("POST", "/v1/children", Some(&specs)).status, 200);
+    };
+    start("once", "temporary", "exit 3");
+    wait_for_status(&agent, 1, "failed: exit status: 3 (it will not be restarted)");
+    agent.done(&["stop", "once"]);
+    wait_for_status(&agent, 0, "nothing needs attention");
+
+    start("loop", "permanent", "echo >> $0; test $(wc -l < $0) -gt 2 && exec sleep 600");
+    wait_for_status(&agent, 1, "unhealthy: it has failed 2 times");
+}

@@ -1,6 +1,6 @@
 //! Tests of how the dashboard shows problems, replicas, scheduled runs and paused children.
 
-use std::{fs, net::TcpListener, path::Path};
+use std::{fs, iter::once, net::TcpListener, path::Path};
 
 use pogo_conformance::free_address;
 use serde_json::{Value, json};
@@ -8,13 +8,15 @@ use serde_json::{Value, json};
 use super::{
     chromium::Page,
     dashboard::{confirm, page},
-    process::{Agent, wait_for},
+    process::{Agent, pogo, wait_for},
 };
 
 fn agent(dir: &Path) -> Agent {
     let config = dir.join("pogo.toml");
     fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
-    Agent::start(&["--name", "a", "--backend", "memory://x", "--config", config.to_str().unwrap()])
+    let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "a"]);
+    command.args(["--backend", "memory://x", "--config"]).arg(config);
+    Agent::spawn(command.env("POGO_LOG", "warn"))
 }
 
 /// Returns the spec of a job that is due only on leap days.
@@ -27,7 +29,7 @@ fn start_all(agent: &Agent, specs: impl Iterator<Item = Value>) {
     assert_eq!(agent.ask("POST", "/v1/children", Some(&specs.collect())).status, 200);
 }
 
-fn wait_for_text(page: &mut Page, selector: &str, text: &str) {
+pub(crate) fn wait_for_text(page: &mut Page, selector: &str, text: &str) {
     let (selector, text) = (json!(selector), json!(text));
     page.wait(&format!(
         "[...document.querySelectorAll({selector})]
@@ -136,4 +138,57 @@ fn replicas_share_one_row_and_one_problem() {
     wait_for_rows(&mut page, "api web web-0 web-2 web-10");
     page.fill("[data-test=search]", "web-2");
     wait_for_rows(&mut page, "web-2");
+}
+
+#[test]
+fn failed_one_off_job_precedes_many_pending_children_and_can_be_dismissed() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = agent(dir.path());
+    let mut page = page(&agent, 1280);
+    let placement = json!({"require": {"zone": "none"}});
+    start_all(
+        &agent,
+        (10..25).map(|n| json!({"id": format!("a/{n}"), "kind": "idle", "placement": placement})),
+    );
+    let args = json!({"program": "/bin/sh", "args": ["-c", "echo disk full; exit 3"]});
+    start_all(
+        &agent,
+        once(json!({"id": "migrate", "kind": "command", "restart": "temporary", "args": args})),
+    );
+    wait_for_text(&mut page, "#problems li:first-child", "exit status: 3");
+    wait_for_text(&mut page, "#problems .many", "16");
+    page.wait("document.querySelectorAll('#problems li').length === 10");
+    page.screenshot("one-off");
+    page.click("#problems button:not([hidden])");
+    wait_for_text(&mut page, "#problems li:nth-child(16)", "a/24");
+    page.wait("!document.querySelector('#problems button').checkVisibility()");
+
+    page.click("#problems a");
+    wait_for_text(&mut page, "#child-problem", "exit status: 3");
+    wait_for_text(&mut page, "#child-log", "disk full");
+    page.screenshot("one-off-page");
+    confirm(&mut page, "[data-action=dismiss]:not([hidden])");
+    wait_for_text(&mut page, "#child-gone", "not in the cluster");
+}
+
+#[test]
+fn burst_of_output_shows_its_end_and_the_number_of_skipped_lines() {
+    let dir = tempfile::tempdir().unwrap();
+    let (agent, go) = (agent(dir.path()), dir.path().join("go"));
+    let script = format!(
+        "echo waiting; until test -e {}; do sleep 0.1; done; seq 3000; exec sleep 600",
+        go.display()
+    );
+    agent.run_child(
+        "loud",
+        &json!({"kind": "command", "args": {"program": "/bin/sh", "args": ["-c", script]}}),
+    );
+    let mut page = page(&agent, 1280);
+    page.value("location.hash = '#/child/loud'");
+    wait_for_text(&mut page, "#child-log", "waiting");
+    fs::write(go, "").unwrap();
+    // The page keeps 500 lines. The first two were "started" and "waiting".
+    wait_for_text(&mut page, "#child-log-skipped", "2,502 earlier lines skipped");
+    wait_for_text(&mut page, "#child-log > :last-child", "3000");
+    page.screenshot("burst");
 }

@@ -29,6 +29,9 @@ pub struct ChildInfo {
     pub token: Option<FencingToken>,
     /// Restarts of this spec after failures.
     pub restarts: u32,
+    /// Whether the child has failed and has not yet run for the restart window (one minute by default) since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub failed_recently: bool,
     /// The number of changes to the spec, for display only.
     pub generation: Generation,
     /// Whether the status describes an instance of an earlier spec, which is about to be replaced.
@@ -56,11 +59,24 @@ pub enum Ending {
     Terminated,
     /// The child exited successfully or called `finished`.
     Completed,
-    /// The child failed and will not be restarted. After one minute, it is reported as `Completed`.
+    /// The child failed and will not be restarted. The failure is stored for the retention period.
+    /// A child that is remembered for longer is then reported as `Completed`.
     Failed {
         /// The error message.
         reason: String,
     },
+}
+
+/// A child that has ended with a failure and will not be restarted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailedChild {
+    /// The child's id.
+    pub id: ChildId,
+    /// The member that ran the child, if it is known.
+    pub member: Option<MemberName>,
+    /// The error message.
+    pub reason: String,
 }
 
 /// The life cycle state of a child.

@@ -77,8 +77,8 @@ pub use self::{
     feature::Feature,
     input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
-        ChildInfo, Ending, Exclusion, Explanation, LeavePlan, Listing, MemberView, PendingReason,
-        Status, View,
+        ChildInfo, Ending, Exclusion, Explanation, FailedChild, LeavePlan, Listing, MemberView,
+        PendingReason, Status, View,
     },
     output::{Output, StartChild},
     request::{

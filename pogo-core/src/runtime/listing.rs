@@ -16,7 +16,10 @@ use super::{
 use crate::{
     id::{ChildId, Kind, MemberName},
     membership::Health,
-    node::{ChildInfo, Ending, Explanation, Inspect, LeavePlan, Listing, MemberView, Status},
+    node::{
+        ChildInfo, Ending, Explanation, FailedChild, Inspect, LeavePlan, Listing, MemberView,
+        Status,
+    },
     spec::{ChildSpec, Labels},
 };
 
@@ -88,6 +91,20 @@ impl<B> Supervisor<B> {
     pub async fn ending(&self, id: &ChildId) -> Result<Option<Ending>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.ending(&id)).await
+    }
+
+    /// Lists the children that have ended with a failure, such as temporary jobs, sorted by id.
+    ///
+    /// A child stays on this list until it is started again or [terminated](Self::terminate_child), or
+    /// until its record expires after the [retention period](super::Builder::retention).
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn failed_children(&self) -> Result<Vec<FailedChild>, Stopped> {
+        self.read(|node| node.failed_children()).await
     }
 
     /// Returns a child's spec, or `None` if the child is unknown, terminated or complete.

@@ -210,6 +210,8 @@ impl<B> Supervisor<B> {
     /// Returns once the backend has stored or replicated the termination. Use
     /// [`wait_gone`](Self::wait_gone) to wait until the child has exited.
     ///
+    /// Terminating one of the [`failed_children`](Self::failed_children) removes it from that list.
+    ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///

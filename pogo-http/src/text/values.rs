@@ -68,7 +68,9 @@ pub fn target(text: &str) -> Result<String, String> {
     };
     let is_valid = |c: char| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:@".contains(c);
     if let Some(invalid) = prefix.chars().find(|c| !is_valid(*c)) {
-        return Err(format!("the path contains {invalid:?}: use a URL such as http://HOST:PORT/pogo"));
+        return Err(format!(
+            "the path contains {invalid:?}: use a URL such as http://HOST:PORT/pogo"
+        ));
     }
     let has_port = host.contains(':') && !host.ends_with(']');
     let port = if has_port || prefix.is_empty() { "" } else { default_port };

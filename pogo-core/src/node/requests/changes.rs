@@ -175,6 +175,10 @@ impl Node {
             {
                 Next::Write { spec: None, restart: false }
             }
+            // Stopping a failed child dismisses its failure (R4).
+            (Change::Terminate, None) if child.and_then(|it| self.final_failure(it)).is_some() => {
+                Next::Write { spec: None, restart: false }
+            }
             // The local copy may lag, so query the backend before replying "not found".
             (Change::Terminate | Change::Restart, None) if open.found.is_none() => Next::Read,
             (Change::Terminate, None) => Next::Finish(Reply::Terminated(Ok(Terminated::NotFound))),

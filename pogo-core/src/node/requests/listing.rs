@@ -10,7 +10,8 @@ use crate::{
     membership::Health,
     mutant::is_mutated,
     node::{
-        ChildInfo, Ending, Event, Listing, MemberView, Node, PendingReason, Status, View,
+        ChildInfo, Ending, Event, FailedChild, Listing, MemberView, Node, PendingReason, Status,
+        View,
         cluster::{Child, Desired},
         runs::{Local, Phase, StopCause},
         wire::{Report, ReportPhase},
@@ -164,18 +165,19 @@ impl<'a> Inspect<'a> {
         if desired.written_spec().is_none() {
             return Some(Ending::Terminated);
         }
-        if desired.spent_by().is_some() {
-            return Some(Ending::Failed { reason: "the member that ran it is gone".to_owned() });
-        }
-        let version = desired.version;
-        let mine = child.local().filter(|it| it.version == version);
-        let theirs = child.reports().filter(|seen| seen.report.version == version);
-        let theirs = theirs
-            .filter(|seen| seen.report.released_to().is_none())
-            .filter(|seen| seen.report.phase != ReportPhase::Starting);
-        let mut failures = theirs.filter_map(|seen| seen.report.failure().cloned());
-        let failure = mine.and_then(|it| it.extras().failure.clone()).or_else(|| failures.next());
-        Some(failure.map_or(Ending::Completed, |reason| Ending::Failed { reason }))
+        let failure = self.0.final_failure(child);
+        Some(failure.map_or(Ending::Completed, |(_, reason)| Ending::Failed { reason }))
+    }
+
+    /// Returns the children that have ended with a failure, sorted by id.
+    pub fn failed_children(&self) -> Vec<FailedChild> {
+        let failed = self.0.children.iter().filter_map(|(id, child)| {
+            let (member, reason) = self.0.final_failure(child)?;
+            Some(FailedChild { id: id.clone(), member, reason })
+        });
+        let mut failed: Vec<_> = failed.collect();
+        failed.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        failed
     }
 
     /// Returns whether any instance has become ready since the child was started.
@@ -252,6 +254,32 @@ impl Node {
         local || (known && child.reports().any(|seen| has_run(&seen.report)))
     }
 
+    /// Returns the member, if it is known, and the error of a child that has ended with a failure.
+    pub(super) fn final_failure(&self, child: &Child) -> Option<(Option<MemberName>, String)> {
+        let desired =
+            child.desired().filter(|it| it.written_spec().is_some() && !self.is_listed(child))?;
+        let version = desired.version;
+        if let Some((member, error)) = child.detail().crashes.failure(version) {
+            return Some((Some(member.clone()), error.clone()));
+        }
+        if desired.spent_by().is_some() {
+            return Some((None, "the member that ran it is gone".to_owned()));
+        }
+        // The report may arrive before the record, and a 0.1.0 member writes no record.
+        let mine = child.local().filter(|it| it.version == version);
+        let mine = mine.and_then(|it| Some((self.boot, it.extras().failure.clone()?)));
+        let (by, error) = mine.or_else(|| {
+            child
+                .reports()
+                .filter(|seen| {
+                    seen.report.version == version && seen.report.released_to().is_none()
+                })
+                .filter(|seen| seen.report.phase != ReportPhase::Starting)
+                .find_map(|seen| Some((seen.by, seen.report.failure()?.clone())))
+        })?;
+        Some((self.members.name(by).cloned(), error))
+    }
+
     fn info_of(&self, id: &ChildId, child: &Child) -> Option<ChildInfo> {
         if !self.is_listed(child) {
             return None;
@@ -268,6 +296,7 @@ impl Node {
             status,
             token: report.and_then(|it| it.token),
             restarts: report.map_or(0, |it| it.restarts),
+            failed_recently: report.is_some_and(|it| it.failures > 0),
             generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
             outdated: report
                 .zip(child.wanted())

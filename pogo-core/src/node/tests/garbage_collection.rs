@@ -184,3 +184,27 @@ fn restored_state_of_a_stopped_child_is_retained_despite_its_old_stamp() {
     pass_minutes(&mut solo, 5);
     assert_eq!(keys(&solo), ["spec/x", "state/x"]);
 }
+
+#[test]
+fn failure_of_a_job_outlives_its_member_until_it_is_repeated_dismissed_or_collected() {
+    let failed = |it: &TestNode| -> Vec<_> {
+        it.node.inspect().failed_children().iter().map(|it| it.id.to_string()).collect()
+    };
+    let mut solo = member();
+    for name in ["collected", "dismissed", "repeated"] {
+        solo.start(job(name)).unwrap();
+        solo.exit(name, ExitReason::Failed("disk full".into()));
+    }
+    pass_minutes(&mut solo, 2);
+    let mut other = successor(&solo);
+    assert_eq!(failed(&other), ["collected", "dismissed", "repeated"]);
+    let reason = "failed: disk full".to_owned();
+    assert_eq!(other.node.inspect().ending(&id("collected")), Some(Ending::Failed { reason }));
+
+    assert_eq!(other.terminate("dismissed"), Terminated::Accepted);
+    other.start(job("repeated")).unwrap();
+    other.exit("repeated", ExitReason::Normal);
+    assert_eq!(failed(&other), ["collected"]);
+    pass_minutes(&mut other, 180);
+    assert!(failed(&other).is_empty() && keys(&other).is_empty(), "{:?}", keys(&other));
+}

@@ -15,6 +15,20 @@ fn failed_child_restarts_in_place_after_a_delay() {
 }
 
 #[test]
+fn failure_is_recent_until_the_child_has_run_for_the_restart_window() {
+    let info = |solo: &TestNode| solo.node.inspect().child(&id("x")).unwrap();
+    let mut solo = TestNode::new();
+    solo.running("x");
+    solo.exit("x", ExitReason::Panicked("boom".into()));
+    solo.advance(Duration::from_millis(100));
+    solo.ready("x");
+    solo.advance(Duration::from_secs(59));
+    assert!(info(&solo).failed_recently);
+    solo.advance(Duration::from_secs(1));
+    assert_eq!((info(&solo).failed_recently, info(&solo).restarts), (false, 1));
+}
+
+#[test]
 fn transient_child_that_ends_normally_is_done_for_the_whole_cluster() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
