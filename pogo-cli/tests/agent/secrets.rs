@@ -219,3 +219,19 @@ fn program_cannot_open_the_environment_or_memory_of_its_agent() {
     submit(&agent, "p", &json!({"kind": "command", "args": args}));
     wait_for_text(&agent, "p/logs", "open=,status");
 }
+
+#[test]
+fn only_values_that_load_code_need_allow_env() {
+    let member = Member::start("a", "memory://x", ALLOW_SHELL, &[]);
+    let spec = |options: &str| {
+        let mut args = shell(FOREVER);
+        args["env"] = json!({"PATH": "/usr/bin:/bin", "PYTHONPATH": "/opt", "NODE_OPTIONS": options});
+        json!({"kind": "command", "args": args})
+    };
+    member.agent.run_child("tuned", &spec("--max-old-space-size=512"));
+    submit(&member.agent, "traced", &spec("--require tracer"));
+    wait_for_text(&member.agent, "traced", "can load other code");
+    assert!(member.reload(&format!("{ALLOW_SHELL}\nallow_env = ['*', 'NODE_OPTIONS']")));
+    member.agent.done(&["restart", "traced"]);
+    wait_for_text(&member.agent, "traced/logs", "started");
+}

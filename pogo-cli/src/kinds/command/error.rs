@@ -29,6 +29,11 @@ pub enum CommandError {
         "this member does not allow the variable {0:?}: add it to `allow_env` in [command] of its settings, or set it in an environment file"
     )]
     VariableNotAllowed(String),
+    /// The variable's value loads code, and this member does not list the variable.
+    #[error(
+        "the value of {0:?} can load other code: set it in an environment file, or allow it in [command] of this member's settings, as in `allow_env = [\"*\", {0:?}]`"
+    )]
+    VariableLoadsCode(String),
     /// An environment file is not allowed, unreadable or invalid.
     #[error("cannot use the environment file {file:?}: {reason}")]
     EnvFile {

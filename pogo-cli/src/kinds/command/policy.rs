@@ -34,9 +34,7 @@ impl Policy {
             }
             find(program).map_err(|error| refuse(program, error.to_string()))?;
         }
-        if let Some(name) = settings.env.keys().find(|name| !self.variables.allows(name)) {
-            return Err(CommandError::VariableNotAllowed(name.clone()));
-        }
+        settings.env.iter().try_for_each(|(name, value)| self.variables.check(name, value))?;
         if let Some(dir) = settings.dir.as_ref().filter(|dir| !Path::new(dir).is_dir()) {
             return Err(refuse(&settings.program, format!("`dir` {dir:?} is not a directory")));
         }
@@ -90,10 +88,17 @@ impl AllowedVariables {
     /// The entry that stands for every variable that is not restricted.
     const ORDINARY: &str = "*";
 
-    fn allows(&self, name: &str) -> bool {
-        matches!(name, DUE | REPLICA_INDEX)
-            || self.0.contains(name)
-            || (self.0.contains(Self::ORDINARY) && !variables::is_restricted(name))
+    fn check(&self, name: &str, value: &str) -> Result<(), CommandError> {
+        if matches!(name, DUE | REPLICA_INDEX) || self.0.contains(name) {
+            return Ok(());
+        }
+        if variables::is_restricted(name, value) {
+            return Err(CommandError::VariableLoadsCode(name.to_owned()));
+        }
+        if !self.0.contains(Self::ORDINARY) {
+            return Err(CommandError::VariableNotAllowed(name.to_owned()));
+        }
+        Ok(())
     }
 }
 
@@ -154,12 +159,12 @@ mod tests {
     #[test]
     fn restricted_variables_must_be_listed_by_name() {
         let allows = |list: AllowedVariables| {
-            ["PORT", "OTHER", "PYTHONPATH", REPLICA_INDEX].map(|it| list.allows(it))
+            ["PORT", "OTHER", "NODE_OPTIONS", REPLICA_INDEX].map(|it| list.check(it, "-r x").is_ok())
         };
         assert_eq!(allows(AllowedVariables::default()), [true, true, false, true]);
         assert_eq!(allows(from_value(json!([])).unwrap()), [false, false, false, true]);
         assert_eq!(allows(from_value(json!(["PORT"])).unwrap()), [true, false, false, true]);
-        assert_eq!(allows(from_value(json!(["*", "PYTHONPATH"])).unwrap()), [true; 4]);
+        assert_eq!(allows(from_value(json!(["*", "NODE_OPTIONS"])).unwrap()), [true; 4]);
         for name in ["BASH_ENV", "APP_*", ""] {
             from_value::<AllowedVariables>(json!([name])).unwrap_err();
         }
