@@ -461,7 +461,7 @@ impl<B: Backends> Builder<B> {
             let reason = "must not have more than 50,000 values in total";
             return Err(StartError::Setting { setting: "allow-lists", reason });
         }
-        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(Only::is_empty);
+        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(Only::hides_kind);
         let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
         let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
         let names = kinds.names().filter(|kind| is_offered(kind)).cloned();

@@ -95,3 +95,13 @@ async fn settings_of_restarts_are_checked() {
         assert!(matches!(refused, Err(StartError::Setting { setting, .. }) if setting == name));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kind_with_an_empty_list_is_offered_but_allows_nothing() {
+    let member = ready(alone().kind(Tool { allowed: vec![], advertises: true })).await;
+    assert!(member.me().await.unwrap().kinds.contains("tool"));
+    member.start_child(job("x", "saw")).await.unwrap();
+    let seen = member.lookup(&id("x")).await.unwrap().unwrap().status;
+    let (field, value) = ("tool".to_owned(), "saw".to_owned());
+    assert_eq!(seen, Status::Pending { why: PendingReason::NoMemberAllows { field, value } });
+}

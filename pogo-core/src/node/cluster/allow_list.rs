@@ -30,6 +30,7 @@ const MAX_ENTRIES: usize = 64;
 pub struct Only {
     field: &'static str,
     values: BTreeSet<String>,
+    hides_if_empty: bool,
 }
 
 /// The reason why a member cannot publish new allow-lists. The previous lists stay in effect.
@@ -53,16 +54,24 @@ pub enum AllowListError {
 }
 
 impl Only {
-    /// Allows only children whose argument `field` is one of `values`. With an empty list, the
-    /// member does not offer the kind.
+    /// Allows only children whose argument `field` is one of `values`. An empty list allows none.
     pub fn new(field: &'static str, values: impl IntoIterator<Item = String>) -> Self {
-        Self { field, values: values.into_iter().collect() }
+        Self { field, values: values.into_iter().collect(), hides_if_empty: false }
     }
 
-    /// Returns whether no value is allowed.
+    /// If the list is empty at start-up, the member offers the kind only while a later list allows a
+    /// value. Reserved for the agent, which always registers `command`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn hide_kind_if_empty(mut self) -> Self {
+        self.hides_if_empty = true;
+        self
+    }
+
+    /// Returns whether the kind is omitted from the kinds that the member announces when it joins.
     #[cfg(feature = "runtime")]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.values.is_empty()
+    pub(crate) fn hides_kind(&self) -> bool {
+        self.hides_if_empty && self.values.is_empty()
     }
 
     /// Returns whether `lists` fit the metadata record. It takes 15 bytes per value, and backends
@@ -130,9 +139,9 @@ impl Allowed {
         *self != before
     }
 
-    /// Returns whether `kind` has an allowed value, or `None` if it has no list.
-    pub(super) fn allows_any(&self, kind: &Kind) -> Option<bool> {
-        self.0.iter().find(|((of, _), _)| of == kind).map(|(_, hashes)| !hashes.is_empty())
+    /// Returns whether `kind` has a list that is not empty.
+    pub(super) fn allows_any(&self, kind: &Kind) -> bool {
+        self.of_kind(kind).any(|(_, hashes)| !hashes.is_empty())
     }
 
     /// Iterates over the kinds that have a list.

@@ -122,9 +122,9 @@ impl Member {
         })
     }
 
-    /// Returns whether the member runs any children of `kind`.
+    /// Returns whether the member announced `kind` when it joined, or has allowed a value since.
     pub(in crate::node) fn offers(&self, kind: &Kind) -> bool {
-        self.allowed.allows_any(kind).unwrap_or_else(|| self.info.metadata.kinds.contains(kind))
+        self.info.metadata.kinds.contains(kind) || self.allowed.allows_any(kind)
     }
 
     fn offered_kinds(&self) -> BTreeSet<Kind> {
