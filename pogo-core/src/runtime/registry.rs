@@ -15,6 +15,7 @@ use prometheus::{
 };
 
 use super::Histogram;
+use crate::LOG;
 
 /// The metrics of one scrape. `Display` writes the Prometheus text format.
 #[derive(Debug, Default)]
@@ -100,7 +101,7 @@ impl MetricsRegistry {
         let options = Opts::new(family.name(), family.help()).variable_labels(labels);
         let register = |desc| self.0.register(Box::new(Sampled { desc, family }));
         if let Err(error) = options.describe().and_then(register) {
-            tracing::error!(target: crate::LOG, metric = options.name, %error, "cannot export a metric");
+            tracing::error!(target: LOG, metric = options.name, %error, "cannot export a metric");
         }
     }
 }

@@ -16,6 +16,8 @@ const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 const METRICS_ENDPOINT: &str = "OTEL_EXPORTER_OTLP_METRICS_ENDPOINT";
 const HEADERS: &str = "OTEL_EXPORTER_OTLP_HEADERS";
 const METRICS_HEADERS: &str = "OTEL_EXPORTER_OTLP_METRICS_HEADERS";
+/// Takes precedence over the standard variables for headers, which programs inherit.
+const PRIVATE_HEADERS: &str = "POGO_OTLP_HEADERS";
 const SERVICE_NAME: &str = "OTEL_SERVICE_NAME";
 /// The export interval, in milliseconds.
 const INTERVAL: &str = "OTEL_METRIC_EXPORT_INTERVAL";
@@ -35,10 +37,10 @@ pub(super) struct Config {
 impl Config {
     /// Reads the settings through `variable`. Returns `None` if no collector is set.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
-        let first_of = |names: [&'static str; 2]| {
-            names.into_iter().find_map(|name| Some((name, variable(name)?)))
+        let first_of = |names: &[&'static str]| {
+            names.iter().find_map(|&name| Some((name, variable(name)?)))
         };
-        let Some((name, url)) = first_of([METRICS_ENDPOINT, ENDPOINT]) else { return Ok(None) };
+        let Some((name, url)) = first_of(&[METRICS_ENDPOINT, ENDPOINT]) else { return Ok(None) };
         let (address, path) = endpoint(&url, name == ENDPOINT)
             .map_err(|reason| format!("invalid {name}: {reason}"))?;
         let mut headers = HeaderMap::new();
@@ -47,7 +49,7 @@ impl Config {
             USER_AGENT,
             HeaderValue::from_static(concat!("pogo/", env!("CARGO_PKG_VERSION"))),
         );
-        if let Some((name, list)) = first_of([METRICS_HEADERS, HEADERS]) {
+        if let Some((name, list)) = first_of(&[PRIVATE_HEADERS, METRICS_HEADERS, HEADERS]) {
             for (entry, position) in list.split(',').filter(|it| !it.trim().is_empty()).zip(1..) {
                 let (key, value) = header(entry).ok_or_else(|| {
                     format!("invalid {name}: entry {position} must be NAME=VALUE with a percent-encoded value")
@@ -77,7 +79,7 @@ fn endpoint(url: &str, is_base: bool) -> Result<(String, String), &'static str> 
     let url: Uri = format!("http://{rest}").parse().map_err(|_invalid| MALFORMED)?;
     let authority = url.authority().filter(|it| !it.host().is_empty()).ok_or(MALFORMED)?;
     if authority.as_str().contains('@') {
-        return Err("move the credentials from the URL to OTEL_EXPORTER_OTLP_HEADERS");
+        return Err("move the credentials from the URL to POGO_OTLP_HEADERS");
     }
     let host = authority.host();
     let port = if authority.as_str() == host { 80 } else { url.port_u16().ok_or(MALFORMED)? };
@@ -124,6 +126,13 @@ mod tests {
         let config = read(&[(ENDPOINT, "localhost:1"), (HEADERS, list)]).unwrap().unwrap();
         assert_eq!(config.headers["authorization"], "Basic YQ==");
         assert_eq!(config.headers["x-tenant"], "a,b c");
+    }
+
+    #[test]
+    fn private_headers_replace_those_that_programs_inherit() {
+        let variables = [(ENDPOINT, "localhost:1"), (METRICS_HEADERS, "a=1"), (PRIVATE_HEADERS, "b=2")];
+        let headers = read(&variables).unwrap().unwrap().headers;
+        assert!(headers.contains_key("b") && !headers.contains_key("a"));
     }
 
     #[test]

@@ -2,11 +2,33 @@
 
 use std::time::SystemTime;
 
-use prometheus::proto::{Bucket, Metric, MetricFamily, MetricType};
+use prometheus::proto::{Bucket, Counter, Gauge, Metric, MetricFamily, MetricType};
 use serde_json::{Value, json};
 
 /// The OTLP aggregation temporality of totals since the member started.
 const CUMULATIVE: u8 = 2;
+
+/// Supplies the getter that `prometheus` lacks. It has `value` if any crate in the build enables its
+/// `protobuf` feature, and `get_value` otherwise. The inherent method takes precedence.
+trait Sample {
+    fn value(&self) -> f64;
+    #[expect(dead_code, reason = "`value` needs it to compile with the `protobuf` feature")]
+    fn get_value(&self) -> f64 {
+        self.value()
+    }
+}
+
+impl Sample for Counter {
+    fn value(&self) -> f64 {
+        self.get_value()
+    }
+}
+
+impl Sample for Gauge {
+    fn value(&self) -> f64 {
+        self.get_value()
+    }
+}
 
 /// Builds the body of an export request. `period` holds the member's start time and the current time.
 pub(super) fn request(
@@ -32,7 +54,7 @@ fn metric(family: &MetricFamily, period: &[String; 2]) -> Option<Value> {
     let (kind, data) = match family.get_field_type() {
         MetricType::COUNTER => {
             let points: Value =
-                series.map(|it| number_point(it, it.get_counter().get_value(), period)).collect();
+                series.map(|it| number_point(it, it.get_counter().value(), period)).collect();
             (
                 "sum",
                 json!({"dataPoints": points, "aggregationTemporality": CUMULATIVE, "isMonotonic": true}),
@@ -40,7 +62,7 @@ fn metric(family: &MetricFamily, period: &[String; 2]) -> Option<Value> {
         }
         MetricType::GAUGE => {
             let points: Value =
-                series.map(|it| number_point(it, it.get_gauge().get_value(), period)).collect();
+                series.map(|it| number_point(it, it.get_gauge().value(), period)).collect();
             ("gauge", json!({"dataPoints": points}))
         }
         MetricType::HISTOGRAM => {
