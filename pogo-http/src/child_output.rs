@@ -10,7 +10,7 @@ use pogo_core::id::ChildId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use super::display::rfc3339;
+use super::{cluster_logs::merge, display::rfc3339};
 
 /// Maximum number of lines kept per child.
 pub(super) const LINES: usize = 1_000;
@@ -35,7 +35,7 @@ pub enum Pen {
 }
 
 /// One line of a child's output.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
     /// When the line was captured, in RFC 3339 format.
     pub at: String,
@@ -77,7 +77,32 @@ impl Output {
     pub fn write(&self, child: &ChildId, (member, run): (&str, u64), stream: Pen, text: String) {
         let at = rfc3339(SystemTime::now());
         let line = Line { at, member: member.to_owned(), run, stream, text };
-        self.lock().write(child, line);
+        self.lock().update(child, |buffer| buffer.add(Arc::new(line)));
+    }
+
+    /// Merges lines from a leaving member into a child's output. Followers do not receive them,
+    /// because they are not new.
+    pub(super) fn adopt(&self, child: &ChildId, lines: Vec<Line>) {
+        self.lock().update(child, |buffer| {
+            let own = buffer.lines.drain(..).map(Arc::unwrap_or_clone).collect();
+            buffer.bytes = 0;
+            for line in merge(lines, own, LINES) {
+                buffer.store(Arc::new(line));
+            }
+        });
+    }
+
+    /// Returns the most recently written buffers that fit `max_bytes` together, newest first.
+    pub(super) fn most_recent(&self, max_bytes: usize) -> Vec<(ChildId, Vec<Arc<Line>>)> {
+        let all = self.lock();
+        let buffers = all.order.values().rev().filter_map(|id| all.by_child.get_key_value(id));
+        let mut free = max_bytes;
+        buffers
+            .filter_map(|(id, buffer)| {
+                free = free.checked_sub(buffer.bytes)?;
+                Some((id.clone(), buffer.last(LINES)))
+            })
+            .collect()
     }
 
     /// Returns a child's latest lines, oldest first, or `None` if it has no output on this member.
@@ -122,13 +147,14 @@ impl Buffers {
         })
     }
 
-    fn write(&mut self, child: &ChildId, line: Line) {
+    /// Changes a child's buffer, and then evicts others if the total is too large.
+    fn update(&mut self, child: &ChildId, change: impl FnOnce(&mut Buffer)) {
         self.count += 1;
         let count = self.count;
         let buffer = self.buffer(child);
         let before = buffer.bytes;
         let last = std::mem::replace(&mut buffer.written, count);
-        buffer.add(Arc::new(line));
+        change(buffer);
         let after = buffer.bytes;
         self.order.remove(&last);
         self.order.insert(count, child.clone());
@@ -148,9 +174,13 @@ impl Buffers {
 
 impl Buffer {
     fn add(&mut self, line: Arc<Line>) {
-        self.bytes += size(&line);
         let is_delivered = |readers: &broadcast::Sender<_>| readers.send(Arc::clone(&line)).is_ok();
         self.readers = self.readers.take().filter(is_delivered);
+        self.store(line);
+    }
+
+    fn store(&mut self, line: Arc<Line>) {
+        self.bytes += size(&line);
         self.lines.push_back(line);
         while self.lines.len() > LINES || self.bytes > CHILD_BYTES {
             let Some(first) = self.lines.pop_front() else { return };
@@ -217,6 +247,31 @@ mod tests {
             assert!(output.last(&id(child), 1).is_some(), "{child}");
         }
         assert!(output.lock().bytes <= ALL_BYTES);
+    }
+
+    #[test]
+    fn adopted_lines_are_merged_once_and_not_sent_to_followers() {
+        let output = Output::default();
+        output.write(&id("a"), ("m", 1), Pen::Stdout, "new".to_owned());
+        let (own, mut more) = output.follow(&id("a"), 1);
+        let at = rfc3339(SystemTime::UNIX_EPOCH);
+        let old = Line { at, text: "old".to_owned(), ..Line::clone(&own[0]) };
+        for _ in 0..2 {
+            output.adopt(&id("a"), vec![old.clone(); 2]);
+        }
+        assert_eq!(texts(&output.last(&id("a"), LINES).unwrap()), ["old", "old", "new"]);
+        assert_eq!(output.lock().bytes, 3 * size(&old));
+        assert!(more.try_recv().is_err());
+    }
+
+    #[test]
+    fn handover_prefers_recent_output_within_its_limit() {
+        let output = Output::default();
+        for (child, bytes) in [("small", 1), ("old", 1000), ("new", 1000)] {
+            output.write(&id(child), ("m", 1), Pen::Stdout, "x".repeat(bytes));
+        }
+        let children: Vec<_> = output.most_recent(2000).into_iter().map(|(id, _)| id).collect();
+        assert_eq!(children, [id("new"), id("small")]);
     }
 
     #[tokio::test]

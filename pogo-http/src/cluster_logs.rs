@@ -1,9 +1,13 @@
 //! Collects a child's output from all members.
 //!
-//! Output stays on the member that captured it, and the cluster does not record where a child ran
-//! before. Every member is therefore queried.
+//! Output stays on the member that captured it, until that member leaves and hands it to a peer. The
+//! cluster does not record where it is, so every member is queried.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use axum::{body::to_bytes, http::StatusCode, response::Response};
 use futures_util::{StreamExt, stream};
@@ -32,13 +36,23 @@ pub(super) struct Collected {
     pub(super) lines: Option<Vec<Line>>,
     /// Members that advertise an HTTP API, and so may have output, but did not respond.
     unreachable: Vec<String>,
+    /// Members that ran the child and have exited since, and whose output no live member has.
+    exited: BTreeSet<String>,
+    /// The lines that the holder returned.
+    pub(super) of_holder: Vec<Line>,
 }
 
 impl Collected {
-    /// Returns a warning if a member did not respond.
+    /// Returns a warning if the output may be incomplete.
     pub(super) fn warning(&self) -> Option<String> {
         let names = self.unreachable.join(", ");
-        (!names.is_empty()).then(|| format!("earlier output may be missing: cannot reach {names}"))
+        let unreachable = (!names.is_empty()).then(|| format!("cannot reach {names}"));
+        let exited = self
+            .exited
+            .iter()
+            .map(|name| format!("the agent on {name} exited, so see its own log"));
+        let reasons = unreachable.into_iter().chain(exited).collect::<Vec<_>>().join("; ");
+        (!reasons.is_empty()).then(|| format!("earlier output may be missing: {reasons}"))
     }
 
     /// Returns the warning as a line from the member `me`, unless all `wanted` lines were found.
@@ -65,12 +79,22 @@ pub(super) async fn collect(
         (lines.unwrap_or_else(late), is_holder, member)
     };
     let members = api.supervisor()?.members().await?;
+    let (history, child) = (Arc::clone(api.history()), request.child.clone());
+    let holders =
+        api.supervisor()?.beside_sieves(move || history.holders(&child)).await?.into_iter();
+    let exited =
+        holders.filter(|(name, at)| !members.iter().any(|it| has_run_since(it, name, *at)));
+    let exited = exited.map(|(name, _)| name.to_string()).collect();
+    let mut all = Collected { exited, ..Collected::default() };
     let mut responses = stream::iter(members).map(query).buffer_unordered(CONCURRENCY);
-    let mut all = Collected::default();
     while let Some((lines, is_holder, member)) = responses.next().await {
         match lines {
             Ok(Some(lines)) => {
-                all.lines = Some(merge(all.lines.unwrap_or_default(), lines, request.lines))
+                all.exited.retain(|name| lines.iter().all(|line| line.member != *name));
+                if is_holder {
+                    all.of_holder.clone_from(&lines);
+                }
+                all.lines = Some(merge(all.lines.unwrap_or_default(), lines, request.lines));
             }
             Err(error) if is_holder => return Err(error),
             Err(_) if member.http.is_some() => all.unreachable.push(member.id.name.to_string()),
@@ -79,6 +103,13 @@ pub(super) async fn collect(
     }
     all.unreachable.sort();
     Ok(all)
+}
+
+/// Returns whether `member` is the process that had this name at the time `at`. An incarnation is
+/// a start time on the member's clock, which is accurate enough for a warning.
+fn has_run_since(member: &MemberView, name: &MemberName, at: SystemTime) -> bool {
+    let at = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    member.id.name == *name && Duration::from_millis(member.id.incarnation.get()) <= at
 }
 
 async fn lines_of(
@@ -122,8 +153,13 @@ pub(super) async fn fetch(
 
 /// Merges two lists by time and returns the last `max` lines. Unlike sorting, this preserves the
 /// order within each list if a member's clock was set back.
-fn merge(mut left: Vec<Line>, mut right: Vec<Line>, max: usize) -> Vec<Line> {
+pub(super) fn merge(mut left: Vec<Line>, mut right: Vec<Line>, max: usize) -> Vec<Line> {
     let newest_first = std::iter::from_fn(|| {
+        // During a handover, two members have the same lines.
+        if left.last() == right.last() {
+            right.pop();
+            return left.pop();
+        }
         let is_left_newer = left.last().map(|it| &it.at) > right.last().map(|it| &it.at);
         if is_left_newer { left.pop() } else { right.pop() }
     });

@@ -36,7 +36,7 @@ use super::{
     limits::{self, Limits},
     logs, member_logs, members,
     metrics::{self, Missed},
-    preflight,
+    output_handover, preflight,
     server::{Server, closed},
     snapshot, specs,
     token::Tokens,
@@ -203,7 +203,11 @@ impl Interface {
     pub fn open(&self, supervisor: Supervisor<()>) {
         let events = supervisor.events().through(HistoryRecorder(Arc::clone(&self.inner.history)));
         let streams = supervisor.accept_raw_streams();
+        let (leaving, closing) = (supervisor.leave_signal(), self.inner.closing.subscribe());
+        let handover =
+            output_handover::on_leave(supervisor.clone(), self.output().clone(), leaving, closing);
         if self.inner.supervisor.set(supervisor).is_ok() {
+            tokio::spawn(handover);
             tokio::spawn(member_logs::serve(self.clone(), streams, self.inner.closing.subscribe()));
             tokio::spawn(self.clone().follow(events));
         }

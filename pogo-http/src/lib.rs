@@ -46,6 +46,7 @@ mod member_logs;
 mod members;
 mod metrics;
 mod nested;
+mod output_handover;
 mod preflight;
 mod proxy;
 mod revocation;

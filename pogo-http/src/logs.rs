@@ -38,7 +38,7 @@ use super::{
 };
 
 /// The kind whose output can be followed before its first line, such as a job that is not due yet.
-const PROGRAM_KIND: &str = "command";
+pub(super) const PROGRAM_KIND: &str = "command";
 /// Keep-alive interval. It stops proxies from closing an idle stream and detects disconnects.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// The headers of a response that follows the output.
@@ -81,6 +81,7 @@ async fn cluster(
     request: &LogRequest,
 ) -> Result<Response, ApiError> {
     let child = api.supervisor()?.lookup(&request.child).await?;
+    let may_have_output = child.as_ref().is_none_or(|it| it.kind.as_str() == PROGRAM_KIND);
     // If the child has no holder, a follower waits on this member until it has one.
     let holder = child.map(|child| child.member.unwrap_or_else(|| me.clone()));
     let collected = cluster_logs::collect(api, request, holder.as_ref()).await?;
@@ -90,7 +91,7 @@ async fn cluster(
         && let Some(holder) = &holder
     {
         // The holder sends its own lines again, so that none is lost between the two requests.
-        let earlier = lines.clone().filter(|line| line.member != holder.as_str());
+        let earlier = lines.clone().filter(|line| !collected.of_holder.contains(line));
         let earlier: Vec<_> = warning.iter().chain(earlier).map(event).collect();
         if let Some(response) = follow_holder(api, holder, request, earlier).await? {
             return Ok(response);
@@ -98,7 +99,8 @@ async fn cluster(
     }
     if collected.lines.is_none() {
         let mut error = no_output_error(api, &request.child).await;
-        error.error.extend(collected.warning().map(|warning| format!("; {warning}")));
+        let warning = collected.warning().filter(|_| may_have_output);
+        error.error.extend(warning.map(|warning| format!("; {warning}")));
         return Err(error);
     }
     let lines = warning.iter().chain(lines);

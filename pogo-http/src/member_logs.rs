@@ -32,7 +32,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, limits, logs, preflight, server::closed};
+use super::{Interface, limits, logs, output_handover, preflight, server::closed};
 
 /// Timeout for connecting to a member and receiving the status.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -119,6 +119,9 @@ async fn respond(api: Interface, mut stream: Stream) -> io::Result<()> {
     let length = timeout(IDLE_TIMEOUT, stream.read_u16()).await??;
     if length == preflight::MARKER {
         return preflight::respond(&api, stream).await;
+    }
+    if length == output_handover::MARKER {
+        return output_handover::accept(api.output(), stream).await;
     }
     let mut json = vec![0; usize::from(length)];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut json)).await??;

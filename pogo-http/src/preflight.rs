@@ -137,13 +137,15 @@ async fn check_locally(
     spawn_blocking(check).await.map_err(io::Error::other)
 }
 
-async fn send(stream: &mut Stream, json: Vec<u8>) -> io::Result<()> {
+/// Sends JSON with a length prefix.
+pub(super) async fn send(stream: &mut Stream, json: Vec<u8>) -> io::Result<()> {
     stream.write_u32(u32::try_from(json.len()).map_err(io::Error::other)?).await?;
     stream.write_all(&json).await?;
     stream.flush().await
 }
 
-async fn receive<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
+/// Receives JSON with a length prefix.
+pub(super) async fn receive<T: DeserializeOwned>(stream: &mut Stream) -> io::Result<T> {
     let length = stream.read_u32().await?;
     if length > MAX_MESSAGE_BYTES {
         return Err(io::Error::other("the message is too large"));

@@ -14,14 +14,15 @@ use super::{
 
 const BURST_LINES: usize = 50_000;
 
-/// Starts the agents `a` and `b`. Each has its name in the label `host` and the variable `HOST`.
+/// Starts an agent that has its name in the label `host` and the variable `HOST`.
+fn start(dir: &Path, name: &str, backend: &str) -> Agent {
+    let label = format!("host={name}");
+    Agent::spawn(member(dir, name, backend).args(["--label", &label]).env("HOST", name))
+}
+
 fn pair(dir: &Path) -> [Agent; 2] {
-    let start = |name: &str, backend: &str| {
-        let label = format!("host={name}");
-        Agent::spawn(member(dir, name, backend).args(["--label", &label]).env("HOST", name))
-    };
-    let a = start("a", "gossip://127.0.0.1:0");
-    let b = start("b", &format!("gossip://127.0.0.1:0?seeds={}", a.gossip_address()));
+    let a = start(dir, "a", "gossip://127.0.0.1:0");
+    let b = start(dir, "b", &format!("gossip://127.0.0.1:0?seeds={}", a.gossip_address()));
     [a, b]
 }
 
@@ -74,8 +75,8 @@ fn output_of_a_moved_program_is_shown_once_and_in_order() {
     let file = dir.path().join("followed");
     let mut follower = pogo(&["logs", "job", "--follow", "--http", &a.address]);
     let mut follower = follower.stdout(File::create(&file).unwrap()).spawn().unwrap();
-    let followed = || fs::read_to_string(&file).unwrap();
-    let wait_for_follower = |text| wait_for(text, || followed().contains(text).then_some(()));
+    let printed = || fs::read_to_string(&file).unwrap();
+    let wait_for_follower = |text| wait_for(text, || printed().contains(text).then_some(()));
     wait_for_follower("step 1");
     move_to("b", 2);
     wait_for_follower("step 2");
@@ -91,7 +92,45 @@ fn output_of_a_moved_program_is_shown_once_and_in_order() {
     a.done(&["stop", "job"]);
     wait_for("the follower exits", || follower.try_wait().unwrap());
     assert!(follower.wait().unwrap().success());
-    assert_eq!(stdout_lines(&followed()), expected);
+    assert_eq!(stdout_lines(&printed()), expected);
+}
+
+/// Starts `job` on the agent `a`, and then the agent `b`, to which the job moves only if `a` exits.
+fn job_on_first_of_pair(dir: &Path) -> [Agent; 2] {
+    let a = start(dir, "a", "gossip://127.0.0.1:0");
+    let args = shell("trap 'echo bye; exit' TERM; tail -f /dev/null & echo on $HOST; wait");
+    put_job(&a, &json!({"kind": "command", "args": args, "placement": {"prefer": {"host": "a"}}}));
+    wait_for_output(&a, "on a");
+    let b = start(dir, "b", &format!("gossip://127.0.0.1:0?seeds={}", a.gossip_address()));
+    wait_for("b sees the job", || {
+        (b.get("/v1/children/job").json()["member"] == "a").then_some(())
+    });
+    [a, b]
+}
+
+#[test]
+fn output_survives_the_drain_of_its_member() {
+    let dir = tempfile::tempdir().unwrap();
+    let [mut a, b] = job_on_first_of_pair(dir.path());
+    b.done(&["drain", "a"]);
+    assert!(a.end().success());
+    wait_for_output(&b, "on b");
+    let (printed, expected) = (b.done(&["logs", "job"]), ["on a", "bye", "on b"]);
+    assert_eq!(stdout_lines(&printed), expected);
+    assert!(!printed.contains("its own log"), "{printed}");
+    let followed =
+        b.open("/v1/children/job/logs?follow=true").filter(|it| it["stream"] == "stdout");
+    assert_eq!(followed.take(3).map(|it| it["text"].clone()).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn logs_name_the_crashed_member_that_has_the_earlier_output() {
+    let dir = tempfile::tempdir().unwrap();
+    let [mut a, b] = job_on_first_of_pair(dir.path());
+    a.kill();
+    wait_for_output(&b, "on b");
+    let printed = b.done(&["logs", "job"]);
+    assert!(printed.contains("the agent on a exited, so see its own log"), "{printed}");
 }
 
 #[test]

@@ -225,7 +225,8 @@ fn only_values_that_load_code_need_allow_env() {
     let member = Member::start("a", "memory://x", ALLOW_SHELL, &[]);
     let spec = |options: &str| {
         let mut args = shell(FOREVER);
-        args["env"] = json!({"PATH": "/usr/bin:/bin", "PYTHONPATH": "/opt", "NODE_OPTIONS": options});
+        args["env"] =
+            json!({"PATH": "/usr/bin:/bin", "PYTHONPATH": "/opt", "NODE_OPTIONS": options});
         json!({"kind": "command", "args": args})
     };
     member.agent.run_child("tuned", &spec("--max-old-space-size=512"));

@@ -28,6 +28,7 @@ use super::{
     display::{self, rfc3339},
     error::ApiError,
     extract::ChildPath,
+    logs::PROGRAM_KIND,
 };
 
 /// Maximum number of changes kept, across all children.
@@ -48,6 +49,8 @@ pub(super) struct History(Mutex<Inner>);
 struct Inner {
     since: SystemTime,
     changes: Ring,
+    /// The holder of each program in the first snapshot, and the time of that snapshot.
+    first_holders: BTreeMap<ChildId, (MemberName, SystemTime)>,
     /// The last state of each listed child, used to ignore events that change nothing.
     last: FxHashMap<ChildId, Last>,
     /// The last change of each removed child. It may already have been evicted from `changes`.
@@ -130,6 +133,7 @@ impl Default for History {
         Self(Mutex::new(Inner {
             since: SystemTime::now(),
             changes: Ring::default(),
+            first_holders: BTreeMap::new(),
             last: FxHashMap::default(),
             ended: FxHashMap::default(),
             recent: FxHashMap::default(),
@@ -151,9 +155,18 @@ impl History {
         self.lock().compare(children);
     }
 
+    /// Returns the members that were seen to hold a program, with the time of each observation.
+    pub(super) fn holders(&self, id: &ChildId) -> Vec<(MemberName, SystemTime)> {
+        let inner = self.lock();
+        let changes =
+            inner.last_change(id).map(|last| inner.changes.up_to(last)).unwrap_or_default();
+        let later = changes.iter().filter_map(|it| Some((it.to.member.clone()?, it.at.wall)));
+        inner.first_holders.get(id).cloned().into_iter().chain(later).collect()
+    }
+
     fn of_child(&self, id: &ChildId) -> ChildHistory {
         let inner = self.lock();
-        let last = inner.last.get(id).map_or_else(|| inner.ended.get(id).copied(), |it| it.change);
+        let last = inner.last_change(id);
         let of_child = last.map(|last| inner.changes.up_to(last)).unwrap_or_default();
         let skipped = of_child.len().saturating_sub(MAX_RETURNED);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
@@ -197,10 +210,19 @@ fn intern(recent: &mut FxHashMap<u64, Arc<ChildState>>, child: &ChildInfo) -> Ar
 }
 
 impl Inner {
+    fn last_change(&self, id: &ChildId) -> Option<Sequence> {
+        self.last.get(id).map_or_else(|| self.ended.get(id).copied(), |it| it.change)
+    }
+
     fn compare(&mut self, children: &[ChildInfo]) {
         self.changes.next_batch();
         if self.last.is_empty() {
             // The first snapshot is the baseline and records no changes.
+            let programs = children.iter().filter(|it| it.kind.as_str() == PROGRAM_KIND);
+            let now = SystemTime::now();
+            self.first_holders = programs
+                .filter_map(|it| Some((it.id.clone(), (it.member.clone()?, now))))
+                .collect();
             self.last.extend(children.iter().map(|child| {
                 let (seen, change) =
                     (intern(&mut self.recent, child), self.ended.remove(&child.id));

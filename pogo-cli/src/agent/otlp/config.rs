@@ -37,9 +37,8 @@ pub(super) struct Config {
 impl Config {
     /// Reads the settings through `variable`. Returns `None` if no collector is set.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, String> {
-        let first_of = |names: &[&'static str]| {
-            names.iter().find_map(|&name| Some((name, variable(name)?)))
-        };
+        let first_of =
+            |names: &[&'static str]| names.iter().find_map(|&name| Some((name, variable(name)?)));
         let Some((name, url)) = first_of(&[METRICS_ENDPOINT, ENDPOINT]) else { return Ok(None) };
         let (address, path) = endpoint(&url, name == ENDPOINT)
             .map_err(|reason| format!("invalid {name}: {reason}"))?;
@@ -130,7 +129,8 @@ mod tests {
 
     #[test]
     fn private_headers_replace_those_that_programs_inherit() {
-        let variables = [(ENDPOINT, "localhost:1"), (METRICS_HEADERS, "a=1"), (PRIVATE_HEADERS, "b=2")];
+        let variables =
+            [(ENDPOINT, "localhost:1"), (METRICS_HEADERS, "a=1"), (PRIVATE_HEADERS, "b=2")];
         let headers = read(&variables).unwrap().unwrap().headers;
         assert!(headers.contains_key("b") && !headers.contains_key("a"));
     }

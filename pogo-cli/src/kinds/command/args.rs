@@ -214,8 +214,7 @@ mod tests {
         assert!(refusal(json!({"program": "/b", "dir": "tmp"})).contains("/var/tmp"));
         let text = refusal(json!({"program": "/b", "schedule": "@daily", "time_limit": "5"}));
         assert!(text.contains("`time_limit`"), "{text}");
-        for name in
-            ["LD_PRELOAD", "DYLD_INSERT_LIBRARIES", "BASH_ENV", "BASH_FUNC_ls%%", "", "A=B"]
+        for name in ["LD_PRELOAD", "DYLD_INSERT_LIBRARIES", "BASH_ENV", "BASH_FUNC_ls%%", "", "A=B"]
         {
             let text = refusal(json!({"program": "/b", "env": {name: "x"}}));
             assert!(text.contains("cannot be set"), "{text}");

@@ -109,7 +109,10 @@ impl Child for Command {
     type State = ScheduleState;
 
     fn only(&self) -> Option<Only> {
-        Some(Only::new("program", self.policy.current().programs.0.iter().cloned()).hide_kind_if_empty())
+        Some(
+            Only::new("program", self.policy.current().programs.0.iter().cloned())
+                .hide_kind_if_empty(),
+        )
     }
 
     fn accepts(&self, Program(settings): &Program) -> Result<(), ChildError> {

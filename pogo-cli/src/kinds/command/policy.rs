@@ -159,7 +159,8 @@ mod tests {
     #[test]
     fn restricted_variables_must_be_listed_by_name() {
         let allows = |list: AllowedVariables| {
-            ["PORT", "OTHER", "NODE_OPTIONS", REPLICA_INDEX].map(|it| list.check(it, "-r x").is_ok())
+            ["PORT", "OTHER", "NODE_OPTIONS", REPLICA_INDEX]
+                .map(|it| list.check(it, "-r x").is_ok())
         };
         assert_eq!(allows(AllowedVariables::default()), [true, true, false, true]);
         assert_eq!(allows(from_value(json!([])).unwrap()), [false, false, false, true]);

@@ -8,10 +8,16 @@ const FORBIDDEN: &[&str] = &["BASH_ENV", "BASH_FUNC_*", "DYLD_*", "LD_*"];
 
 /// Variables that can load code for a legitimate purpose, such as a profiler, and the values that do.
 const RESTRICTED: &[(&[&str], Values)] = &[
-    (&["CORECLR_PROFILER_PATH*", "DOTNET_STARTUP_HOOKS", "GCONV_PATH", "LUA_INIT*", "PERL5DB"], Values::All),
+    (
+        &["CORECLR_PROFILER_PATH*", "DOTNET_STARTUP_HOOKS", "GCONV_PATH", "LUA_INIT*", "PERL5DB"],
+        Values::All,
+    ),
     (&["NODE_OPTIONS"], Values::WithOption(NODE_OPTIONS)),
     (&["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"], Values::WithOption(JAVA_OPTIONS)),
-    (&["ELIXIR_ERL_OPTIONS", "ERL_AFLAGS", "ERL_FLAGS", "ERL_ZFLAGS"], Values::WithOption(ERLANG_OPTIONS)),
+    (
+        &["ELIXIR_ERL_OPTIONS", "ERL_AFLAGS", "ERL_FLAGS", "ERL_ZFLAGS"],
+        Values::WithOption(ERLANG_OPTIONS),
+    ),
     (&["PERL5OPT"], Values::WithSwitch(&['M', 'm', 'd'])),
     (&["RUBYOPT"], Values::WithSwitch(&['r'])),
     (&["PS4"], Values::Containing(&["$(", "${", "$[", "`", "\\"])),
@@ -22,8 +28,15 @@ const RESTRICTED: &[(&[&str], Values)] = &[
 const NODE_OPTIONS: &[&str] =
     &["-r", "--require", "--import", "--loader", "--experimental-loader", "--snapshot-blob"];
 const JAVA_OPTIONS: &[&str] = &[
-    "-agentlib*", "-agentpath*", "-javaagent*", "-Xrun*", "-XX:OnError", "-XX:OnOutOfMemoryError",
-    "-XX:Flags", "-XX:VMOptionsFile", "@*",
+    "-agentlib*",
+    "-agentpath*",
+    "-javaagent*",
+    "-Xrun*",
+    "-XX:OnError",
+    "-XX:OnOutOfMemoryError",
+    "-XX:Flags",
+    "-XX:VMOptionsFile",
+    "@*",
 ];
 const ERLANG_OPTIONS: &[&str] = &["-args_file", "-boot", "-eval", "-run", "-s", "-S"];
 

@@ -23,6 +23,8 @@ pub(in crate::runtime) struct Listener {
     task: AbortHandle,
     /// Each open connection holds one receiver.
     is_leaving: watch::Sender<bool>,
+    /// The same signal for users of raw streams. It outlives a session.
+    leave_signal: watch::Sender<bool>,
 }
 
 impl Listener {
@@ -33,15 +35,21 @@ impl Listener {
         runtime: &Handle,
     ) -> Self {
         let is_leaving = watch::Sender::new(false);
+        let leave_signal = local_runs.leave_signal.clone();
         let task = runtime.spawn(accept(local_runs, streams, is_leaving.clone())).abort_handle();
-        Self { task, is_leaving }
+        Self { task, is_leaving, leave_signal }
     }
 
     /// Shuts down gracefully: asks callers to stop sending, and answers requests until they have disconnected or
     /// [`CLOSE_TIMEOUT`] has passed.
     pub(in crate::runtime) async fn close(self) {
         self.is_leaving.send_replace(true);
-        let _closed = timeout(CLOSE_TIMEOUT, self.is_leaving.closed()).await;
+        self.leave_signal.send_replace(true);
+        let closed = async {
+            self.is_leaving.closed().await;
+            self.leave_signal.closed().await;
+        };
+        let _closed = timeout(CLOSE_TIMEOUT, closed).await;
     }
 }
 

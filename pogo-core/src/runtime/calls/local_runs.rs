@@ -13,6 +13,8 @@ pub(in crate::runtime) struct LocalRuns {
     /// If two runs of a child overlap, the newer one receives the calls.
     by_child: RwLock<FxHashMap<ChildId, Arc<Run>>>,
     pub(super) raw_streams: Acceptors,
+    /// Becomes true just before the member leaves. Each receiver delays the leave.
+    pub(super) leave_signal: tokio::sync::watch::Sender<bool>,
 }
 
 impl LocalRuns {

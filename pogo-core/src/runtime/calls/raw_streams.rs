@@ -6,7 +6,10 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use tokio::{io::AsyncWriteExt, sync::mpsc};
+use tokio::{
+    io::AsyncWriteExt,
+    sync::{mpsc, watch},
+};
 
 use crate::{id::MemberName, membership::Stream, runtime::supervisor::Supervisor};
 
@@ -55,6 +58,14 @@ impl<B> Supervisor<B> {
         stream.write_all(&PREAMBLE).await?;
         stream.flush().await?;
         Ok(stream)
+    }
+
+    /// Returns a flag that becomes true once the local children have stopped and the member is about
+    /// to leave. The member can still open raw streams until the receiver is dropped, for at most 2 s.
+    /// Reserved for `pogo-http`.
+    #[doc(hidden)]
+    pub fn leave_signal(&self) -> watch::Receiver<bool> {
+        self.inner.router.local_runs.leave_signal.subscribe()
     }
 
     /// Returns the raw streams that other members open. Reserved for `pogo-http`.
