@@ -41,7 +41,7 @@ pub(super) fn split_ids(body: &[u8]) -> Result<Vec<String>, ApiError> {
     serde_json::from_slice(body).map_err(bad)
 }
 
-/// Decodes one spec. The flag is `true` if the spec, including its id, needed no normalization.
+/// Decodes one spec. The flag is `true` if its names, including its id, needed no normalization.
 pub(super) fn read(spec: &RawValue) -> Result<(ChildSpec, bool), ApiError> {
     let bad = |error| ApiError::bad_request("bad_spec", error);
     let len = spec.get().len();
@@ -58,7 +58,7 @@ pub(super) fn read(spec: &RawValue) -> Result<(ChildSpec, bool), ApiError> {
         )));
     }
     if let Some(spec) = parse_canonical(spec) {
-        return Ok((spec, true));
+        return Ok((text::make_schedule_permanent(spec), true));
     }
     let spec = serde_json::from_str(spec.get()).map_err(|error| bad(error.to_string()))?;
     Ok((text::spec(spec).map_err(bad)?, false))

@@ -52,7 +52,7 @@ pub(super) async fn trigger(
     Ok(Json(triggered.run().clone()))
 }
 
-/// Refuses a submitted program whose schedule would be misread or would end. The `command` kind
+/// Refuses a submitted program whose schedule would be misread or run twice. The `command` kind
 /// cannot do this, because it has to keep running such specs if they are already stored.
 pub(super) fn check_schedule(spec: &ChildSpec) -> Result<(), ApiError> {
     #[derive(Deserialize)]

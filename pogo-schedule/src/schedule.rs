@@ -76,7 +76,6 @@ pub struct Schedule {
     pub(crate) retry: bool,
     pub(crate) clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
     pub(crate) observer: Arc<dyn Fn(&RunRecord) + Send + Sync>,
-    is_lenient: bool,
 }
 
 impl Schedule {
@@ -86,13 +85,13 @@ impl Schedule {
     /// # Errors
     /// Returns [`ScheduleError`] if the expression is invalid, ambiguous or never due.
     pub fn new(expression: &str) -> Result<Self, ScheduleError> {
-        let schedule = Self { is_lenient: false, ..Self::lenient(expression, None)? };
+        let schedule = Self::lenient(expression, None)?;
         schedule.check_expression()?;
         Ok(schedule)
     }
 
     /// Parses the schedule of a `command` child, which 0.1.0 may have stored. If the expression is
-    /// ambiguous or the child is temporary, the schedule runs and reports itself unhealthy.
+    /// ambiguous, the schedule runs and reports itself unhealthy.
     ///
     /// # Errors
     /// Returns [`ScheduleError::Invalid`] if the expression or time zone is invalid.
@@ -108,7 +107,6 @@ impl Schedule {
             retry: false,
             clock: Arc::new(SystemTime::now),
             observer: Arc::new(|_| {}),
-            is_lenient: true,
         })
     }
 
@@ -190,9 +188,7 @@ impl Schedule {
     {
         let warning = match self.check(cx.spec()) {
             Ok(()) => None,
-            Err(error) if self.is_lenient && error != ScheduleError::StartFirst => {
-                Some(error.to_string())
-            }
+            Err(error @ ScheduleError::Ambiguous(_)) => Some(error.to_string()),
             Err(error) => return Err(error.into()),
         };
         // The box keeps the future small for kinds whose children are not all scheduled.

@@ -1,5 +1,10 @@
 //! `pogo history`, `pogo trigger`, and the checks on submitted schedules.
 
+use std::{fs, time::Duration};
+
+use pogo::{ChildSpec, Supervisor, http::Output};
+use pogo_cli::kinds::command::{AllowedPrograms, Command};
+use tokio::time::timeout;
 use serde_json::{Value, json};
 
 use super::{
@@ -12,6 +17,12 @@ fn job(script: &str) -> Value {
     let mut args = shell(script);
     args["schedule"] = json!("0 0 29 2 */7");
     json!({"kind": "command", "args": args})
+}
+
+fn temporary_job() -> Value {
+    let mut spec = job(":");
+    (spec["id"], spec["restart"]) = (json!("job"), json!("temporary"));
+    spec
 }
 
 fn wait_for_line(agent: &Agent, line: &str) {
@@ -73,13 +84,10 @@ fn program_that_outlasts_its_grace_is_counted_and_leaves_its_output() {
 fn invalid_requests_are_refused_with_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    let (mut temporary, mut quartz) = (job(":"), job(":"));
-    temporary["restart"] = json!("temporary");
+    let mut quartz = job(":");
     quartz["args"]["schedule"] = json!("0 15 10 ? * 6L");
-    for (spec, remedy) in [(temporary, "remove `restart`"), (quartz, "FRIL")] {
-        let response = agent.ask("PUT", "/v1/children/job", Some(&spec));
-        assert!(response.status == 400 && response.body.contains(remedy), "{}", response.body);
-    }
+    let response = agent.ask("PUT", "/v1/children/job", Some(&quartz));
+    assert!(response.status == 400 && response.body.contains("FRIL"), "{}", response.body);
     agent.run_child("idle", &json!({"kind": "idle"}));
     for (id, code) in [("job", "not_found"), ("idle", "not_scheduled")] {
         for (method, route) in [("GET", "runs"), ("POST", "trigger")] {
@@ -91,4 +99,32 @@ fn invalid_requests_are_refused_with_the_remedy() {
     }
     assert_eq!(agent.ask("POST", "/v1/children/idle/trigger?wait=1h", None).status, 400);
     assert_eq!(agent.command(&["trigger", "--wait"]).status.code(), Some(2));
+}
+
+#[test]
+fn submitted_temporary_schedule_is_permanent_and_applies_again_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    let (agent, file) = (agent(dir.path()), dir.path().join("job.json"));
+    fs::write(&file, temporary_job().to_string()).unwrap();
+    assert_eq!(agent.ask("POST", "/v1/children", Some(&json!([temporary_job()]))).status, 200);
+    assert!(!agent.done(&["lookup", "job", "--spec"]).contains("temporary"));
+    assert!(agent.done(&["apply", file.to_str().unwrap()]).contains("1 unchanged"));
+}
+
+#[tokio::test]
+async fn stored_temporary_schedule_outlives_its_member() {
+    let spec: ChildSpec = serde_json::from_value(temporary_job()).unwrap();
+    let join = |name| Supervisor::builder("jobs").backend("memory://temporary-schedule").name(name);
+    let client = join("client").start().await.unwrap();
+    client.start_child(spec.clone()).await.unwrap();
+    let mut watch = client.watch(&spec.id).await.unwrap();
+    for name in ["first", "second"] {
+        let allowed = AllowedPrograms::try_from(vec!["/bin/sh".to_owned()]).unwrap();
+        let kind = Command::new(allowed, Output::default()).unwrap();
+        let worker = join(name).kind(kind).start().await.unwrap();
+        while !watch.latest().is_some_and(|it| it.member == name.parse().ok() && it.finding.is_some()) {
+            assert!(timeout(Duration::from_secs(60), watch.changed()).await.unwrap());
+        }
+        worker.shutdown().await;
+    }
 }

@@ -12,6 +12,7 @@ mod printable;
 mod specs;
 mod values;
 
+pub(crate) use self::specs::make_schedule_permanent;
 pub use self::{
     files::{advice, limits, program_fault, read},
     names::{NameError, label, may_mean, name, option_name, unoffered},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo_core::spec::{ChildSpec, Shutdown};
+use pogo_core::spec::{ChildSpec, Restart, Shutdown};
 use serde_json::{Map, Value};
 
 use super::{names::name, values::duration};
@@ -19,6 +19,7 @@ const PLACEMENT_KEYS: [&str; 6] =
 ///
 /// `args` is optional. `"grace": "5s"` is shorthand for `shutdown`, and
 /// `"require": {"disk": "ssd"}` is shorthand for `placement`, as are the other placement rules.
+/// A scheduled program with `"restart": "temporary"` becomes permanent, so that it outlives its member.
 ///
 /// # Errors
 /// Returns a message that names the invalid field.
@@ -26,7 +27,7 @@ pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
     if let Value::Object(fields) = &mut spec {
         complete(fields)?;
     }
-    serde_json::from_value(spec).map_err(|error| {
+    serde_json::from_value(spec).map(make_schedule_permanent).map_err(|error| {
         let error = error.to_string();
         // serde does not know the shorthands, so add them to its list of expected fields.
         let is_of_spec = error.starts_with("unknown field") && error.contains("`shutdown`");
@@ -36,6 +37,15 @@ pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
             error
         }
     })
+}
+
+/// Removes `restart: temporary` from a scheduled program. Users write it to prevent retries, but
+/// failed runs are never repeated, and the policy would end the whole schedule.
+pub(crate) fn make_schedule_permanent(spec: ChildSpec) -> ChildSpec {
+    let is_temporary_schedule = spec.restart == Restart::Temporary
+        && spec.kind.as_str() == "command"
+        && spec.args.decode::<Value>().is_ok_and(|args| args.get("schedule").is_some_and(Value::is_string));
+    if is_temporary_schedule { spec.restart(Restart::Permanent) } else { spec }
 }
 
 fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
@@ -139,6 +149,18 @@ mod tests {
         assert_eq!(between, long);
         let try_acquire = spec(json!({"id": "a", "kind": "idle", "grace": "0"})).unwrap();
         assert_eq!(try_acquire.shutdown, Shutdown::Immediate);
+    }
+
+    #[test]
+    fn only_scheduled_programs_stop_being_temporary() {
+        for (kind, schedule, expected) in [
+            ("command", Some("@daily"), Restart::Permanent),
+            ("command", None, Restart::Temporary),
+            ("other", Some("@daily"), Restart::Temporary),
+        ] {
+            let written = json!({"id": "a", "kind": kind, "args": {"schedule": schedule}, "restart": "temporary"});
+            assert_eq!(spec(written).unwrap().restart, expected);
+        }
     }
 
     #[test]

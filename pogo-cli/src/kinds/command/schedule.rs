@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo::{
-    Child as _, ChildContext, ChildSpec, Exit, Shutdown,
+    Child as _, ChildContext, ChildSpec, Exit, Restart, Shutdown,
     http::Pen,
     schedule::{Interrupted, Run, RunRecord, Schedule},
 };
@@ -18,6 +18,8 @@ use crate::text;
 
 /// Environment variable that holds the due time of the run.
 pub(super) const DUE: &str = "POGO_DUE";
+/// The delay between attempts to make a temporary schedule permanent.
+const REPLACE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Returns the program's schedule, or `None` if it runs continuously.
 pub(super) fn parse(settings: &Settings) -> Result<Option<Schedule>, String> {
@@ -50,12 +52,38 @@ pub(super) async fn run(
     settings: &Settings,
     cx: &ChildContext<ScheduleState>,
 ) -> Exit {
+    if cx.spec().restart == Restart::Temporary {
+        return Box::pin(become_permanent(cx)).await;
+    }
     let (metrics, capture) = (command.punctuality(), OutputCapture::new(&command.output, cx));
     let schedule = schedule.observe(move |run| {
         metrics.count(run);
         write_end(&capture, run);
     });
     schedule.run(cx, |run| execute(command, settings.clone(), cx, run)).await
+}
+
+/// Replaces a temporary spec, whose schedule would end with this member, and waits to be restarted.
+///
+/// Such a spec has bypassed [`text::spec`]: it comes from a 0.1.0 member, a snapshot or the library.
+async fn become_permanent(cx: &ChildContext<ScheduleState>) -> Exit {
+    let (supervisor, child) = (cx.supervisor()?, cx.id());
+    tracing::warn!(target: "pogo::schedule", %child, "removing `restart: temporary`, which would end the schedule with this member");
+    // A start timeout would end a temporary child.
+    cx.ready();
+    loop {
+        // The spec may have been replaced since this run started.
+        if let Some(spec) = supervisor.spec(child).await?
+            && spec.restart == Restart::Temporary
+            && spec.args == cx.spec().args
+            && let Err(error) = supervisor.replace_child(ChildSpec::clone(&spec).restart(Restart::Permanent)).await
+        {
+            cx.set_unhealthy(format!("cannot remove `restart: temporary` from the schedule: {error}"));
+        }
+        if timeout(REPLACE_RETRY_DELAY, cx.stopping()).await.is_ok() {
+            return Ok(());
+        }
+    }
 }
 
 /// Adds the result of a run to the program's output.
