@@ -62,6 +62,17 @@ fn any_agent_triggers_a_job_and_shows_its_outcome() {
     assert!(history.ends_with("  disk full\n"), "{history}");
 }
 
+#[cfg(feature = "libp2p")]
+#[test]
+fn job_is_triggered_over_libp2p() {
+    let dir = tempfile::tempdir().unwrap();
+    let worker = Agent::spawn(&mut member(dir.path(), "worker", "libp2p://127.0.0.1:0"));
+    let backend = format!("libp2p://127.0.0.1:0?bootstrap={}", super::libp2p::address(&worker));
+    let other = Agent::start(&["--name", "other", "--backend", &backend]);
+    other.run_child("job", &job(":"));
+    assert!(other.done(&["trigger", "job", "--wait"]).contains("succeeded on worker"));
+}
+
 #[test]
 fn program_that_outlasts_its_grace_is_counted_and_leaves_its_output() {
     let dir = tempfile::tempdir().unwrap();

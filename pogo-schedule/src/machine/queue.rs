@@ -107,6 +107,10 @@ impl Machine<'_> {
             } else if self.progress.queue.iter().any(|it| it.origin == Origin::Trigger) {
                 self.skip(run, "another triggered run is already waiting");
             } else {
+                if self.schedule.overlap == Overlap::Kill {
+                    // A run that has not been launched cannot be stopped, and would delay this one.
+                    self.skip_pending(|_| true, "replaced by a triggered run");
+                }
                 self.enqueue(run, Origin::Trigger);
             }
         }

@@ -230,6 +230,47 @@ fn trigger_follows_the_overlap_policy_and_is_handled_once() {
 }
 
 #[test]
+fn trigger_with_overlap_kill_replaces_a_run_that_is_being_checkpointed() {
+    let schedule = every(60).overlap(Overlap::Kill);
+    let mut machine = new(&schedule);
+    machine.prepare_at(60);
+    machine.advance(at(61));
+    machine.trigger(&[1]);
+    machine.checkpoint_stored();
+    assert_eq!(machine.run_all_at(61), [61]);
+    assert_eq!(machine.outcomes(), [(60, Skipped, 1), (61, Succeeded, 1)]);
+}
+
+#[test]
+fn trigger_that_is_still_raised_after_a_crash_or_move_has_one_outcome() {
+    let schedule = every(60);
+    let mut machine = new(&schedule);
+    let unseen = machine.state();
+    machine.trigger(&[1]);
+    let queued = machine.state();
+    machine.prepare_at(0);
+    let maybe_launched = machine.state();
+    machine.stop("drained");
+    let moved = machine.state();
+    let mut machine = resume(&schedule, &moved, 0);
+    machine.run_all_at(0);
+    for (state, runs, outcome) in [
+        (unseen, 1, Succeeded),
+        (queued, 1, Succeeded),
+        (maybe_launched, 0, Interrupted),
+        (moved, 1, Succeeded),
+        (machine.state(), 0, Succeeded),
+    ] {
+        let mut successor = resume(&schedule, &state, 0);
+        // The successor may receive the signal late.
+        successor.trigger(&[]);
+        successor.trigger(&[1]);
+        assert_eq!(successor.run_all_at(0).len(), runs, "{state:?}");
+        assert_eq!(successor.outcomes(), [(0, outcome, 1)], "{state:?}");
+    }
+}
+
+#[test]
 fn history_is_bounded_and_keeps_the_latest_failure() {
     let schedule = every(1);
     let mut machine = new(&schedule);
