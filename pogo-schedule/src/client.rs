@@ -4,6 +4,7 @@
 //! trigger is a signal that stays raised until the job's checkpoint shows it.
 
 use std::{
+    cmp::Reverse,
     hash::{BuildHasher as _, RandomState},
     time::Duration,
 };
@@ -78,7 +79,10 @@ pub async fn history<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<Hist
         active.run.outcome = Outcome::Interrupted;
         active.run.reason.get_or_insert_with(|| NO_RESULT.to_owned());
     }
-    Ok(progress.into_history())
+    let mut history = progress.into_history();
+    // Outcomes are stored as they occur, so a long run would appear newer than the runs it displaced.
+    history.runs.sort_by_key(|run| (run.outcome.is_final(), Reverse(run.due)));
+    Ok(history)
 }
 
 /// Runs a job now, under its [overlap policy](crate::Overlap). Its due times do not change.

@@ -122,7 +122,8 @@ pub struct Failure {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct History {
-    /// The waiting runs, the active run and the last 20 final outcomes, most recent first.
+    /// The waiting and active runs, then the last 20 final outcomes. In each group, the latest due time
+    /// comes first.
     pub runs: Vec<RunRecord>,
     /// The latest failure, even if it is no longer in `runs`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,12 +8,14 @@ use std::{
 use humantime::{format_duration, format_rfc3339_seconds};
 use hyper::Method;
 use pogo::schedule::{Failure, History, Outcome, RunRecord};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Answered, Client, ClientError, Target, children::path_of, table::table};
 use crate::text::{duration, printable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `--wait` tolerates an agent that does not respond, for example during its restart.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The arguments of `pogo trigger`.
 #[derive(Debug, Clone, clap::Args)]
@@ -97,7 +99,7 @@ async fn wait_for_outcome(
             drop(writeln!(io::stderr(), "{}: {}", printable(id), summary(&run)));
         }
         sleep(POLL_INTERVAL).await;
-        let runs = match fetch(client, id).await {
+        let runs = match fetch_with_reconnect(|| fetch(client, id)).await {
             Err(ClientError::Refused { code, .. }) if code == "unavailable" => continue,
             // The state is briefly absent after a handover.
             Ok(history) if history.runs.is_empty() => continue,
@@ -110,6 +112,26 @@ async fn wait_for_outcome(
         })?;
     }
     Ok(run)
+}
+
+/// Reads the history of a triggered job. Its run continues if this agent is restarted.
+async fn fetch_with_reconnect<F>(mut fetch: impl FnMut() -> F) -> Result<History, ClientError>
+where
+    F: Future<Output = Result<History, ClientError>>,
+{
+    let deadline = Instant::now() + RECONNECT_TIMEOUT;
+    while Instant::now() < deadline {
+        match fetch().await {
+            Err(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => {}
+            Err(ClientError::Refused { code, .. }) if matches!(&*code, "starting" | "stopped") => {}
+            result => return result,
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Err(ClientError::Ended(format!(
+        "the job was triggered, but the agent has been unavailable for {RECONNECT_TIMEOUT:?}: \
+         see `pogo history` on another agent for the outcome"
+    )))
 }
 
 async fn fetch(client: &Client, id: &str) -> Result<History, ClientError> {
@@ -147,4 +169,23 @@ fn summary(run: &RunRecord) -> String {
 
 fn output(failure: &Failure) -> String {
     failure.output.iter().map(|line| ["  ", &printable(line), "\n"].concat()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_survives_a_restart_of_the_agent_but_not_its_loss() {
+        let after_outage = |seconds| {
+            let end = Instant::now() + Duration::from_secs(seconds);
+            fetch_with_reconnect(move || async move {
+                let source = io::ErrorKind::ConnectionRefused.into();
+                let error = ClientError::Unreachable { address: String::new(), source };
+                if Instant::now() < end { Err(error) } else { Ok(History::default()) }
+            })
+        };
+        after_outage(20).await.unwrap();
+        assert!(after_outage(40).await.unwrap_err().to_string().contains("was triggered"));
+    }
 }

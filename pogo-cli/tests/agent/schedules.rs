@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use pogo::schedule::History;
 use serde_json::{Value, json};
 
 use super::{
@@ -22,6 +23,10 @@ fn lines(agent: &Agent, id: &str) -> Vec<(String, String)> {
         .iter()
         .map(|it| (text(&it["stream"]), text(&it["text"])))
         .collect()
+}
+
+fn history(agent: &super::process::Agent) -> History {
+    serde_json::from_value(agent.get("/v1/children/p/runs").json()).unwrap()
 }
 
 #[test]
@@ -137,6 +142,12 @@ fn slow_scheduled_run_times_out_and_overlapping_runs_are_skipped() {
         .lines()
         .find_map(|line| line.strip_prefix("pogo_schedule_runs_total{outcome=\"skipped\"} "));
     assert!(skipped.unwrap().parse::<u64>().unwrap() >= 2, "{page}");
+    let runs = wait_for("the timeout is stored", || {
+        let history = history(&agent);
+        history.last_failure.and(Some(history.runs))
+    });
+    let ended = runs.iter().filter(|run| run.outcome.is_final());
+    assert!(ended.rev().is_sorted_by_key(|run| run.due), "{runs:?}");
 }
 
 #[test]
