@@ -1,6 +1,6 @@
 //! Tests of scheduled commands and output capture.
 
-use std::fs;
+use std::{fs, time::{Duration, SystemTime}};
 
 use pogo::schedule::History;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ fn lines(agent: &Agent, id: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-fn history(agent: &super::process::Agent) -> History {
+fn history(agent: &Agent) -> History {
     serde_json::from_value(agent.get("/v1/children/p/runs").json()).unwrap()
 }
 
@@ -100,12 +100,18 @@ fn scheduled_program_runs_when_due_and_reports_its_outcome() {
         let text = fs::read_to_string(&log).unwrap_or_default();
         (text.lines().count() >= 3).then(|| text.lines().map(str::to_owned).collect::<Vec<_>>())
     });
-    let second = |due: &String| {
-        let due = humantime::parse_rfc3339(due).unwrap();
-        due.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs()
+    // Each second has one run, unless a slow run was still active.
+    let runs = history(&agent).runs;
+    let is_overlap = |due: &SystemTime| {
+        runs.iter().any(|run| {
+            run.reason.as_deref() == Some("the previous run is still active")
+                && (run.due..=run.last_due.unwrap_or(run.due)).contains(due)
+        })
     };
-    let seconds: Vec<u64> = dues.iter().map(second).collect();
-    assert!(seconds.windows(2).all(|pair| pair[1] == pair[0] + 1), "{dues:?}");
+    let dues: Vec<_> = dues.iter().map(|due| humantime::parse_rfc3339(due).unwrap()).collect();
+    let seconds = std::iter::successors(Some(dues[0]), |due| Some(*due + Duration::from_secs(1)));
+    let expected: Vec<_> = seconds.filter(|due| !is_overlap(due)).take(dues.len()).collect();
+    assert_eq!(dues, expected, "{runs:?}");
     let child = agent.get("/v1/children/p").json();
     assert_eq!(child["status"]["state"], "running", "a program that fails is due again");
     let last = wait_for("the outcome is published", || {

@@ -1,8 +1,9 @@
 //! Runs a program scheduled every second while agents are killed. No scheduled run may execute
 //! twice.
 
-use std::{collections::BTreeMap, fs, time::Duration};
+use std::{collections::{BTreeMap, BTreeSet}, fs, time::{Duration, SystemTime}};
 
+use pogo::schedule::{History, Outcome};
 use pogo_test_support::by_tier;
 use serde_json::json;
 
@@ -29,6 +30,7 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     eventually("it runs", WITHIN, || if rounds().is_empty() { Err("no round") } else { Ok(()) });
 
     let kills = by_tier(6, 24);
+    let mut overlaps = BTreeSet::new();
     for victim in (0..AGENTS).cycle().take(kills) {
         drop(cluster.agents.remove(&victim));
         cluster.start(victim);
@@ -37,14 +39,16 @@ fn each_due_time_is_run_once_however_many_agents_die() {
             let twice: Vec<_> = twice.collect();
             if twice.is_empty() { Ok(()) } else { Err(twice) }
         });
+        overlaps.extend((0..AGENTS).flat_map(|at| recent_overlaps(&cluster, at)));
     }
     let so_far = rounds().len();
     eventually("the schedule continues after the last kill", WITHIN, || {
         if rounds().len() > so_far { Ok(()) } else { Err("no new run") }
     });
     let counts = counts(&rounds());
+    overlaps.extend((0..AGENTS).flat_map(|at| recent_overlaps(&cluster, at)));
     let (first, last) = (counts.keys().min().expect("some"), counts.keys().max().expect("some"));
-    let missing: Vec<_> = (*first..=*last).filter(|due| !counts.contains_key(due)).collect();
+    let missing: Vec<_> = (*first..=*last).filter(|due| !counts.contains_key(due) && !overlaps.contains(due)).collect();
     println!(
         "{kills} agents were killed; {} rounds were run, {} are missing",
         counts.len(),
@@ -60,8 +64,26 @@ fn counts(rounds: &str) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
     for due in rounds.lines() {
         let due = humantime::parse_rfc3339(due).expect("a time");
-        let due = due.duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_secs();
-        *counts.entry(due).or_default() += 1;
+        *counts.entry(unix_seconds(due)).or_default() += 1;
     }
     counts
+}
+
+/// Returns the due times that were skipped because a slow or late run was active. An agent that is
+/// still starting reports none.
+fn recent_overlaps(cluster: &Cluster, at: u16) -> Vec<u64> {
+    let response = cluster.ask(at, |it| it.ask("GET", "/v1/children/due/runs", &json!(null)));
+    let Ok(history) = response else { return Vec::new() };
+    let history: History = serde_json::from_value(history).expect("a history");
+    history
+        .runs
+        .iter()
+        .filter(|run| run.outcome == Outcome::Skipped)
+        .filter(|run| run.reason.as_deref() == Some("the previous run is still active"))
+        .flat_map(|run| unix_seconds(run.due)..=unix_seconds(run.last_due.unwrap_or(run.due)))
+        .collect()
+}
+
+fn unix_seconds(time: SystemTime) -> u64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs()
 }
