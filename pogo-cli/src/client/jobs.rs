@@ -123,7 +123,8 @@ where
     while Instant::now() < deadline {
         match fetch().await {
             Err(ClientError::Unreachable { .. } | ClientError::Broken { .. }) => {}
-            Err(ClientError::Refused { code, .. }) if matches!(&*code, "starting" | "stopped") => {}
+            Err(ClientError::Refused { code, .. })
+                if matches!(&*code, "not_ready" | "stopped" | "busy") => {}
             result => return result,
         }
         sleep(POLL_INTERVAL).await;

@@ -197,13 +197,11 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
         C::Members { gone, target } => members::list(&Client::of(&target)?, gone).await,
-        C::Children { local, specs, filter, target } => {
-            let (client, filter) = (Client::of(&target)?, children::query(&filter, local));
-            if specs {
-                specs::show_all(&client, &filter).await
-            } else {
-                children::list(&client, &filter).await
-            }
+        C::Children { local, specs: true, filter, target } => {
+            specs::show_all(&Client::of(&target)?, &children::query(&filter, local)).await
+        }
+        C::Children { local, specs: false, filter, target } => {
+            children::list(&Client::of(&target)?, &children::query(&filter, local)).await
         }
         C::Apply { apply, target } => {
             apply::run(&Client::of(&target)?.wait_for_startup(), &apply).await

@@ -4,8 +4,8 @@ use std::{fs, time::Duration};
 
 use pogo::{ChildSpec, Supervisor, http::Output};
 use pogo_cli::kinds::command::{AllowedPrograms, Command};
-use tokio::time::timeout;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::{
     command::{agent, member, shell},
@@ -133,7 +133,10 @@ async fn stored_temporary_schedule_outlives_its_member() {
         let allowed = AllowedPrograms::try_from(vec!["/bin/sh".to_owned()]).unwrap();
         let kind = Command::new(allowed, Output::default()).unwrap();
         let worker = join(name).kind(kind).start().await.unwrap();
-        while !watch.latest().is_some_and(|it| it.member == name.parse().ok() && it.finding.is_some()) {
+        while !watch
+            .latest()
+            .is_some_and(|it| it.member == name.parse().ok() && it.finding.is_some())
+        {
             assert!(timeout(Duration::from_secs(60), watch.changed()).await.unwrap());
         }
         worker.shutdown().await;

@@ -1,6 +1,9 @@
 //! Tests of scheduled commands and output capture.
 
-use std::{fs, time::{Duration, SystemTime}};
+use std::{
+    fs,
+    time::{Duration, SystemTime},
+};
 
 use pogo::schedule::History;
 use serde_json::{Value, json};

@@ -1,7 +1,11 @@
 //! Runs a program scheduled every second while agents are killed. No scheduled run may execute
 //! twice.
 
-use std::{collections::{BTreeMap, BTreeSet}, fs, time::{Duration, SystemTime}};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    time::{Duration, SystemTime},
+};
 
 use pogo::schedule::{History, Outcome};
 use pogo_test_support::by_tier;
@@ -48,7 +52,9 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     let counts = counts(&rounds());
     overlaps.extend((0..AGENTS).flat_map(|at| recent_overlaps(&cluster, at)));
     let (first, last) = (counts.keys().min().expect("some"), counts.keys().max().expect("some"));
-    let missing: Vec<_> = (*first..=*last).filter(|due| !counts.contains_key(due) && !overlaps.contains(due)).collect();
+    let missing: Vec<_> = (*first..=*last)
+        .filter(|due| !counts.contains_key(due) && !overlaps.contains(due))
+        .collect();
     println!(
         "{kills} agents were killed; {} rounds were run, {} are missing",
         counts.len(),

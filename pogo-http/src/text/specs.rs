@@ -44,7 +44,10 @@ pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
 pub(crate) fn make_schedule_permanent(spec: ChildSpec) -> ChildSpec {
     let is_temporary_schedule = spec.restart == Restart::Temporary
         && spec.kind.as_str() == "command"
-        && spec.args.decode::<Value>().is_ok_and(|args| args.get("schedule").is_some_and(Value::is_string));
+        && spec
+            .args
+            .decode::<Value>()
+            .is_ok_and(|args| args.get("schedule").is_some_and(Value::is_string));
     if is_temporary_schedule { spec.restart(Restart::Permanent) } else { spec }
 }
 

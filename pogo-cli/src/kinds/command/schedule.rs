@@ -76,9 +76,12 @@ async fn become_permanent(cx: &ChildContext<ScheduleState>) -> Exit {
         if let Some(spec) = supervisor.spec(child).await?
             && spec.restart == Restart::Temporary
             && spec.args == cx.spec().args
-            && let Err(error) = supervisor.replace_child(ChildSpec::clone(&spec).restart(Restart::Permanent)).await
+            && let Err(error) =
+                supervisor.replace_child(ChildSpec::clone(&spec).restart(Restart::Permanent)).await
         {
-            cx.set_unhealthy(format!("cannot remove `restart: temporary` from the schedule: {error}"));
+            cx.set_unhealthy(format!(
+                "cannot remove `restart: temporary` from the schedule: {error}"
+            ));
         }
         if timeout(REPLACE_RETRY_DELAY, cx.stopping()).await.is_ok() {
             return Ok(());
