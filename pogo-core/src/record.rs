@@ -59,7 +59,7 @@ impl fmt::Debug for Key {
 /// against concurrent updates without compare-and-set. Older releases compare versions in the same way, so they
 /// converge on the same record.
 ///
-/// When a child becomes idle or wakes up, only `hash` is raised. A tombstone that a declared set writes
+/// When a child becomes idle, wakes up or ends with a failure, only `hash` is raised. A tombstone that a declared set writes
 /// has the revision in `author` and the set in `hash`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {

@@ -59,8 +59,7 @@ pub enum Ending {
     Terminated,
     /// The child exited successfully or called `finished`.
     Completed,
-    /// The child failed and will not be restarted. The failure is stored for the retention period.
-    /// A child that is remembered for longer is then reported as `Completed`.
+    /// The child failed and will not be restarted.
     Failed {
         /// The error message.
         reason: String,

@@ -75,6 +75,8 @@ pub enum StartMode {
     Replace,
     /// Starts the child only if the cluster has no record of it, not even a tombstone.
     Initial,
+    /// Like `Start`, but records that a call created the child.
+    OnDemand,
 }
 
 /// The reply to a [`Request`]. Every request gets exactly one (L6).

@@ -211,6 +211,7 @@ impl<B> Supervisor<B> {
     /// [`wait_gone`](Self::wait_gone) to wait until the child has exited.
     ///
     /// Terminating one of the [`failed_children`](Self::failed_children) removes it from that list.
+    /// A finished job from [`apply`](Self::apply) is forgotten, so the next list runs it again.
     ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
@@ -238,7 +239,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Restarts a child on its current member, and ends any backoff or quarantine. Returns whether
-    /// the child exists. A concurrent termination wins.
+    /// the child exists. A concurrent termination wins. A finished job from [`apply`](Self::apply) runs again.
     ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.

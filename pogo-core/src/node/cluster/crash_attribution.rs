@@ -1,6 +1,4 @@
 //! Counts members that crashed while starting a child. Three crashes quarantine the child (R11).
-//!
-//! The same shared record stores the error with which a child ended (R4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +27,6 @@ struct Deaths {
     recorded: BTreeSet<BootId>,
     /// The member names of those processes, if known.
     names: BTreeMap<BootId, MemberName>,
-    /// The member and the error of the failed run that ended this version.
-    failure: Option<(MemberName, String)>,
     stamp: Option<Stamp>,
 }
 
@@ -54,24 +50,6 @@ impl Crashes {
         deaths.names.insert(member.boot, member.name.clone());
     }
 
-    /// Records that this spec version ended with an error.
-    pub(in crate::node) fn set_failure(
-        &mut self,
-        version: Version,
-        member: MemberName,
-        error: String,
-    ) {
-        self.of(version).failure = Some((member, error));
-    }
-
-    /// Returns the member and the error with which this spec version ended, if it failed.
-    pub(in crate::node) fn failure(&self, version: Version) -> Option<&(MemberName, String)> {
-        let deaths = self.0.as_ref()?;
-        // The record of an initial child may have been pinned since (R20).
-        let is_current = deaths.version?.pinned() == version.pinned();
-        deaths.failure.as_ref().filter(|_| is_current)
-    }
-
     /// Applies the shared record unless a newer one is known.
     pub(super) fn merge(&mut self, stamp: Stamp, record: Option<CrashesRecord>) {
         let deaths = self.0.get_or_insert_default();
@@ -84,7 +62,6 @@ impl Crashes {
                 let deaths = self.of(record.version);
                 deaths.recorded = record.boots;
                 deaths.names.extend(record.names);
-                deaths.failure = record.failure.or_else(|| deaths.failure.take());
             }
             None => self.clear(),
         }
@@ -96,18 +73,17 @@ impl Crashes {
             deaths.seen.clear();
             deaths.recorded.clear();
             deaths.names.clear();
-            deaths.failure = None;
         }
         deaths
     }
 
-    /// Returns the value for the shared record, or `None` if there is no crash or failure.
+    /// Returns the value for the shared record, or `None` if there are no crashes.
     pub(in crate::node) fn to_record(&self) -> Option<CrashesRecord> {
         let deaths = self.0.as_ref()?;
         let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
-        let version = deaths.version.filter(|_| !boots.is_empty() || deaths.failure.is_some())?;
+        let version = deaths.version.filter(|_| !boots.is_empty())?;
         let names = deaths.names.clone().into_iter().filter(|(it, _)| boots.contains(it)).collect();
-        Some(CrashesRecord { version, boots, names, failure: deaths.failure.clone() })
+        Some(CrashesRecord { version, boots, names })
     }
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.

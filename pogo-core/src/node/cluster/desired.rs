@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{
-    id::{BootId, Generation, SetName},
+    id::{BootId, Generation, MemberName, SetName},
     node::wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
@@ -118,13 +118,18 @@ impl Desired {
     }
 
     /// Returns the activation of a child that has not ended.
-    pub(super) fn activation(&self) -> Option<Activation> {
+    pub(in crate::node) fn activation(&self) -> Option<Activation> {
         Some(self.whole().filter(|it| it.stage != Stage::Done)?.value.as_ref()?.0.activation)
     }
 
     /// Returns the list that declared the child, even if the child has completed.
     pub(in crate::node) fn declaration(&self) -> Option<&Declaration> {
         self.whole()?.value.as_ref()?.0.declaration.as_deref()
+    }
+
+    /// Returns the member and the error of a child that ended with a failure.
+    pub(in crate::node) fn failure(&self) -> Option<&(MemberName, String)> {
+        self.whole().filter(|it| it.stage == Stage::Done)?.value.as_ref()?.0.failure.as_deref()
     }
 
     /// Returns whether a list with a revision removed the child. Its state is then kept, because a
@@ -150,12 +155,15 @@ impl Desired {
     }
 
     /// Returns whether both records have the same value, as after identical concurrent requests
-    /// (R3). Declarations are ignored, and a copy equals its original (R33).
+    /// (R3). Fields that do not affect a run are ignored, and a copy equals its original (R33).
     pub(super) fn has_same_value(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
         let over =
             if next.declaration().is_some_and(|it| it.is_copy) { old.over } else { new.over };
-        old == SpecRecord { over, declaration: old.declaration.clone(), ..new }
+        let Activation { suspension, state, .. } = new.activation;
+        let activation = Activation { suspension, state, ..old.activation };
+        let (declaration, failure) = (old.declaration.clone(), old.failure.clone());
+        old == SpecRecord { over, activation, declaration, failure, ..new }
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).

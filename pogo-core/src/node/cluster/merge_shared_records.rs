@@ -78,7 +78,7 @@ impl Node {
         let rebased = value.as_ref().and_then(|it| self.rebased_update(id, version, it));
         let desired = Desired::new(record, value);
         let repair = self.repair(id, &desired).filter(|it| it.stamp > desired.stamp());
-        if let Some(winner) = repair.or(rebased) {
+        if let Some(winner) = repair.or(rebased).or_else(|| self.merge_pause(id, &desired)) {
             self.outbox.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }

@@ -146,6 +146,10 @@ impl Node {
         let child = self.children.get(&open.id.child);
         let must_read = self.session.has_compare_and_set() && open.found.is_none();
         let present = child.and_then(|child| self.present(child));
+        // A list never runs or forgets its finished job, so a client must be able to.
+        let declared = || child?.desired().filter(|it| it.declaration().is_some())?.written_spec();
+        let is_manual = matches!(open.change, Change::Terminate | Change::Restart);
+        let present = if is_manual { present.or_else(declared) } else { present };
         match (&open.change, present) {
             (Change::Start { spec, mode }, present) => {
                 let known = child.and_then(Child::desired).map(Desired::stamp);
@@ -208,13 +212,13 @@ impl Node {
                 None => finish(Ok(Started::NotWanted)),
             },
             // The store is authoritative, and the local copy may be stale.
-            _ if known && must_read && (same || mode == StartMode::Start) => Next::Read,
+            _ if known && must_read && (same || matches!(mode, StartMode::Start | StartMode::OnDemand)) => Next::Read,
             _ if same && is_lost => write(),
             _ if same => match info() {
                 Some(info) => finish(Ok(Started::AlreadyPresent(info))),
                 None => write(),
             },
-            StartMode::Start => match present.and_then(|_| info()) {
+            StartMode::Start | StartMode::OnDemand => match present.and_then(|_| info()) {
                 Some(info) => finish(Err(StartChildError::Conflict {
                     id: spec.id.clone(),
                     present: Box::new(info),
@@ -263,7 +267,7 @@ impl Node {
             over: known.map(|it| it.version),
             prior_grace: self.prior_grace(child, Some(&spec)),
             activation: Activation::NONE,
-            declaration: None,
+            declaration: None, failure: None,
             spec,
         });
         let value = value.map(|it| self.with_declaration(child, self.with_activation(child, it)));

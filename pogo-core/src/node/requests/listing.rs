@@ -259,7 +259,7 @@ impl Node {
         let desired =
             child.desired().filter(|it| it.written_spec().is_some() && !self.is_listed(child))?;
         let version = desired.version;
-        if let Some((member, error)) = child.detail().crashes.failure(version) {
+        if let Some((member, error)) = desired.failure() {
             return Some((Some(member.clone()), error.clone()));
         }
         if desired.spent_by().is_some() {

@@ -18,7 +18,6 @@ use crate::{
         session::Purpose,
         wire::{Suspension, spec_key},
     },
-    record::Stage,
     spec::{Handover, Restart},
     time::Timestamp,
 };
@@ -72,8 +71,11 @@ impl Node {
             return self.rejoin_when_clear();
         }
         let completed = outcome == Outcome::Complete;
-        if completed && let Some(failure) = failure_of(&end, asked.as_ref()) {
-            self.store_failure(id, failure.to_string());
+        if completed
+            && let Some(failure) = failure_of(&end, asked.as_ref())
+            && let Some(local) = self.children.edit(id).and_then(Child::local_mut)
+        {
+            local.extras_mut().failure = Some(failure.to_string());
         }
         let reason = end.reason.clone();
         self.emit_event(Event::RunExited { id: id.clone(), run, reason, completed });
@@ -83,20 +85,6 @@ impl Node {
             self.after_exit(id, asked, end);
         }
         self.rejoin_when_clear();
-    }
-
-    /// Reports the error of a child's final run, and stores it so that it outlives this member.
-    fn store_failure(&mut self, id: &ChildId, error: String) {
-        let Some(child) = self.children.edit(id) else { return };
-        let Some(local) = child.local_mut() else { return };
-        local.extras_mut().failure = Some(error.clone());
-        let ran = local.version;
-        if child.wanted().is_some_and(|(_, version)| version == ran)
-            && let Some(me) = &self.session.me
-        {
-            child.detail_mut().crashes.set_failure(ran, me.name.clone(), error);
-            self.put_crashes(id);
-        }
     }
 
     /// Restarts or hands over a child whose run ended without completing it.
@@ -160,7 +148,7 @@ impl Node {
         if ran != desired && !is_mutated("completion marks the newest version") {
             return self.drop_local(id, "completed, but another spec version is desired");
         }
-        let Some(record) = self.staged_record(id, Stage::Done) else {
+        let Some(record) = self.completion_record(id) else {
             return self.drop_local(id, "completed, but the spec record no longer exists");
         };
         let key = spec_key(id);

@@ -1,6 +1,7 @@
 //! The life cycle of local instances, from preparation to removal.
 
 mod busy;
+mod completion;
 mod exits;
 mod failed_moves;
 mod failures;

@@ -175,14 +175,27 @@ impl Node {
         let Some(child) = self.children.edit(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
         let spec = Arc::clone(spec);
-        let is_it =
-            |local: &&mut Local| local.version == former.version && !local.is_reserving_start();
+        // A set may copy this member's start marker before its write is acknowledged (R33).
+        let has_marker = child.desired().is_some_and(|it| it.spent_by() == Some(self.boot));
+        let is_it = |local: &&mut Local| {
+            // Storing a failure raises the hash of the version (R4).
+            let has_ended = former.stage == Stage::Done && local.version.pinned() == former.version.pinned();
+            (local.version == former.version || has_ended) && (has_marker || !local.is_reserving_start())
+        };
         let Some(local) = child.local_mut().filter(is_it) else { return };
         (local.version, local.spec) = (version, spec);
+        let is_reserving = local.is_reserving_start();
         self.publisher.report_changed(id);
-        if former.stage > Stage::Live
-            && let Some(record) = self.staged_record(id, former.stage)
-        {
+        if is_reserving && former.stage != Stage::Done && let Some(record) = self.known_record(id) {
+            let put = Put { key: spec_key(id), record, expect: Expect::Newer };
+            return self.outbox.put(put, Purpose::Spent(id.clone()));
+        }
+        let marker = match former.stage {
+            Stage::Live => None,
+            Stage::Spent(_) => self.staged_record(id, former.stage),
+            Stage::Done => self.completion_record(id),
+        };
+        if let Some(record) = marker {
             self.merge_shared(&spec_key(id), record.clone());
             self.outbox.put_in_background(spec_key(id), record);
         }

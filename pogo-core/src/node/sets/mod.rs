@@ -97,10 +97,13 @@ impl Node {
         Ok(if needs_declaration { Action::Adopt } else { Action::Keep })
     }
 
-    /// Returns whether `list` removes the child if it does not name it.
+    /// Returns whether `list` removes the child if it does not name it. A list without a set spares
+    /// the children of sets and those that calls created, because they have other owners.
     pub(super) fn is_prunable(&self, child: &Child, list: &Declaration) -> bool {
         let declaration = child.desired().and_then(Desired::declaration);
-        declaration.is_some_and(|it| it.set == list.set)
-            || (list.set.is_none() && self.present(child).is_some())
+        declaration.map_or_else(
+            || list.set.is_none() && self.present(child).is_some() && !child.activation().is_on_demand,
+            |it| it.set == list.set,
+        )
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     node::{
         Node,
         cluster::{Child, Desired},
-        wire::{Declaration, Encoding, SpecRecord, Suspension, pruned_version},
+        wire::{Declaration, Encoding, SpecRecord, pruned_version},
     },
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
@@ -83,13 +83,12 @@ impl Node {
     }
 }
 
-/// Returns `known` with a version directly above that of `incoming`. A pause in either is kept.
+/// Returns `known` with a version directly above that of `incoming`. The later pause or resume is kept.
 fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> Option<Record> {
     let (over, declaration) = (Some(incoming.version), Some(Arc::new(declaration)));
     let mut value = SpecRecord { over, declaration, ..known.value()? };
-    let suspension = incoming.value().and_then(|it| it.activation.suspension);
-    if suspension == Some(Suspension::Paused) && value.spec.restart != Restart::Temporary {
-        value.activation.suspension = suspension;
+    if value.spec.restart != Restart::Temporary {
+        value.activation = value.activation.with_later_pause(incoming.activation().unwrap_or_default());
     }
     let bytes = value.write(Encoding::Short).ok()?;
     let author = BootId::from_random(incoming.version.author.bits().checked_add(1)?);

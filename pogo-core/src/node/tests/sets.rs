@@ -209,3 +209,120 @@ fn manifest_is_written_back_after_the_store_loses_data() {
     solo.event(membership::Event::Synced);
     assert_eq!(solo.store, before);
 }
+
+fn job() -> ChildSpec {
+    spec("x").restart(Restart::Temporary)
+}
+
+#[test]
+fn job_that_joins_a_set_while_it_reserves_its_start_runs_once() {
+    let (mut owner, mut other) = (replica(0), replica(5));
+    other.start(job()).unwrap();
+    owner.answers_put = false;
+    receive(&mut owner, spec_key(&id("x")), other.puts[0].record.clone());
+    let first_marker = owner.unanswered.unwrap();
+    // Both test nodes have the same boot id, so this copies the owner's marker.
+    apply(&mut other, 1, Some(&job()));
+    replicate(&other, &mut owner, "");
+    for (request, starts) in [(first_marker, 0), (owner.unanswered.unwrap(), 1)] {
+        owner.input(Input::Answer(request, Answer::Put(vec![PutOutcome::Applied])));
+        assert_eq!(owner.started.len(), starts);
+    }
+}
+
+#[test]
+fn failure_of_a_job_is_kept_until_the_job_runs_again() {
+    for joins_concurrently in [false, true] {
+        let (mut solo, mut other, mut late) = (replica(0), replica(5), replica(0));
+        solo.start(job()).unwrap();
+        solo.exit("x", ExitReason::StartTimeout);
+        if joins_concurrently {
+            receive(&mut other, spec_key(&id("x")), solo.puts[0].record.clone());
+            apply(&mut other, 1, Some(&job()));
+            replicate(&other, &mut solo, "");
+        }
+        apply(&mut solo, 1, Some(&job()));
+        pass_retention(&mut solo);
+        replicate(&solo, &mut late, "");
+        let reason = ExitReason::StartTimeout.to_string();
+        assert_eq!(solo.node.inspect().failed_children()[0].id, id("x"));
+        assert_eq!(late.node.inspect().ending(&id("x")), Some(Ending::Failed { reason }));
+        solo.request(Request::Restart(id("x")));
+        solo.exit("x", ExitReason::Normal);
+        assert_eq!((solo.started.len(), solo.node.inspect().ending(&id("x"))), (2, Some(Ending::Completed)));
+    }
+}
+
+#[test]
+fn job_whose_run_was_lost_has_failed() {
+    let (mut before, mut after) = (replica(0), replica(0));
+    before.start(job()).unwrap();
+    replicate(&before, &mut after, "");
+    assert_eq!((after.started.len(), after.node.inspect().failed_children().len()), (0, 1));
+}
+
+#[test]
+fn stop_removes_a_failed_or_declared_job() {
+    let (mut failed, mut declared) = (replica(0), replica(0));
+    failed.start(job()).unwrap();
+    failed.exit("x", ExitReason::StartTimeout);
+    apply(&mut declared, 1, Some(&job()));
+    declared.exit("x", ExitReason::Normal);
+    for mut solo in [failed, declared] {
+        assert_eq!(solo.terminate("x"), Terminated::Accepted);
+        assert!(solo.node.inspect().failed_children().is_empty());
+        pass_retention(&mut solo);
+        assert!(!solo.store.contains_key(&spec_key(&id("x"))));
+    }
+}
+
+#[test]
+fn list_without_a_set_spares_sets_and_on_demand_children_and_leaves_no_records() {
+    let mut solo = replica(0);
+    apply(&mut solo, 1, Some(&spec("x")));
+    solo.request(Request::Activate { id: id("called"), spec: Some(spec("called").into()) });
+    solo.input(Input::ChildSuspends { child: id("called"), run: solo.run_of("called") });
+    solo.leaves("called", b"1");
+    solo.request(Request::Activate { id: id("called"), spec: None });
+    let before = solo.store.clone();
+    solo.running("plain");
+    solo.keeps("plain", 1, b"7");
+    let ids = ["x", "called", "plain"].map(id).into();
+    solo.request(Request::List(ListRequest::Prune(Arc::default(), ids)));
+    solo.exit("plain", ExitReason::Normal);
+    assert!(wanted(&solo).is_some() && solo.node.inspect().wanted(&id("called")).is_some());
+    pass_retention(&mut solo);
+    assert!(solo.store.keys().eq(before.keys()), "{:?}", solo.store);
+}
+
+#[test]
+fn pause_or_resume_and_a_concurrent_update_both_take_effect() {
+    let (old, new) = (spec("x"), with_other_args(spec("x")));
+    let start = |mode| Request::Start { specs: vec![new.clone()], mode, all_or_nothing: false };
+    let declare = Request::List(ListRequest::Declare(Arc::default(), vec![new.clone().into()]));
+    for (update, expected) in [
+        (Request::Restart(id("x")), &old),
+        (start(StartMode::Replace), &new),
+        (start(StartMode::StartOrReplace), &new),
+        (declare, &new),
+    ] {
+        for (pauses, update_at) in [(true, 5), (true, 20), (false, 5), (false, 20)] {
+            let (mut left, mut right) = (replica(0), replica(update_at));
+            left.running("x");
+            if !pauses {
+                left.request(Request::Pause(id("x")));
+            }
+            replicate(&left, &mut right, "");
+            left.advance(Duration::from_secs(10));
+            left.request(if pauses { Request::Pause(id("x")) } else { Request::Resume(id("x")) });
+            right.request(update.clone());
+            for _ in 0..3 {
+                replicate(&right, &mut left, "");
+                replicate(&left, &mut right, "");
+            }
+            assert_eq!(left.store, right.store);
+            let is_paused = right.node.children.get(&id("x")).unwrap().suspension().is_some();
+            assert_eq!((is_paused, wanted(&right).as_ref()), (pauses, Some(expected)), "{update:?} at {update_at}");
+        }
+    }
+}

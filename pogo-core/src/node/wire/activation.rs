@@ -1,5 +1,7 @@
 //! The part of a spec record that says whether the child is idle or paused (R32).
 
+use std::num::NonZeroU64;
+
 use serde::{Deserialize, Serialize};
 
 use crate::id::StateSequence;
@@ -16,6 +18,7 @@ pub(in crate::node) enum Suspension {
 
 /// Whether a child is suspended, and with which state it continues.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(in crate::node) struct Activation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::node) suspension: Option<Suspension>,
@@ -23,10 +26,26 @@ pub(in crate::node) struct Activation {
     /// later than this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::node) state: Option<StateSequence>,
+    /// The hybrid clock time of the latest pause or resume, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) toggled_at: Option<NonZeroU64>,
+    /// Whether a call created the child. A list without a set does not prune such a child (R33).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::node) is_on_demand: bool,
 }
 
 impl Activation {
-    pub(in crate::node) const NONE: Self = Self { suspension: None, state: None };
+    pub(in crate::node) const NONE: Self = Self { suspension: None, state: None, toggled_at: None, is_on_demand: false };
+
+    /// Applies the pause or resume in `other`, if it is the later one and has the opposite effect.
+    pub(in crate::node) fn with_later_pause(self, other: Self) -> Self {
+        let [ours, theirs] = [self, other].map(|it| it.suspension == Some(Suspension::Paused));
+        if other.toggled_at > self.toggled_at && ours != theirs {
+            Self { state: self.state.max(other.state), ..other }
+        } else {
+            self
+        }
+    }
 
     pub(in crate::node) fn is_none(&self) -> bool {
         *self == Self::NONE

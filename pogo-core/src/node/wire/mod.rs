@@ -203,9 +203,6 @@ pub(super) struct CrashesRecord {
     /// The member names of those processes. Releases before 0.2.0 omit them.
     #[serde(default)]
     pub(super) names: Vec<(BootId, MemberName)>,
-    /// The member and the error of a failed run that ended the child (R4). Releases before 0.2.0 ignore it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) failure: Option<(MemberName, String)>,
 }
 
 /// The value of `member/<name>`.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Activation, Declaration, RecordError, from_json, to_json};
 use crate::{
-    id::Generation,
+    id::{Generation, MemberName},
     placement::rules::SoftRules,
     record::Version,
     spec::{ChildSpec, may_be_misread},
@@ -75,6 +75,9 @@ pub(in crate::node) struct SpecRecord {
     /// The list that declared the child. Earlier releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) declaration: Option<Arc<Declaration>>,
+    /// The member and the error of the run that ended the child (R4). Earlier releases ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) failure: Option<Arc<(MemberName, String)>>,
     /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -90,6 +93,7 @@ impl SpecRecord {
             prior_grace: None,
             activation: Activation::NONE,
             declaration: None,
+failure: None,
             spec,
         }
     }
@@ -103,11 +107,12 @@ impl SpecRecord {
             prior_grace,
             activation,
             ref declaration,
+ref failure,
             spec: _,
         } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
             && activation.is_none()
-            && declaration.is_none()
+            && declaration.is_none() && failure.is_none()
     }
 
     /// Returns whether encoding and decoding yields an equal record.
@@ -129,6 +134,7 @@ impl SpecRecord {
             prior_grace,
             activation,
             ref declaration,
+ref failure,
             ref spec,
         } = *self;
         let mut spec = Cow::Borrowed(&**spec);
@@ -141,7 +147,7 @@ impl SpecRecord {
                 over,
                 prior_grace,
                 activation,
-                declaration: declaration.clone(),
+                declaration: declaration.clone(), failure: failure.clone(),
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -194,6 +200,8 @@ struct Short<S> {
     activation: Activation,
     #[serde(skip_serializing_if = "Option::is_none")]
     declaration: Option<Arc<Declaration>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failure: Option<Arc<(MemberName, String)>>,
     spec: S,
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -209,6 +217,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             prior_grace,
             activation,
             declaration,
+failure,
             mut spec,
             balancing,
         } = value;
@@ -220,6 +229,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             prior_grace,
             activation,
             declaration,
+failure,
             spec: spec.into(),
         }
     }
@@ -290,7 +300,7 @@ mod tests {
                 restarts_asked,
                 over,
                 prior_grace: over.map(|_| Duration::from_secs(25)),
-                declaration: over.map(|_| Arc::default()),
+                declaration: over.map(|_| Arc::default()), failure: over.map(|_| Arc::new(("a".parse().unwrap(), "oops".to_owned()))),
                 activation: Activation {
                     state: over.map(|_| crate::id::StateSequence::new(3)),
                     ..Activation::NONE
@@ -369,6 +379,7 @@ mod tests {
                 prior_grace: None,
                 activation: Activation::NONE,
                 declaration: None,
+failure: None,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

@@ -20,7 +20,8 @@ pub struct ApplyOptions {
     pub set: Option<SetName>,
     /// The revision of the list. It requires `set`. Once a set has a revision, every list needs one.
     pub revision: Option<u64>,
-    /// Stops the set's children that are not listed. Without a set, this covers the whole scope.
+    /// Stops the set's children that are not listed. Without a set, this covers every child that is
+    /// in no set and was not created on demand.
     pub prune: bool,
     /// Returns the difference without changing anything.
     pub dry_run: bool,
