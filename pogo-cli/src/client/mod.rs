@@ -32,11 +32,11 @@ use pogo::{
 };
 use serde::Serialize;
 
+pub use self::apply::{ApplyArgs, DeployArgs};
 pub(crate) use self::connection::Connection;
 pub use self::jobs::TriggerArgs;
 pub use self::options::{
-    ApplyArgs, ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target,
-    When,
+    ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target, When,
 };
 use crate::text::{NameError, printable_json, printable_lines};
 
@@ -203,9 +203,8 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
         C::Children { local, specs: false, filter, target } => {
             children::list(&Client::of(&target)?, &children::query(&filter, local)).await
         }
-        C::Apply { apply, target } => {
-            apply::run(&Client::of(&target)?.wait_for_startup(), &apply).await
-        }
+        C::Apply { apply, target } => apply::run(&DeployArgs::new(apply, target)).await,
+        C::Deploy(args) => apply::run(&args).await,
         C::Logs { id, follow, lines, target } => {
             logs::show(&Client::of(&target)?, &id, lines, follow).await
         }

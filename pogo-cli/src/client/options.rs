@@ -3,7 +3,6 @@
 use std::{
     collections::BTreeMap,
     io::{self, Write as _},
-    num::NonZeroUsize,
     path::PathBuf,
     time::Duration,
 };
@@ -66,12 +65,14 @@ pub enum ClientCommand {
     ///
     /// Each file contains one or more specs. Directories are read recursively. Applying the same
     /// files again changes nothing. `pogo children --specs` exports the current specs.
+    #[command(name = "apply")]
+    Deploy(super::DeployArgs),
+    /// `pogo apply` with only its basic options. The command line is parsed as [`Self::Deploy`].
+    #[command(skip)]
     Apply {
         /// The spec files and how to apply them
-        #[command(flatten)]
-        apply: ApplyArgs,
+        apply: super::ApplyArgs,
         /// Connection and output options
-        #[command(flatten)]
         target: Target,
     },
     /// Stops children and removes them from the cluster
@@ -283,39 +284,6 @@ pub struct ChildFilter {
     /// Filter by label; repeat to require several labels
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
-}
-
-/// Options of `pogo apply`.
-#[derive(Debug, Clone, Args)]
-#[command(group = clap::ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
-pub struct ApplyArgs {
-    /// Spec files or directories; use - for standard input
-    #[arg(required = true, value_name = "FILE|DIR")]
-    pub paths: Vec<PathBuf>,
-    /// Stop every child in the cluster, or in the --set, that the files do not define
-    #[arg(long)]
-    pub prune: bool,
-    /// Print the planned changes, field by field, without applying them
-    #[arg(long)]
-    pub dry_run: bool,
-    /// Put the children into this set, and limit --prune to it
-    #[arg(long, value_name = "NAME", value_parser = option_name)]
-    pub set: Option<String>,
-    /// Replace N children at a time, and restore the previous specs if one fails
-    #[arg(long, value_name = "N", value_parser = batch_size)]
-    pub rolling: Option<NonZeroUsize>,
-    /// Wait up to this long for the children, or each batch of --rolling, to become healthy
-    /// [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = duration, num_args = 0..=1, default_missing_value = "5m")]
-    pub wait: Option<Duration>,
-    /// How long the children must stay healthy [default: 10s with --rolling, or longer to cover a
-    /// second health check; 2s with only --wait]
-    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "waiting")]
-    pub healthy_for: Option<Duration>,
-}
-
-fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
-    text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
 }
 
 /// Options of `pogo start`.

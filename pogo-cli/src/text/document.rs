@@ -110,10 +110,12 @@ impl Node {
         }
     }
 
-    /// Calls `edit` for each scalar at `path`, in which `*` matches any key or index.
+    /// Calls `edit` for each scalar at `path`, in which `*` matches any key or index. A final
+    /// `**` matches any number of them.
     pub(super) fn edit(&mut self, path: &[&str], edit: &impl Fn(&mut Value, Range<usize>)) {
         match (&mut self.content, path) {
-            (Content::Scalar(value, span), []) => edit(value, span.clone()),
+            (Content::Scalar(value, span), [] | ["**"]) => edit(value, span.clone()),
+            (_, ["**"]) => self.edit(&["*", "**"], edit),
             (Content::List(items), ["*", rest @ ..]) => {
                 for item in items {
                     item.edit(rest, edit);

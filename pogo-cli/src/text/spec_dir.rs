@@ -240,8 +240,19 @@ mod tests {
     }
 
     #[test]
-    fn arguments_of_other_kinds_have_the_types_of_yaml_1_2() {
-        let text = "id: a\nkind: k\nargs: {country: NO, y: on, zip: 01234, user: 1, b: true, c: ~}";
+    fn custom_kinds_keep_the_boolean_words_of_earlier_files() {
+        let text =
+            "id: a\nkind: k\nargs:\n  on: [yes, {b: Off}, 'no', !!str on, NO, y]\n  c: |-\n    no";
+        let expected = json!({"on": [true, {"b": false}, "no", "on", "NO", "y"], "c": "no"});
+        assert_eq!(last_args("a.yaml", text), expected);
+        assert_eq!(last_args("a.json", r#"{"id": "a", "kind": "k", "args": "no"}"#), "no");
+        assert_eq!(last_args("a.toml", "id = 'a'\nkind = 'k'\nargs = 'no'"), "no");
+    }
+
+    #[test]
+    fn untyped_arguments_of_built_in_kinds_have_the_types_of_yaml_1_2() {
+        let text =
+            "id: a\nkind: idle\nargs: {country: NO, y: on, zip: 01234, user: 1, b: true, c: ~}";
         let expected =
             json!({"country": "NO", "y": "on", "zip": "01234", "user": 1, "b": true, "c": null});
         assert_eq!(last_args("a.yaml", text), expected);

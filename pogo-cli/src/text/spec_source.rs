@@ -2,6 +2,7 @@
 
 use std::{
     cmp::Reverse,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,6 +18,7 @@ use super::{
 };
 use crate::kinds::{
     command::{Command, Program},
+    idle::Idle,
     service_monitor::{Service, ServiceMonitor},
 };
 
@@ -76,7 +78,15 @@ impl SpecSource {
                 COMMAND_STRINGS
             }
             ServiceMonitor::KIND => MONITOR_STRINGS,
-            _ => &[],
+            Idle::KIND => &[],
+            _ => {
+                node.edit(&["args", "**"], &|value, span| {
+                    if is_boolean_word(text, span) {
+                        read_as_boolean(value);
+                    }
+                });
+                &[]
+            }
         };
         for path in SPEC_STRINGS.iter().chain(argument_strings) {
             node.edit(path, &|value, span| {
@@ -143,6 +153,16 @@ impl SpecSource {
 
 fn kind(spec: &Node) -> &str {
     spec.get("kind").and_then(Node::as_str).unwrap_or_default().trim()
+}
+
+/// Returns whether `span` is an unquoted YAML word that the files for 0.1.0 use as a boolean.
+///
+/// The argument types of an application's kind are unknown here. Single letters and upper-case words
+/// are more often codes, such as `NO` for Norway, so they stay strings.
+fn is_boolean_word(text: &str, span: Range<usize>) -> bool {
+    let before = text.get(..span.start).unwrap_or_default().trim_end();
+    matches!(text.get(span), Some("yes" | "Yes" | "no" | "No" | "on" | "On" | "off" | "Off"))
+        && !["!!str", "|-", ">-"].iter().any(|marker| before.ends_with(marker))
 }
 
 /// Accepts the booleans of YAML 1.1 for a value that must be a boolean.

@@ -199,3 +199,15 @@ fn label_with_two_values_causes_a_warning() {
         }
     }
 }
+
+#[test]
+fn file_may_follow_wait() {
+    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    write(dir.path(), "a.yaml", "id: a\nkind: idle");
+    agent.done(&["apply", "--healthy-for", "1ms", "--wait", dir.path().to_str().unwrap()]);
+    assert_eq!(agent.children().len(), 1);
+    for options in [&[][..], &["--wait"], &["--wait", "1m"], &["--wait", "missing.yaml"]] {
+        let output = agent.command(&[&["apply", "--set", "s", "--prune"], options].concat());
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+    }
+}

@@ -390,3 +390,27 @@ fn dry_run_shows_fields_and_due_times_but_no_secrets() {
     assert!(cluster.expect(2, &export, &[]).contains("redacted"));
     assert_eq!(cluster.ids(), ["s"]);
 }
+
+#[test]
+fn failed_job_fails_every_wait_until_it_is_restarted_or_stopped() {
+    let cluster = Cluster::start(1);
+    let migration = job("temporary", "echo ran >>record; test -e fixed || { sleep 3; exit 3; }");
+    cluster.expect(1, &migration, &["--wait"]);
+    assert!(cluster.expect(1, &migration, &["--wait"]).contains("pogo restart"));
+    cluster.write("fixed", "");
+    for (command, runs) in [("restart", 2), ("stop", 3)] {
+        cluster.agents[0].done(&[command, "temporary"]);
+        cluster.expect(0, &migration, &["--wait"]);
+        assert_eq!(cluster.record().lines().count(), runs);
+    }
+}
+
+#[test]
+fn pruning_without_a_set_stops_only_the_surplus_replicas_of_a_set() {
+    let cluster = Cluster::start(1);
+    let idle = |id, replicas: u8| json!({"id": id, "kind": "idle", "replicas": replicas});
+    cluster.expect(0, &json!([idle("a", 2), idle("b", 1)]), &["--set", "shop"]);
+    cluster.expect(0, &idle("c", 1), &[]);
+    cluster.expect(0, &idle("a", 1), &["--prune"]);
+    assert_eq!(cluster.ids(), ["a-0", "b-0"]);
+}

@@ -1,6 +1,7 @@
 //! End-to-end tests of `pogo agent` and the client commands.
 
 mod apply;
+mod apply_compatibility;
 mod calls;
 mod client;
 #[cfg(unix)]

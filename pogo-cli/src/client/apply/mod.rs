@@ -3,6 +3,7 @@
 mod diff;
 mod journal;
 mod legacy;
+mod options;
 mod plan;
 mod prune;
 mod requests;
@@ -16,10 +17,11 @@ use std::{
     time::Duration,
 };
 
-use pogo::{ChildId, ChildInfo};
+use pogo::{ChildId, ChildInfo, Restart};
 
+pub use self::options::{ApplyArgs, DeployArgs};
 use self::{plan::Plan, requests::Cluster, watch::Watch};
-use super::{Answered, ApplyArgs, Client, ClientError};
+use super::{Answered, Client, ClientError};
 use crate::text::{SpecFiles, printable};
 
 /// Default of `--healthy-for` without `--rolling`. It catches a program that exits at start-up.
@@ -28,7 +30,8 @@ const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
 /// The listed children, by id.
 type Children = BTreeMap<ChildId, ChildInfo>;
 
-pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, ClientError> {
+pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
+    let client = &Client::of(&args.target)?.wait_for_startup();
     let files = read(args)?;
     let cluster = Cluster::connect(client, args.set.as_deref()).await?;
     if cluster.is_legacy && (args.set.is_some() || args.rolling.is_some() || args.wait.is_some()) {
@@ -41,32 +44,50 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, C
     let before = cluster.children().await?;
     let unrunnable = cluster.check(&files.specs).await?;
     let specs: Vec<_> = files.specs.iter().collect();
-    let report = cluster.apply(&specs, args.dry_run || args.rolling.is_some()).await?;
+    let report = cluster.apply(&specs, args.apply.dry_run || args.rolling.is_some()).await?;
     let mut plan = Plan::new(&report, &files, unrunnable);
     for warning in &plan.warnings {
         note(format_args!("warning: {} cannot run: {}", warning.id, warning.reason));
     }
-    if args.dry_run {
+    let mut finished = report.finished.clone();
+    finished.retain(|id| plan.changed.binary_search(id).is_err());
+    if !finished.is_empty() {
+        note(format_args!(
+            "already ran with this spec: {}; `pogo restart ID` runs a job again",
+            names(&finished)
+        ));
+    }
+    if args.apply.dry_run {
         plan.preview(&report.previous, &files);
     } else if let Some(batch_size) = args.rolling {
         rolling::deploy(&cluster, args, batch_size, (&files, &report), &mut plan).await?;
-    } else if let Some(timeout) = args.wait.filter(|_| plan.is_success()) {
-        let mut watch = Watch::new(timeout, args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
+    } else if args.wait.is_some() && plan.is_success() {
+        let mut watch = Watch::new(args.timeout(), args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
         watch.add(files.sources.keys());
+        if args.healthy_for.is_none() {
+            let jobs = files.specs.iter().filter(|spec| spec.restart == Restart::Temporary);
+            watch.add_jobs(jobs.map(|spec| &spec.id));
+        }
         plan.failed = watch.until_healthy(&cluster).await?;
     }
     // Print the changes that were made, even if the agent fails during pruning.
-    let pruned = prune::run(&cluster, &files, &before, args.prune, &mut plan).await;
+    let pruned = prune::run(&cluster, &files, &before, args.apply.prune, &mut plan).await;
     client.show(&plan, Plan::to_text)?;
     pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
 }
 
 /// Reads the files, and rejects input that would destroy children or their secrets.
-fn read(args: &ApplyArgs) -> Result<SpecFiles, ClientError> {
-    let files = SpecFiles::read(&args.paths)
-        .map_err(|(path, reason)| ClientError::File { path, reason })?;
+fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
+    let paths = args.paths();
+    if paths.is_empty() {
+        return Err(ClientError::Usage(
+            "name a spec file or directory, or - for standard input".to_owned(),
+        ));
+    }
+    let files =
+        SpecFiles::read(&paths).map_err(|(path, reason)| ClientError::File { path, reason })?;
     for path in &files.empty {
-        if args.prune {
+        if args.apply.prune {
             let reason = "no specs found, so --prune could stop children by mistake; nothing was \
                           changed. Restore or remove this path, or use `pogo stop`";
             return Err(ClientError::File { path: path.clone(), reason: reason.to_owned() });

@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 
 use pogo::{ChildId, ChildInfo};
 
-use super::{Children, names, note, plan::Plan, requests::Cluster};
+use super::{
+    Children, names, note,
+    plan::Plan,
+    requests::{Cluster, Report},
+};
 use crate::{
     client::ClientError,
     text::{REPLICA_OF, SpecFiles},
 };
 
-/// Stops the surplus replicas or, if `all` is set, every child that is not in the files.
+/// Stops the surplus replicas and, if `all` is set, prunes the other children that are not in the files.
 pub(super) async fn run(
     cluster: &Cluster<'_>,
     files: &SpecFiles,
@@ -22,24 +26,26 @@ pub(super) async fn run(
     let is_safe = plan.is_success() && plan.warnings.is_empty();
     let dry_run = plan.dry_run || !is_safe;
     let keep: Vec<_> = files.sources.keys().collect();
-    let report = if all {
-        cluster.prune(&keep, dry_run).await?
-    } else {
-        let others = || before.values().filter(|child| !files.sources.contains_key(&child.id));
-        if is_safe {
-            warn_of_leftovers(others(), files);
-        }
-        let surplus = others().filter(|child| {
-            child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
-        });
-        let mut surplus: Vec<_> = surplus.map(|child| child.id.clone()).collect();
-        if cluster.set.is_some() && !surplus.is_empty() {
-            let in_set: BTreeSet<_> =
-                cluster.prune(&keep, true).await?.stopped.into_iter().collect();
-            surplus.retain(|id| in_set.contains(id));
-        }
-        cluster.stop(surplus, dry_run).await?
-    };
+    let others = || before.values().filter(|child| !files.sources.contains_key(&child.id));
+    let surplus = others().filter(|child| {
+        child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
+    });
+    let mut surplus: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
+    let mut report = if all { cluster.prune(&keep, dry_run).await? } else { Report::default() };
+    // Pruning without a set spares the surplus replicas that are in one.
+    for id in report.stopped.iter().chain(report.failed.iter().map(|it| &it.id)) {
+        surplus.remove(id);
+    }
+    if cluster.set.is_some() && !surplus.is_empty() {
+        let in_set = cluster.prune(&keep, true).await?.stopped;
+        surplus = in_set.into_iter().filter(|id| surplus.contains(id)).collect();
+    }
+    let replicas = cluster.stop(surplus.into_iter().collect(), dry_run).await?;
+    report.stopped.extend(replicas.stopped);
+    report.failed.extend(replicas.failed);
+    if is_safe && !all {
+        warn_of_leftovers(others(), files);
+    }
     if is_safe {
         plan.stopped = report.stopped;
         plan.record_failures(report.failed);

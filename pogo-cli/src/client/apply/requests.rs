@@ -126,7 +126,7 @@ impl<'a> Cluster<'a> {
         Ok(all)
     }
 
-    /// Stops the children of the set or cluster, except for those in the sorted list `keep`.
+    /// Stops the children of the set, or of no set, except for those in the sorted list `keep`.
     pub(super) async fn prune(
         &self,
         keep: &[&ChildId],

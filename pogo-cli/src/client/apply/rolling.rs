@@ -23,7 +23,7 @@ use super::{
     watch::{FailedChild, Watch, is_healthy, is_suspended},
 };
 use crate::{
-    client::{ApplyArgs, ClientError, is_unknown_outcome},
+    client::{ClientError, DeployArgs, is_unknown_outcome},
     kinds::command::{Command, Program},
     text::SpecFiles,
 };
@@ -32,13 +32,11 @@ use crate::{
 const HEALTHY_FOR: Duration = Duration::from_secs(10);
 /// The time allowed for the result of a health check to reach the connected agent.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
-/// Default of `--wait`.
-const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Applies the changes that the dry run `preview` found, and records the result in `plan`.
 pub(super) async fn deploy(
     cluster: &Cluster<'_>,
-    args: &ApplyArgs,
+    args: &DeployArgs,
     batch_size: NonZeroUsize,
     (files, preview): (&SpecFiles, &Report),
     plan: &mut Plan,
@@ -61,7 +59,7 @@ pub(super) async fn deploy(
         journal: Journal::open(&specs, &cluster.members),
         specs,
         batch_size: batch_size.get(),
-        watch: Watch::new(args.wait.unwrap_or(TIMEOUT), healthy_for),
+        watch: Watch::new(args.timeout(), healthy_for),
         plan,
     };
     let result = deploy.run(preview).await;
@@ -108,7 +106,7 @@ impl Deploy<'_> {
             Some(FailedChild { id, .. }) if !self.journal.entries.contains_key(id) => {
                 note(format_args!(
                     "nothing was changed, because {id} already has the spec in the files and is failing: \
-                     apply a spec that works, pause it, or leave its file out"
+                     apply a spec that works, restart or pause it, or leave its file out"
                 ));
                 return Ok(());
             }

@@ -60,6 +60,12 @@ impl Watch {
         self.children.extend(ids.into_iter().map(|id| (id.clone(), Tracker::default())));
     }
 
+    /// Adds children that pass only when they complete.
+    pub(super) fn add_jobs<'a>(&mut self, ids: impl IntoIterator<Item = &'a ChildId>) {
+        let job = || Tracker { must_complete: true, ..Tracker::default() };
+        self.children.extend(ids.into_iter().map(|id| (id.clone(), job())));
+    }
+
     pub(super) fn retain(&mut self, keep: impl Fn(&ChildId) -> bool) {
         self.children.retain(|id, _| keep(id));
     }
@@ -173,6 +179,7 @@ struct Tracker {
     /// The member and restart count of the last instance seen with the current spec.
     instance: Option<(MemberName, u32)>,
     healthy_since: Option<Instant>,
+    must_complete: bool,
     has_completed: bool,
 }
 
@@ -202,13 +209,20 @@ impl Tracker {
                 child.unhealthy.clone().unwrap_or_else(|| display::status(&child.status)),
             );
         }
+        if self.must_complete {
+            return Condition::Waiting("the job has not finished yet".to_owned());
+        }
         Condition::Healthy(
             now - *self.healthy_since.insert(before.and(healthy_since).unwrap_or(now)),
         )
     }
 
     fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
-        *self = Self { has_completed: ending == Some(Ending::Completed), ..Self::default() };
+        *self = Self {
+            has_completed: ending == Some(Ending::Completed),
+            must_complete: self.must_complete,
+            ..Self::default()
+        };
         match ending {
             Some(Ending::Completed) => Condition::Exempt,
             Some(Ending::Failed { reason }) => Condition::Failed(reason),

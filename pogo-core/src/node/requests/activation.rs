@@ -114,7 +114,10 @@ impl Node {
         } else {
             (suspension, next)
         };
-        SpecRecord { activation: Activation { suspension, state, toggled_at, is_on_demand }, ..record }
+        SpecRecord {
+            activation: Activation { suspension, state, toggled_at, is_on_demand },
+            ..record
+        }
     }
 
     /// Combines a pause or resume with a concurrent replacement or restart, so that both take effect.

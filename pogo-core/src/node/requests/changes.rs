@@ -212,7 +212,12 @@ impl Node {
                 None => finish(Ok(Started::NotWanted)),
             },
             // The store is authoritative, and the local copy may be stale.
-            _ if known && must_read && (same || matches!(mode, StartMode::Start | StartMode::OnDemand)) => Next::Read,
+            _ if known
+                && must_read
+                && (same || matches!(mode, StartMode::Start | StartMode::OnDemand)) =>
+            {
+                Next::Read
+            }
             _ if same && is_lost => write(),
             _ if same => match info() {
                 Some(info) => finish(Ok(Started::AlreadyPresent(info))),
@@ -267,7 +272,8 @@ impl Node {
             over: known.map(|it| it.version),
             prior_grace: self.prior_grace(child, Some(&spec)),
             activation: Activation::NONE,
-            declaration: None, failure: None,
+            declaration: None,
+            failure: None,
             spec,
         });
         let value = value.map(|it| self.with_declaration(child, self.with_activation(child, it)));

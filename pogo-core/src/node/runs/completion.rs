@@ -26,9 +26,14 @@ impl Node {
             .local()
             .and_then(|local| local.extras().failure.as_deref())
             .or_else(|| is_interrupted.then_some("it was stopped before it finished"))
-            .zip(self.session.me.as_ref()).map(|(text, me)| Arc::new((me.name.clone(), text.chars().take(FAILURE_CHARS).collect::<String>())));
+            .zip(self.session.me.as_ref())
+            .map(|(text, me)| {
+                Arc::new((me.name.clone(), text.chars().take(FAILURE_CHARS).collect::<String>()))
+            });
         // A 0.1.0 member finds the error only in a report that has the record's version.
-        let changed = desired.value().filter(|it| it.failure != failure && self.members.all_support(Feature::Sets));
+        let changed = desired
+            .value()
+            .filter(|it| it.failure != failure && self.members.all_support(Feature::Sets));
         let with_failure = changed.and_then(|value| {
             let bytes = SpecRecord { failure, ..value }.write(Encoding::Short).ok()?;
             let ran = desired.version;

@@ -179,14 +179,19 @@ impl Node {
         let has_marker = child.desired().is_some_and(|it| it.spent_by() == Some(self.boot));
         let is_it = |local: &&mut Local| {
             // Storing a failure raises the hash of the version (R4).
-            let has_ended = former.stage == Stage::Done && local.version.pinned() == former.version.pinned();
-            (local.version == former.version || has_ended) && (has_marker || !local.is_reserving_start())
+            let has_ended =
+                former.stage == Stage::Done && local.version.pinned() == former.version.pinned();
+            (local.version == former.version || has_ended)
+                && (has_marker || !local.is_reserving_start())
         };
         let Some(local) = child.local_mut().filter(is_it) else { return };
         (local.version, local.spec) = (version, spec);
         let is_reserving = local.is_reserving_start();
         self.publisher.report_changed(id);
-        if is_reserving && former.stage != Stage::Done && let Some(record) = self.known_record(id) {
+        if is_reserving
+            && former.stage != Stage::Done
+            && let Some(record) = self.known_record(id)
+        {
             let put = Put { key: spec_key(id), record, expect: Expect::Newer };
             return self.outbox.put(put, Purpose::Spent(id.clone()));
         }

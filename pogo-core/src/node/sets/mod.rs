@@ -102,7 +102,11 @@ impl Node {
     pub(super) fn is_prunable(&self, child: &Child, list: &Declaration) -> bool {
         let declaration = child.desired().and_then(Desired::declaration);
         declaration.map_or_else(
-            || list.set.is_none() && self.present(child).is_some() && !child.activation().is_on_demand,
+            || {
+                list.set.is_none()
+                    && self.present(child).is_some()
+                    && !child.activation().is_on_demand
+            },
             |it| it.set == list.set,
         )
     }

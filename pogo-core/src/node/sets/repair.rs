@@ -88,7 +88,8 @@ fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> 
     let (over, declaration) = (Some(incoming.version), Some(Arc::new(declaration)));
     let mut value = SpecRecord { over, declaration, ..known.value()? };
     if value.spec.restart != Restart::Temporary {
-        value.activation = value.activation.with_later_pause(incoming.activation().unwrap_or_default());
+        value.activation =
+            value.activation.with_later_pause(incoming.activation().unwrap_or_default());
     }
     let bytes = value.write(Encoding::Short).ok()?;
     let author = BootId::from_random(incoming.version.author.bits().checked_add(1)?);

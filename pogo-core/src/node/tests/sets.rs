@@ -249,7 +249,10 @@ fn failure_of_a_job_is_kept_until_the_job_runs_again() {
         assert_eq!(late.node.inspect().ending(&id("x")), Some(Ending::Failed { reason }));
         solo.request(Request::Restart(id("x")));
         solo.exit("x", ExitReason::Normal);
-        assert_eq!((solo.started.len(), solo.node.inspect().ending(&id("x"))), (2, Some(Ending::Completed)));
+        assert_eq!(
+            (solo.started.len(), solo.node.inspect().ending(&id("x"))),
+            (2, Some(Ending::Completed))
+        );
     }
 }
 
@@ -322,7 +325,11 @@ fn pause_or_resume_and_a_concurrent_update_both_take_effect() {
             }
             assert_eq!(left.store, right.store);
             let is_paused = right.node.children.get(&id("x")).unwrap().suspension().is_some();
-            assert_eq!((is_paused, wanted(&right).as_ref()), (pauses, Some(expected)), "{update:?} at {update_at}");
+            assert_eq!(
+                (is_paused, wanted(&right).as_ref()),
+                (pauses, Some(expected)),
+                "{update:?} at {update_at}"
+            );
         }
     }
 }

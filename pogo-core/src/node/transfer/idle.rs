@@ -46,7 +46,11 @@ impl Node {
     }
 
     fn mark_idle(&mut self, id: &ChildId, current: &Desired, state: Option<StateSequence>) {
-        let activation = Activation { suspension: Some(Suspension::Idle), state, ..current.activation().unwrap_or_default() };
+        let activation = Activation {
+            suspension: Some(Suspension::Idle),
+            state,
+            ..current.activation().unwrap_or_default()
+        };
         let value =
             current.value().map(|it| SpecRecord { activation, ..it }.write(Encoding::Short));
         let Some(Ok(bytes)) = value else { return self.bug("cannot serialize a stored spec") };

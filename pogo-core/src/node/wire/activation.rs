@@ -35,7 +35,8 @@ pub(in crate::node) struct Activation {
 }
 
 impl Activation {
-    pub(in crate::node) const NONE: Self = Self { suspension: None, state: None, toggled_at: None, is_on_demand: false };
+    pub(in crate::node) const NONE: Self =
+        Self { suspension: None, state: None, toggled_at: None, is_on_demand: false };
 
     /// Applies the pause or resume in `other`, if it is the later one and has the opposite effect.
     pub(in crate::node) fn with_later_pause(self, other: Self) -> Self {

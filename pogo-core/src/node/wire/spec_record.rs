@@ -93,7 +93,7 @@ impl SpecRecord {
             prior_grace: None,
             activation: Activation::NONE,
             declaration: None,
-failure: None,
+            failure: None,
             spec,
         }
     }
@@ -107,12 +107,13 @@ failure: None,
             prior_grace,
             activation,
             ref declaration,
-ref failure,
+            ref failure,
             spec: _,
         } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
             && activation.is_none()
-            && declaration.is_none() && failure.is_none()
+            && declaration.is_none()
+            && failure.is_none()
     }
 
     /// Returns whether encoding and decoding yields an equal record.
@@ -134,7 +135,7 @@ ref failure,
             prior_grace,
             activation,
             ref declaration,
-ref failure,
+            ref failure,
             ref spec,
         } = *self;
         let mut spec = Cow::Borrowed(&**spec);
@@ -147,7 +148,8 @@ ref failure,
                 over,
                 prior_grace,
                 activation,
-                declaration: declaration.clone(), failure: failure.clone(),
+                declaration: declaration.clone(),
+                failure: failure.clone(),
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -217,7 +219,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             prior_grace,
             activation,
             declaration,
-failure,
+            failure,
             mut spec,
             balancing,
         } = value;
@@ -229,7 +231,7 @@ failure,
             prior_grace,
             activation,
             declaration,
-failure,
+            failure,
             spec: spec.into(),
         }
     }
@@ -300,7 +302,8 @@ mod tests {
                 restarts_asked,
                 over,
                 prior_grace: over.map(|_| Duration::from_secs(25)),
-                declaration: over.map(|_| Arc::default()), failure: over.map(|_| Arc::new(("a".parse().unwrap(), "oops".to_owned()))),
+                declaration: over.map(|_| Arc::default()),
+                failure: over.map(|_| Arc::new(("a".parse().unwrap(), "oops".to_owned()))),
                 activation: Activation {
                     state: over.map(|_| crate::id::StateSequence::new(3)),
                     ..Activation::NONE
@@ -379,7 +382,7 @@ mod tests {
                 prior_grace: None,
                 activation: Activation::NONE,
                 declaration: None,
-failure: None,
+                failure: None,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

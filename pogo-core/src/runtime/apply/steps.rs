@@ -76,7 +76,10 @@ fn backend_error(error: SnapshotError) -> ApplyError {
 
 impl Apply<'_> {
     /// Compares the specs with the cluster, and validates those that differ.
-#[expect(clippy::redundant_closure_for_method_calls, reason = "a path is not generic over the lifetime")]
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
     async fn plan(&self, specs: Vec<ChildSpec>) -> Result<Vec<Step>, ApplyError> {
         let supervisor = &self.supervisor;
         let connected = supervisor.retrying(|| async {

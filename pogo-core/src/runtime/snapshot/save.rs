@@ -39,7 +39,10 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
         let capabilities = self.retrying(|| self.check_synced()).await?;
-#[expect(clippy::redundant_closure_for_method_calls, reason = "a path is not generic over the lifetime")]
+        #[expect(
+            clippy::redundant_closure_for_method_calls,
+            reason = "a path is not generic over the lifetime"
+        )]
         let sets = self.read(|node| node.set_records()).await?;
         let (mut listed, running, names) = self
             .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))

@@ -1,0 +1,93 @@
+//! Command-line options of `pogo apply`.
+
+use std::{
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{ArgGroup, Args};
+
+use crate::{
+    client::Target,
+    text::{duration, option_name},
+};
+
+/// Default of `--wait`.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The basic options of `pogo apply`.
+#[derive(Debug, Clone, Args)]
+pub struct ApplyArgs {
+    /// Spec files or directories; use - for standard input
+    #[arg(required = true, value_name = "FILE|DIR")]
+    pub paths: Vec<PathBuf>,
+    /// Stop the children that the files do not define, except on-demand children and those of other sets
+    #[arg(long)]
+    pub prune: bool,
+    /// Print the planned changes, field by field, without applying them
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// All options of `pogo apply`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("waiting").args(["rolling", "wait"]).multiple(true))]
+#[command(mut_arg("paths", |arg| arg.required(false).required_unless_present("wait")))]
+pub struct DeployArgs {
+    #[command(flatten)]
+    pub(super) apply: ApplyArgs,
+    /// Put the children into this set, and limit --prune to it
+    #[arg(long, value_name = "NAME", value_parser = option_name)]
+    pub(super) set: Option<String>,
+    /// Replace N children at a time, and restore the previous specs if one fails
+    #[arg(long, value_name = "N", value_parser = batch_size)]
+    pub(super) rolling: Option<NonZeroUsize>,
+    /// Wait up to this long for the children, or each batch of --rolling, to become healthy
+    /// [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = wait, num_args = 0..=1, default_missing_value = "5m")]
+    pub(super) wait: Option<Wait>,
+    /// How long the children must stay healthy [default: 10s with --rolling, or longer to cover a
+    /// second health check; with only --wait, 2s or until a temporary job finishes]
+    #[arg(long, value_name = "DURATION", value_parser = duration, requires = "waiting")]
+    pub(super) healthy_for: Option<Duration>,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+/// The argument after `--wait`. The duration is optional, so it may be a spec file instead.
+#[derive(Debug, Clone)]
+pub(super) enum Wait {
+    Timeout(Duration),
+    Path(PathBuf),
+}
+
+impl DeployArgs {
+    pub(in crate::client) const fn new(apply: ApplyArgs, target: Target) -> Self {
+        Self { apply, set: None, rolling: None, wait: None, healthy_for: None, target }
+    }
+
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        let mut paths = self.apply.paths.clone();
+        if let Some(Wait::Path(path)) = &self.wait {
+            paths.insert(0, path.clone());
+        }
+        paths
+    }
+
+    pub(super) const fn timeout(&self) -> Duration {
+        if let Some(Wait::Timeout(timeout)) = self.wait { timeout } else { TIMEOUT }
+    }
+}
+
+fn wait(text: &str) -> Result<Wait, String> {
+    match duration(text) {
+        Ok(timeout) => Ok(Wait::Timeout(timeout)),
+        Err(_) if text == "-" || Path::new(text).exists() => Ok(Wait::Path(text.into())),
+        Err(error) => Err(format!("there is no such file, and {error}")),
+    }
+}
+
+fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
+}
