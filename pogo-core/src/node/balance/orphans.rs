@@ -53,9 +53,10 @@ impl Node {
         self.begin_release(id, to, state);
     }
 
+    /// A suspended child counts too, because the recipient of its release may already see it woken (R32).
     fn is_balanced_quorum_child(&self, child: &Child) -> bool {
         let mode = || child.wanted().map(|(spec, _)| self.exclusivity_of(spec));
-        self.balancer.balances(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
+        self.balancer.policy.applies_to(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
     }
 
     /// Returns whether a quorum orphan must wait until all views are equal.

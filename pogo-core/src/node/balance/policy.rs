@@ -43,9 +43,12 @@ impl Policy {
     }
 
     pub(super) fn balances(&self, child: &Child) -> bool {
-        !self.is_suspended
-            && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
-            && child.suspension().is_none()
+        self.applies_to(child) && child.suspension().is_none()
+    }
+
+    /// Returns whether the child is balanced whenever it is neither idle nor paused.
+    pub(super) fn applies_to(&self, child: &Child) -> bool {
+        !self.is_suspended && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
     }
 }
 

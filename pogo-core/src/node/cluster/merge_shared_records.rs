@@ -221,7 +221,9 @@ impl Node {
                 // A restored backup may have an older version of the record.
                 self.restore_spec(&id);
             }
-            for key in [state_key(&id), crashes_key(&id)] {
+            let is_restored = gone.rolled_back() && self.restore_suspended_state(&id);
+            let state = (!is_restored).then(|| state_key(&id));
+            for key in state.into_iter().chain([crashes_key(&id)]) {
                 if gone.shared(&key) {
                     self.drop_shared(&key);
                 }

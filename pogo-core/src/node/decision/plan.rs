@@ -88,7 +88,7 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
     if let Some(suspension) = child.suspension() {
         return child
             .local()
-            .map_or(Step::Nothing, |local| plan_suspended(local, suspension, context));
+            .map_or(Step::Nothing, |local| plan_suspended(child, local, suspension, context));
     }
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
@@ -111,9 +111,14 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
 }
 
 /// Plans for a local instance of an idle or paused child. Unlike a termination, this keeps its state (R32).
-fn plan_suspended(local: &Local, suspension: Suspension, context: &PlanContext<'_>) -> Step {
+fn plan_suspended(child: &Child, local: &Local, suspension: Suspension, context: &PlanContext<'_>) -> Step {
     if matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. }) {
         Step::Stop(StopCause::Suspended(suspension))
+    } else if let Phase::Released { to, until, lineage: Some(_) } = local.phase
+        && context.leaving == Leaving::No
+    {
+        // A resume can reach the recipient before the state. The release tells it to read that state.
+        plan_released(child, to, until, context)
     } else {
         plan_unwanted(local, context)
     }

@@ -45,6 +45,20 @@ fn holder_offers_the_children_above_its_weighted_share() {
 }
 
 #[test]
+fn idle_and_paused_children_add_no_load() {
+    let mut solo = bounded();
+    for child in ["idle", "paused", "x"] {
+        solo.running(child);
+    }
+    solo.input(Input::ChildSuspends { child: id("idle"), run: solo.run_of("idle") });
+    solo.request(Request::Pause(id("paused")));
+    solo.leaves("idle", b"1");
+    solo.leaves("paused", b"1");
+    let reasons = solo.placement_reasons("x");
+    assert!(reasons.contains("a has a load of 1,"), "{reasons}");
+}
+
+#[test]
 fn forwarded_child_starts_on_its_hash_owner_if_it_is_not_taken() {
     let mut solo = bounded();
     solo.running("first");

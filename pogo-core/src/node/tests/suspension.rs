@@ -189,6 +189,71 @@ fn temporary_child_and_mixed_cluster_refuse_a_pause() {
     }
 }
 
+/// Rolls the store back to `backup`.
+fn roll_back(solo: &mut TestNode, backup: &BTreeMap<Key, Record>) {
+    solo.store.clone_from(backup);
+    solo.event(membership::Event::Reset { rolled_back: true });
+    solo.event(membership::Event::MemberUp(info("a", MemberStatus::Active)));
+    solo.event(membership::Event::Shared(backup.clone().into_iter().collect()));
+    solo.event(membership::Event::Synced);
+}
+
+#[test]
+fn suspended_state_is_written_back_after_every_wipe_and_rollback() {
+    let suspensions: [fn(&mut TestNode); 2] = [time_out, |solo| _ = solo.request(Request::Pause(id("x")))];
+    for suspend in suspensions {
+        let mut solo = TestNode::new();
+        solo.running("x");
+        let mut backup = BTreeMap::new();
+        for state in [b"1", b"2"] {
+            suspend(&mut solo);
+            solo.leaves("x", state);
+            let before = solo.store.clone();
+            for _ in 0..2 {
+                roll_back(&mut solo, &backup);
+                assert_eq!(solo.store, before);
+            }
+            solo.request(Request::Resume(id("x")));
+            assert_eq!(inherited(&solo), Some(&state[..]));
+            solo.ready("x");
+            backup = before;
+        }
+    }
+}
+
+#[test]
+fn last_holder_restores_a_checkpoint_that_it_only_read() {
+    let (mut author, mut reader) = (replicas().0, TestNode::new());
+    author.store.get_mut(&Key::new(STATE)).unwrap().stamp.version.author = boot("b");
+    deliver(&author, &mut reader, SPEC);
+    deliver(&author, &mut reader, STATE);
+    wake(&mut reader);
+    time_out(&mut reader);
+    reader.exit("x", ExitReason::Normal);
+    let before = reader.store.clone();
+    for _ in 0..2 {
+        roll_back(&mut reader, &BTreeMap::new());
+        assert_eq!(reader.store, before);
+    }
+}
+
+#[test]
+fn pause_announces_the_state_to_the_owner_without_delaying_a_drain() {
+    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    solo.running("x");
+    go_idle(&mut solo, b"1");
+    solo.running(&child);
+    solo.join("b");
+    solo.upgrade("b");
+    solo.request(Request::Pause(id(&child)));
+    solo.leaves(&child, b"1");
+    assert!(matches!(solo.published(&child), Some(ReportPhase::Released { lineage: Some(_), .. })));
+    assert_eq!(solo.status(&child), Some(Status::Paused));
+    solo.drain_me();
+    let Some((_, Reply::Drained(drained))) = solo.replies.pop() else { panic!("still draining") };
+    assert_eq!([drained.moved, drained.stopped, drained.left_behind].concat(), []);
+}
+
 #[test]
 fn draining_member_still_wakes_children() {
     let (mut solo, _) = replicas();

@@ -53,6 +53,9 @@ impl Node {
         // A terminated child has no successor to inherit the state.
         let state = state.filter(|_| child.wanted().is_some());
         let Some(state) = state else {
+            if then == AfterExport::Idle || child.suspension().is_some() {
+                child.retain_inherited_checkpoint();
+            }
             // Announce the state that no attempt consumed, even if it is missing, so that the
             // successor accepts nothing older.
             let unused = child.unused_state();

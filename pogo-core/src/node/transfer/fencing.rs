@@ -96,8 +96,9 @@ impl Node {
         }
         let is_own = stamp.version.author == self.boot;
         let checkpoint = value.filter(|it| it.is_kept);
-        let replaced =
-            child.detail_mut().state.replace_own_checkpoint(created, checkpoint.filter(|_| is_own));
+        // A paused child has no instance that could restore its handover (R15).
+        let copy = value.filter(|it| is_own && (it.is_kept || child.suspension().is_some()));
+        let replaced = child.detail_mut().state.replace_own_checkpoint(created, copy);
         if is_own || checkpoint.is_some() {
             return;
         }
@@ -106,7 +107,7 @@ impl Node {
             if value.is_none() {
                 self.rewrite_checkpoint(id);
             }
-        } else if let Some(replaced) = replaced.filter(|it| it.kind == kind)
+        } else if let Some(replaced) = replaced.filter(|it| it.is_kept && it.kind == kind)
             && let Ok(bytes) = (StateRecord { absorb_by: None, ..replaced }).pack()
         {
             let version = Version::of(stamp.version.hlc.saturating_add(1), self.boot, Some(&bytes));

@@ -15,7 +15,7 @@
 use crate::{
     id::{BootId, StateSequence},
     node::wire::StateRecord,
-    record::Stamp,
+    record::{Record, Stamp, Version},
 };
 
 /// Metadata of the record `state/<id>`. Only the member that starts the child needs the value.
@@ -31,8 +31,8 @@ pub(in crate::node) struct StoredState {
     is_checkpoint: bool,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
-    /// The record's value, if it is a checkpoint that this member may have to write again, and
-    /// the clock value at which its child was created.
+    /// The record's value, if it is a checkpoint or a paused child's state that this member may have to
+    /// write again, and the clock value at which its child was created.
     own_checkpoint: Option<Box<(StateRecord, u64)>>,
 }
 
@@ -133,6 +133,14 @@ impl StoredState {
         let copy = value.map(|it| Box::new((it.clone(), created)));
         let (previous, of_child) = *std::mem::replace(&mut self.own_checkpoint, copy)?;
         (of_child == created).then_some(previous)
+    }
+
+    /// Returns the current record, if this member has a copy of it for the child created at `created`.
+    pub(super) fn copy(&self, created: u64) -> Option<Record> {
+        let (value, _) = self.own_checkpoint.as_deref().filter(|(_, it)| *it == created)?;
+        let (stamp, bytes) = (self.stamp()?, value.pack().ok()?);
+        let is_current = stamp.version == Version::of(stamp.version.hlc, stamp.version.author, Some(&bytes));
+        (is_current && self.usage == Usage::Unused).then_some(Record { stamp, value: Some(bytes) })
     }
 
     /// Accepts an older stamp from a restored store, without making its state available.
