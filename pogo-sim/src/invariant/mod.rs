@@ -233,6 +233,14 @@ impl Laws {
         Self::of(laws)
     }
 
+    /// Removes all invariants except those with these ids.
+    #[cfg(test)]
+    pub(crate) fn retain(&mut self, ids: &[&str]) {
+        self.all.retain(|law| ids.contains(&law.name().split(' ').next().unwrap()));
+        assert_eq!(self.all.len(), ids.len());
+        *self = Self::of(std::mem::take(&mut self.all));
+    }
+
     fn of(laws: Vec<Box<dyn Law>>) -> Self {
         let counting = laws.iter().enumerate().filter(|(_, law)| law.counts_inputs());
         let counting = counting.map(|(at, _)| at).collect();

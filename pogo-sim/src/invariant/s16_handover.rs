@@ -183,6 +183,8 @@ impl HandedOver {
         history.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
         history.owed = None;
         let told = ended.stopping.unwrap_or_default();
+        // The state of an idle child is stored as a checkpoint (R32).
+        history.has_checkpoints |= told == "idle";
         // The state of a superseded instance goes to the survivor, not to a new instance (S20).
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
         // If the child uses checkpoints, a new instance may inherit that state too, but need not.
@@ -196,7 +198,7 @@ impl HandedOver {
         history.states.push(State { number, at: now, by, began, used: None, is_lost });
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
-        let goes_on = matches!(told, "moving" | "replaced" | "restarted")
+        let goes_on = matches!(told, "moving" | "replaced" | "restarted" | "idle" | "paused")
             || (outlives && matches!(told, "supervisor stopped" | "draining"));
         if goes_on && !is_lost {
             history.owed = Some((number, now, ended.boot));

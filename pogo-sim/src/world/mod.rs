@@ -25,6 +25,8 @@ mod plan_execution;
 mod real_children;
 mod stalls;
 mod store;
+#[cfg(test)]
+mod suspension_tests;
 mod unfit_members;
 
 use std::{

@@ -111,7 +111,12 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
 }
 
 /// Plans for a local instance of an idle or paused child. Unlike a termination, this keeps its state (R32).
-fn plan_suspended(child: &Child, local: &Local, suspension: Suspension, context: &PlanContext<'_>) -> Step {
+fn plan_suspended(
+    child: &Child,
+    local: &Local,
+    suspension: Suspension,
+    context: &PlanContext<'_>,
+) -> Step {
     if matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. }) {
         Step::Stop(StopCause::Suspended(suspension))
     } else if let Phase::Released { to, until, lineage: Some(_) } = local.phase

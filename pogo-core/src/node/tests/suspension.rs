@@ -200,7 +200,8 @@ fn roll_back(solo: &mut TestNode, backup: &BTreeMap<Key, Record>) {
 
 #[test]
 fn suspended_state_is_written_back_after_every_wipe_and_rollback() {
-    let suspensions: [fn(&mut TestNode); 2] = [time_out, |solo| _ = solo.request(Request::Pause(id("x")))];
+    let suspensions: [fn(&mut TestNode); 2] =
+        [time_out, |solo| _ = solo.request(Request::Pause(id("x")))];
     for suspend in suspensions {
         let mut solo = TestNode::new();
         solo.running("x");

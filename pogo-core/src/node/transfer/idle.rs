@@ -8,7 +8,8 @@ use crate::{
         Node,
         cluster::{Child, Desired},
         runs::{Phase, StopCause},
-        session::Purpose, wire::{Activation, Encoding, SpecRecord, StateRecord, Suspension, spec_key, state_key},
+        session::Purpose,
+        wire::{Activation, Encoding, SpecRecord, StateRecord, Suspension, spec_key, state_key},
     },
     spec::Restart,
 };
@@ -72,15 +73,17 @@ impl Node {
         {
             let put = Put { key: state_key(id), record, expect: Expect::Newer };
             self.outbox.put(put, Purpose::Restore(id.clone()));
- return true;       }
- false
+            return true;
+        }
+        false
     }
 }
 
 impl Child {
     /// Keeps a copy of the checkpoint with which the local instance is suspended, if another member wrote it.
     pub(super) fn retain_inherited_checkpoint(&mut self) {
-        if let Some(local) = self.local().filter(|it| it.state.has_checkpoint() && !it.state.has_written())
+        if let Some(local) =
+            self.local().filter(|it| it.state.has_checkpoint() && !it.state.has_written())
             && let Some((lineage, state)) = local.state.latest().cloned()
             && self.detail().state.available() == Some(lineage)
         {

@@ -67,7 +67,9 @@ impl Node {
         if let Some(known) = stored.stamp().filter(|known| *known >= record.stamp) {
             if known > record.stamp {
                 self.on_older_state(id, known, record.stamp);
-            } else if let Some(value) = value.filter(|it| it.is_kept && child.activation().state.is_some()) {
+            } else if let Some(value) =
+                value.filter(|it| it.is_kept && child.activation().state.is_some())
+            {
                 // A woken child may be waiting for this record to be written back (R15).
                 self.read_late_state(id, value.lineage);
             }

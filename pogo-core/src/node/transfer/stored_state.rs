@@ -139,7 +139,8 @@ impl StoredState {
     pub(super) fn copy(&self, created: u64) -> Option<Record> {
         let (value, _) = self.own_checkpoint.as_deref().filter(|(_, it)| *it == created)?;
         let (stamp, bytes) = (self.stamp()?, value.pack().ok()?);
-        let is_current = stamp.version == Version::of(stamp.version.hlc, stamp.version.author, Some(&bytes));
+        let is_current =
+            stamp.version == Version::of(stamp.version.hlc, stamp.version.author, Some(&bytes));
         (is_current && self.usage == Usage::Unused).then_some(Record { stamp, value: Some(bytes) })
     }
 
