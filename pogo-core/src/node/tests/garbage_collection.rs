@@ -208,3 +208,13 @@ fn failure_of_a_job_outlives_its_member_until_it_is_repeated_dismissed_or_collec
     pass_minutes(&mut other, 180);
     assert!(failed(&other).is_empty() && keys(&other).is_empty(), "{:?}", keys(&other));
 }
+
+#[test]
+fn job_that_a_shutdown_interrupts_is_remembered_as_failed() {
+    let mut solo = member();
+    solo.start(job("x")).unwrap();
+    solo.input(Input::Shutdown);
+    solo.exit("x", ExitReason::Normal);
+    let reason = "it was stopped before it finished".to_owned();
+    assert_eq!(successor(&solo).node.inspect().ending(&id("x")), Some(Ending::Failed { reason }));
+}
