@@ -240,10 +240,10 @@ mod tests {
     }
 
     #[test]
-    fn custom_kinds_keep_the_boolean_words_of_earlier_files() {
-        let text =
-            "id: a\nkind: k\nargs:\n  on: [yes, {b: Off}, 'no', !!str on, NO, y]\n  c: |-\n    no";
-        let expected = json!({"on": [true, {"b": false}, "no", "on", "NO", "y"], "c": "no"});
+    fn custom_kinds_keep_the_booleans_and_numbers_of_earlier_files() {
+        let text = "id: a\nkind: k\nargs:\n  on: [yes, {b: Off}, 'no', !!str on, NO, y, 08, '08']\n  c: |-\n    no";
+        let expected =
+            json!({"on": [true, {"b": false}, "no", "on", "NO", "y", 8, "08"], "c": "no"});
         assert_eq!(last_args("a.yaml", text), expected);
         assert_eq!(last_args("a.json", r#"{"id": "a", "kind": "k", "args": "no"}"#), "no");
         assert_eq!(last_args("a.toml", "id = 'a'\nkind = 'k'\nargs = 'no'"), "no");

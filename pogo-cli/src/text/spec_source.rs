@@ -80,11 +80,7 @@ impl SpecSource {
             ServiceMonitor::KIND => MONITOR_STRINGS,
             Idle::KIND => &[],
             _ => {
-                node.edit(&["args", "**"], &|value, span| {
-                    if is_boolean_word(text, span) {
-                        read_as_boolean(value);
-                    }
-                });
+                node.edit(&["args", "**"], &|value, span| infer_type(value, text, span));
                 &[]
             }
         };
@@ -155,14 +151,20 @@ fn kind(spec: &Node) -> &str {
     spec.get("kind").and_then(Node::as_str).unwrap_or_default().trim()
 }
 
-/// Returns whether `span` is an unquoted YAML word that the files for 0.1.0 use as a boolean.
+/// Reads an unquoted YAML value such as `yes` or `08` as 0.1.0 did, for a kind with unknown argument types.
 ///
-/// The argument types of an application's kind are unknown here. Single letters and upper-case words
-/// are more often codes, such as `NO` for Norway, so they stay strings.
-fn is_boolean_word(text: &str, span: Range<usize>) -> bool {
+/// Single letters and upper-case words are more often codes, such as `NO` for Norway, so they stay strings.
+fn infer_type(value: &mut Value, text: &str, span: Range<usize>) {
     let before = text.get(..span.start).unwrap_or_default().trim_end();
-    matches!(text.get(span), Some("yes" | "Yes" | "no" | "No" | "on" | "On" | "off" | "Off"))
-        && !["!!str", "|-", ">-"].iter().any(|marker| before.ends_with(marker))
+    let is_marked = ["!!str", "|-", ">-"].iter().any(|marker| before.ends_with(marker));
+    let Some(word) = text.get(span).filter(|it| !is_marked && value.as_str() == Some(*it)) else {
+        return;
+    };
+    if matches!(word, "yes" | "Yes" | "no" | "No" | "on" | "On" | "off" | "Off") {
+        read_as_boolean(value);
+    } else if let Ok(number) = word.parse::<i64>() {
+        *value = number.into();
+    }
 }
 
 /// Accepts the booleans of YAML 1.1 for a value that must be a boolean.
