@@ -91,6 +91,12 @@ async fn chat(
     body: String,
 ) -> Response<Json<History>> {
     let room = member.on_demand::<Room>(name.0, &()).map_err(status(StatusCode::BAD_REQUEST))?;
+    // An idle room is never deleted, so limit the number that clients can create.
+    if matches!(member.lookup(room.id()).await, Ok(None))
+        && member.count_children().await.is_ok_and(|count| count >= 10_000)
+    {
+        return Err((StatusCode::INSUFFICIENT_STORAGE, "too many rooms\n".to_owned()));
+    }
     let message = Some(body).filter(|text| !text.is_empty());
     room.call(&message).await.map(Json).map_err(status(StatusCode::SERVICE_UNAVAILABLE))
 }
