@@ -1597,3 +1597,9 @@ fn first_to_rejoin_may_accept_forwarded_child() {
 fn store_short_handover_timeout_may_duplicate_balanced_child() {
     holds("store-short-handover-timeout-may-duplicate-balanced-child.plan");
 }
+
+/// A strict orphan was forwarded and dropped in a loop while a dead member held its claim (S17).
+#[test]
+fn denied_claim_ends_forwarding() {
+    holds("denied-claim-ends-forwarding.plan");
+}

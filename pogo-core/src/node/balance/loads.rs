@@ -48,7 +48,7 @@ pub(super) struct Entry {
     pub(super) group: Option<Arc<GroupKey>>,
     /// Whether rebalancing must leave the child where it is.
     pub(super) is_pinned: bool,
-    /// Whether this member has forwarded the child since it last had a holder.
+    /// Whether this member has forwarded the child since a holder was last able to start it.
     pub(super) was_forwarded: bool,
 }
 

@@ -155,9 +155,17 @@ impl Node {
             attachment,
             group,
             is_pinned: child.is_temporary() || is_stuck || is_kept,
-            was_forwarded: attachment != Attachment::Held
-                && known.is_some_and(|it| it.was_forwarded),
+            was_forwarded: known.is_some_and(|it| it.was_forwarded)
+                && (attachment != Attachment::Held || self.lacks_claim(child)),
         }
+    }
+
+    /// Returns whether no holder of a strict child has its claim yet. A recipient that is denied
+    /// the claim drops the child, and forwarding it again would loop until the claim expires.
+    fn lacks_claim(&self, child: &Child) -> bool {
+        child.wanted().is_some_and(|(spec, _)| self.is_strict(spec))
+            && child.detail().claim.token().is_none()
+            && child.reports().all(|seen| seen.report.token.is_none())
     }
 
     /// Withdraws an offer that cannot be accepted, and offers a child that cannot stay here.
