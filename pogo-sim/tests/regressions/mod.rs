@@ -1603,3 +1603,9 @@ fn store_short_handover_timeout_may_duplicate_balanced_child() {
 fn denied_claim_ends_forwarding() {
     holds("denied-claim-ends-forwarding.plan");
 }
+
+/// An isolated member with a lease lengthened a grace period and outlasted the takeover wait (S15).
+#[test]
+fn longer_grace_waits_for_lease_renewal() {
+    holds("longer-grace-waits-for-lease-renewal.plan");
+}

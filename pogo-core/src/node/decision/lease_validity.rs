@@ -133,8 +133,9 @@ impl Validity {
             Requirement::Lease { .. } => PendingReason::LeaseLapsed,
             Requirement::Quorum { size } => PendingReason::NoQuorum { size },
         };
-        // Only probes sent after a grace period was lengthened count. A store shows the change to every member.
-        let lengthened = self.prior_graces.lengthened_at(id).filter(|_| self.ttl.is_none());
+        // Only probes or renewals sent after a grace period was lengthened count. A backend with
+        // leases, such as `memory://`, may also accept the change on the isolated side.
+        let lengthened = self.prior_graces.lengthened_at(id);
         let needed_until = lengthened.map_or(now, |at| now.max(at + self.window));
         (self.until(requirement, members) <= needed_until).then_some(reason)
     }

@@ -6,7 +6,7 @@
 //! earlier versions.
 //!
 //! Conversely, the majority does not learn of a longer grace period that was set on the isolated side. Such a version
-//! starts only after a quorum has answered probes that were sent after the change.
+//! starts only after probes or a lease renewal sent after the change have confirmed the quorum.
 
 use std::{collections::BTreeMap, time::Duration};
 
