@@ -8,7 +8,8 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, MemberName},
-    spec::Exclusivity,
+    node::{PendingReason, Status},
+    spec::{Exclusivity, Restart},
     time::Timestamp,
 };
 
@@ -56,6 +57,41 @@ impl Quiet {
         Self { options, ..self }
     }
 
+    /// Allows the moves that follow if an unhealthy child changes the loads or its group (R21).
+    fn allow_rebalancing_after(&mut self, child: &ChildId) {
+        if self.healthy.contains(child) {
+            return;
+        }
+        let options = &self.options;
+        self.healthy.retain(|other| {
+            let is_related =
+                options.max_load.is_some() || options.rule_of(other) == options.rule_of(child);
+            !(is_related && options.may_rebalance(other))
+        });
+        self.digests_may_change = !self.balanced_quorum.is_subset(&self.healthy);
+    }
+
+    /// Checks that no balanced child is about to be placed or to complete, which changes the loads.
+    /// L1 waits only for healthy children.
+    fn check_loads_settled(&self, rest: &Rest<'_>) -> Result<(), Violation> {
+        let mut listed = rest.nodes.values().flat_map(|node| &node.children);
+        let unsettled = listed.find(|(child, listed)| {
+            matches!(
+                listed.status,
+                Status::Stopping
+                    | Status::Pending {
+                        why: PendingReason::HolderStops
+                            | PendingReason::FailoverDelay
+                            | PendingReason::ClaimHeld { .. }
+                    }
+            ) && self.options.balances(child)
+                && rest.picture.of(child).is_empty()
+        });
+        unsettled.map_or(Ok(()), |(child, listed)| {
+            self.broken(Some(child), format_args!("no steady state: the child is {:?}", listed.status))
+        })
+    }
+
     fn count(
         &mut self,
         now: Timestamp,
@@ -78,6 +114,15 @@ impl Quiet {
     }
 }
 
+/// Returns the child whose final run ends with this fact, if any (R4).
+fn completed_child<'a>(fact: &'a Fact, picture: &Picture) -> Option<&'a ChildId> {
+    let Fact::Exited { host, child, run, how, .. } = fact else { return None };
+    let instance = picture.of(child).iter().find(|it| it.host == *host && it.run == *run)?;
+    let has_succeeded = instance.stopping.is_none() && how == "ended normally";
+    let restart = instance.plan.restart;
+    (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded)).then_some(child)
+}
+
 impl Law for Quiet {
     fn name(&self) -> &'static str {
         "L5 quiet"
@@ -94,11 +139,8 @@ impl Law for Quiet {
         _: &Picture,
     ) -> Result<(), Violation> {
         // A failing child that changes members (R31) also changes the loads and its group (R21).
-        if let Observation::Rejected(_, child) = observation
-            && !self.healthy.contains(child)
-        {
-            self.healthy.retain(|other| !self.options.may_rebalance(other));
-            self.digests_may_change = !self.balanced_quorum.is_subset(&self.healthy);
+        if let Observation::Rejected(_, child) = observation {
+            self.allow_rebalancing_after(child);
         }
         Ok(())
     }
@@ -136,6 +178,9 @@ impl Law for Quiet {
         }
         if self.since.is_none() {
             return Ok(());
+        }
+        if let Some(child) = completed_child(fact, picture) {
+            self.allow_rebalancing_after(child);
         }
         match fact {
             Fact::Handled { host, outputs, .. } => self.count(now, host, *outputs),
@@ -181,7 +226,7 @@ impl Law for Quiet {
         let healthy = children.iter().filter(|child| rest.is_healthy(child));
         self.healthy = healthy.map(|child| (*child).clone()).collect();
         self.all_healthy = self.healthy.len() == children.len();
-        Ok(())
+        self.check_loads_settled(rest)
     }
 }
 

@@ -1609,3 +1609,21 @@ fn denied_claim_ends_forwarding() {
 fn longer_grace_waits_for_lease_renewal() {
     holds("longer-grace-waits-for-lease-renewal.plan");
 }
+
+/// A transient child completes a second after its exit, and the load bound moves another (L5, R21).
+#[test]
+fn store_completion_changes_loads() {
+    holds("store-completion-changes-loads.plan");
+}
+
+/// A failing quorum child starts after its takeover wait, and the load bound moves another (L5).
+#[test]
+fn store_late_takeover_changes_loads() {
+    holds("store-late-takeover-changes-loads.plan");
+}
+
+/// A failing quorum child is forwarded after its takeover wait, which changes view digests (L5).
+#[test]
+fn store_late_forwarding_changes_view_digests() {
+    holds("store-late-forwarding-changes-view-digests.plan");
+}
