@@ -32,6 +32,15 @@ pub enum Observation {
     Rejected(MemberName, ChildId),
     /// A member is eligible again for a child that it had rejected.
     RejectionWithdrawn(MemberName, ChildId),
+    /// A process published or withdrew its report of a balanced child.
+    BalancedReport {
+        /// The reporting process.
+        by: BootId,
+        /// The reported child.
+        child: ChildId,
+        /// The recipient, if the report is a release.
+        released_to: Option<BootId>,
+    },
     /// A client requested a replace or restart, which must not create the child.
     UpdateRequested(ChildId),
     /// A request failed with an error that means "not applied".

@@ -88,7 +88,10 @@ impl Quiet {
                 && rest.picture.of(child).is_empty()
         });
         unsettled.map_or(Ok(()), |(child, listed)| {
-            self.broken(Some(child), format_args!("no steady state: the child is {:?}", listed.status))
+            self.broken(
+                Some(child),
+                format_args!("no steady state: the child is {:?}", listed.status),
+            )
         })
     }
 
@@ -120,7 +123,8 @@ fn completed_child<'a>(fact: &'a Fact, picture: &Picture) -> Option<&'a ChildId>
     let instance = picture.of(child).iter().find(|it| it.host == *host && it.run == *run)?;
     let has_succeeded = instance.stopping.is_none() && how == "ended normally";
     let restart = instance.plan.restart;
-    (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded)).then_some(child)
+    (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded))
+        .then_some(child)
 }
 
 impl Law for Quiet {

@@ -18,6 +18,7 @@ mod l6_requests_get_responses;
 mod l7_serves_new_requests;
 mod l8_events_match_state;
 mod l9_balanced;
+mod releases;
 mod s01_at_most_one;
 mod s02_fencing;
 mod s03_self_fence;
@@ -331,12 +332,11 @@ fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end:
 fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
     s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
         .with_request_latency(options.longest_way())
-        .with_balancing(options.clone())
+        .with_handover_timeout(options.handover_timeout)
 }
 
 fn mass_eviction(options: &Options, slack: Duration) -> s21_mass_eviction::MassLoss {
     s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)
-        .with_balancing(options.clone())
 }
 
 fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {

@@ -15,12 +15,16 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::{id::BootId, time::Timestamp};
+use pogo_core::{id::BootId, spec::Exclusivity, time::Timestamp};
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{
+    Law, Violation,
+    knowledge::{Knowledge, all_reachable, sees},
+    releases::{Release, Releases},
+};
 use crate::{
+    observation::Observation,
     observed_state::{Instance, Picture},
-    plan::Options,
     trace_event::{Fact, Started},
 };
 
@@ -32,7 +36,8 @@ pub(super) struct Overlap {
     way: Duration,
     /// For each evicted process, when its first attempt to rejoin got a response.
     evicted: BTreeMap<BootId, Timestamp>,
-    options: Options,
+    handover_timeout: Duration,
+    releases: Releases,
 }
 
 impl Overlap {
@@ -43,7 +48,8 @@ impl Overlap {
             knowledge,
             way: Duration::ZERO,
             evicted: BTreeMap::new(),
-            options: Options::default(),
+            handover_timeout: Duration::ZERO,
+            releases: Releases::default(),
         }
     }
 
@@ -52,15 +58,16 @@ impl Overlap {
         Self { way, ..self }
     }
 
-    /// Sets the load bound and the groups.
-    pub(super) fn with_balancing(self, options: Options) -> Self {
-        Self { options, ..self }
+    /// Sets how long a released child stays reserved for its recipient.
+    pub(super) fn with_handover_timeout(self, handover_timeout: Duration) -> Self {
+        Self { handover_timeout, ..self }
     }
 
     /// Returns whether a timeout was too short for the report of a balanced child's new holder.
     ///
     /// Such a child can move without its hash owner (R21). That owner waits for the report for
-    /// `handover_timeout`, or for `view_settle` after the release disappears (R7).
+    /// `handover_timeout`, or for `view_settle` after the release disappears (R7). It may then
+    /// duplicate an available child.
     fn is_successor_report_late(
         &self,
         now: Timestamp,
@@ -68,18 +75,32 @@ impl Overlap {
         other: &Instance,
         picture: &Picture,
     ) -> bool {
-        let Some(last) = picture.last.get(&started.child) else { return false };
-        let Some(stopped) = last.told.filter(|at| *at <= other.since) else { return false };
-        // The member measures the wait with its own clock, which may drift.
-        let was_too_short = |wait: Duration| {
-            self.way + picture.delay * 3 >= wait && stopped + wait <= now + wait / 50
+        let is_in_flight = now <= other.since + self.knowledge.delivery(started.boot, now, picture);
+        let is_unknown = is_in_flight
+            || !(self.knowledge.must_know(started.boot, (other.boot, other.since), now, picture)
+                || self.knowledge.is_detected(other.since, now, picture));
+        let has_timed_out = |release: Release| {
+            let had_fault = !all_reachable(picture) || picture.disturbed >= release.published;
+            let was_too_short = |wait: Duration| {
+                let is_slow = self.way + picture.delay * 3 >= wait;
+                // The member measures the wait with its own clock, which may drift.
+                release.published + wait <= now + wait / 50
+                    && ((is_slow && is_in_flight) || (had_fault && is_unknown))
+            };
+            let has_disappeared = release.by != started.boot
+                && (release.withdrawn.is_some() || !sees(started.boot, release.by, picture));
+            was_too_short(self.handover_timeout)
+                || (has_disappeared && was_too_short(self.view_settle))
         };
-        let is_third_member = ![other.boot, started.boot].contains(&last.boot);
-        self.options.balances(&started.child)
-            && matches!(last.stopping, Some("moving" | "supervisor stopped"))
-            && (was_too_short(self.options.handover_timeout)
-                || (is_third_member && was_too_short(self.view_settle)))
-            && now <= other.since + self.knowledge.delivery(started.boot, now, picture)
+        // A release explains nothing if its recipient has since taken the child and given it up.
+        let earlier = picture.ended.get(&(started.child.clone(), other.boot));
+        let earlier = earlier.map(|it| it.held).filter(|held| *held < other.held);
+        [started.exclusivity, other.exclusivity].contains(&Exclusivity::Available)
+            && self
+                .releases
+                .addressed_to(other.boot, &started.child)
+                .filter(|it| earlier < Some(it.published) && it.published <= other.since)
+                .any(has_timed_out)
     }
 
     fn is_explained(
@@ -180,6 +201,16 @@ impl Law for Overlap {
         "S7 overlap only when allowed"
     }
 
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        self.releases.observe(now, observation);
+        Ok(())
+    }
+
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
         let boot = || picture.hosts.get(fact.host()?).map(|host| host.boot);
@@ -256,6 +287,38 @@ mod tests {
         assert!(world.starts("b", 1).is_err());
         world.loses("b", "a");
         world.starts("b", 1).unwrap();
+    }
+
+    #[test]
+    fn late_report_explains_an_overlap_only_after_a_release_times_out() {
+        for (recipient, is_cut, second, exclusivity, holds) in [
+            ("a", true, 25, Exclusivity::Available, true),
+            ("c", true, 25, Exclusivity::Available, false),
+            ("a", false, 25, Exclusivity::Available, false),
+            ("a", true, 23, Exclusivity::Available, false),
+            ("a", true, 25, Exclusivity::Strict, false),
+        ] {
+            let law = world().law.with_handover_timeout(Duration::from_secs(5));
+            let mut world = World::of(law, &["a", "b", "c"]);
+            let start = |host| {
+                Fact::Started(Started { exclusivity, ..World::<Overlap>::start_of(host, 1) })
+            };
+            world.at(20);
+            let (by, released_to) = (boot("b"), Some(boot(recipient)));
+            world
+                .observe(&Observation::BalancedReport { by, child: child(), released_to })
+                .unwrap();
+            world.see(&start("a")).unwrap();
+            if is_cut {
+                world.see(&Fact::Cut(Vec::new())).unwrap();
+            }
+            world.at(second);
+            assert_eq!(
+                world.see(&start("b")).is_ok(),
+                holds,
+                "{recipient} {is_cut} {second} {exclusivity:?}"
+            );
+        }
     }
 
     #[test]

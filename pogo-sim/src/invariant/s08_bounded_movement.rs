@@ -108,7 +108,10 @@ impl BoundedMovement {
         if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        if self.options.max_load.is_some() || self.options.rule_of(&started.child).is_some() {
+        // A preference alone moves no running child, but an orphan need not return to its last holder.
+        let is_placed_anew =
+            self.options.balances(&started.child) && last.stopping != Some("moving");
+        if is_placed_anew || self.options.may_rebalance(&started.child) {
             return true;
         }
         let Some(from) = picture.hosts.get(&last.host) else { return true };

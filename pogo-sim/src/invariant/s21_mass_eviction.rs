@@ -9,10 +9,10 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Law, Violation, releases::Releases};
 use crate::{
+    observation::Observation,
     observed_state::{Host, Picture},
-    plan::Options,
     trace_event::{Fact, Started},
 };
 
@@ -48,7 +48,7 @@ pub(super) struct MassLoss {
     exited: BTreeMap<ChildId, Timestamp>,
     /// The latest `HandoverLost` event. A start that comes with one is a handover, not a takeover.
     last_state_loss: Option<(BootId, ChildId, Timestamp)>,
-    options: Options,
+    releases: Releases,
 }
 
 impl MassLoss {
@@ -63,17 +63,12 @@ impl MassLoss {
             returns: BTreeMap::new(),
             exited: BTreeMap::new(),
             last_state_loss: None,
-            options: Options::default(),
+            releases: Releases::default(),
         }
     }
 
-    /// Sets the load bound and the groups.
-    pub(super) fn with_balancing(self, options: Options) -> Self {
-        Self { options, ..self }
-    }
-
-    /// Returns whether a peer that need not wait considers a balanced child an orphan. That peer may
-    /// release the child to the starter instead of starting it (R21).
+    /// Returns whether a peer that need not wait considers a balanced child an orphan, and the
+    /// child was released to the starter (R21).
     fn may_be_forwarded(
         &self,
         now: Timestamp,
@@ -87,7 +82,9 @@ impl MassLoss {
                     && peer.sees.len() * 2 < back.knew
             })
         };
-        self.options.balances(&started.child)
+        self.releases
+            .addressed_to(started.boot, &started.child)
+            .any(|it| it.withdrawn.is_none_or(|at| now <= at + started.decided + self.window))
             && picture.hosts.values().any(|peer| {
                 peer.boot != started.boot
                     && host.sees_member(peer.boot)
@@ -121,6 +118,16 @@ fn is_released(
 impl Law for MassLoss {
     fn name(&self) -> &'static str {
         "S21 mass loss"
+    }
+
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        self.releases.observe(now, observation);
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::{MemberName, RequestId},
+    id::{ChildId, MemberName, RequestId},
     membership::{Event, MembershipError},
     node::{self, Answer, Input, MembershipRequest, Node, Output},
 };
@@ -32,6 +32,8 @@ const MAX_CONTACT_DEPTH: u32 = 16;
 /// The number of inputs between a node's consistency checks. The check visits every child, so the
 /// interval grows to the number of children if that is larger.
 const CHECK_EVERY: u64 = 128;
+/// The prefix of the owned-record keys that hold instance reports.
+const REPORT_PREFIX: &str = "r/";
 
 impl World {
     /// Starts the process of a host.
@@ -247,7 +249,10 @@ impl World {
     fn carry_out(&mut self, name: &MemberName, output: Output) {
         self.watch.give(name, &output);
         match output {
-            Output::Membership(id, request) => self.send(name, id, request),
+            Output::Membership(id, request) => {
+                self.observe_balanced_reports(name, &request);
+                self.send(name, id, request);
+            }
             Output::ProbeAll(on) => {
                 let Some((process, up)) = self.process(name) else { return };
                 let Some(session) = up.session else { return };
@@ -273,6 +278,22 @@ impl World {
             Output::Event(event) => self.handle_node_event(name, event),
             Output::Stopped => self.stopped(name),
             _ => {}
+        }
+    }
+
+    fn observe_balanced_reports(&mut self, name: &MemberName, request: &MembershipRequest) {
+        let MembershipRequest::Publish(updates) = request else { return };
+        if self.options.max_load.is_none() && !self.options.groups {
+            return;
+        }
+        let ids = updates.iter().filter_map(|it| it.key.as_str().strip_prefix(REPORT_PREFIX));
+        for child in ids.filter_map(|id| ChildId::new(id).ok()) {
+            if self.options.balances(&child)
+                && let Some((_, up)) = self.process(name)
+            {
+                let (by, released_to) = (up.boot, up.node.inspect().released_to(&child));
+                self.observe(&Observation::BalancedReport { by, child, released_to });
+            }
         }
     }
 

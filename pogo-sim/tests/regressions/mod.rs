@@ -1627,3 +1627,27 @@ fn store_late_takeover_changes_loads() {
 fn store_late_forwarding_changes_view_digests() {
     holds("store-late-forwarding-changes-view-digests.plan");
 }
+
+/// A partition delays a new holder's report beyond `view_settle` (S7, R21).
+#[test]
+fn partition_hides_balanced_successor() {
+    holds("partition-hides-balanced-successor.plan");
+}
+
+/// A partition delays the report of a forwarded child beyond `handover_timeout` (S7, R21).
+#[test]
+fn partition_outlasts_forwarding() {
+    holds("partition-outlasts-forwarding.plan");
+}
+
+/// A third member's release disappears before the recipient's report arrives (S7, R21).
+#[test]
+fn zero_view_settle_may_duplicate_forwarded_child() {
+    holds("zero-view-settle-may-duplicate-forwarded-child.plan");
+}
+
+/// The report of a new, forwarded child takes longer than `handover_timeout` (S7, R21).
+#[test]
+fn short_handover_timeout_may_duplicate_forwarded_child() {
+    holds("short-handover-timeout-may-duplicate-forwarded-child.plan");
+}

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     id::{BootId, ChildId},
     node::{
-        Node,
+        Inspect, Node,
         cluster::{Child, Desired},
         runs::{Local, Phase},
         wire::{MoveReason, Offer, Report},
@@ -39,6 +39,14 @@ impl Child {
             && self.local_offer().is_none()
             && !self.is_held_elsewhere()
             && !self.is_temporary()
+    }
+}
+
+impl Inspect<'_> {
+    /// Returns the process to which this member has released a child. The simulator uses this.
+    #[doc(hidden)]
+    pub fn released_to(&self, id: &ChildId) -> Option<BootId> {
+        self.node().children.get(id)?.local_release()
     }
 }
 
