@@ -50,8 +50,9 @@ pub(super) struct Collector {
 struct Sighting {
     /// The time of its latest record. A newer record starts the retention again.
     written_at: u64,
-    /// `None` if the child had already ended when this member joined.
-    since: Option<Timestamp>,
+    since: Timestamp,
+    /// Whether the child had already ended when this member joined.
+    predates_join: bool,
     /// The last pass that saw it.
     pass: u64,
 }
@@ -73,13 +74,14 @@ impl Collector {
         self.unscanned = rows;
     }
 
-    /// Records that a child has ended, and returns for how long it has been seen like this.
-    fn sight(&mut self, id: &ChildId, written_at: u64, now: Timestamp) -> Duration {
+    /// Records that a child has ended, and returns since when it has been seen like this.
+    fn sight(&mut self, id: &ChildId, written_at: u64, now: Timestamp) -> Sighting {
         let pass = self.passes;
         let known = self.sightings.get(id).filter(|it| it.written_at == written_at);
-        let since = known.map_or_else(|| (pass > 1).then_some(now), |it| it.since);
-        self.sightings.insert(id.clone(), Sighting { written_at, since, pass });
-        since.map_or(Duration::MAX, |since| now.since(since))
+        let first = Sighting { written_at, since: now, predates_join: pass == 1, pass };
+        let sighting = known.map_or(first, |it| Sighting { pass, ..*it });
+        self.sightings.insert(id.clone(), sighting);
+        sighting
     }
 }
 
@@ -111,11 +113,17 @@ impl Node {
             let written_at = stamps(child).into_iter().flatten().map(|it| it.version.written_at());
             let written_at = written_at.max().unwrap_or_default();
             let is_responsible = is_oldest || is_stopped || child.desired().is_none();
-            let mut age = self.age_of(written_at);
             // A restore writes a stopped child's state with an old stamp, shortly before its spec.
-            if !is_stopped || child.detail().state.available().is_some() {
-                age = age.min(self.collector.sight(&id, written_at, self.now.mono));
-            }
+            let age = if is_stopped && child.detail().state.available().is_none() {
+                self.age_of(written_at, child.desired().and_then(Desired::stopped_since))
+            } else {
+                let seen = self.collector.sight(&id, written_at, self.now.mono);
+                if seen.predates_join {
+                    self.age_of(written_at, Some(seen.since))
+                } else {
+                    self.now.mono.since(seen.since)
+                }
+            };
             if !is_stopped {
                 self.pin_if_declared(&id);
             }
@@ -148,8 +156,11 @@ impl Node {
         child.wanted().is_none() || self.has_ended(child)
     }
 
-    fn age_of(&self, written_at: u64) -> Duration {
-        Duration::from_millis(self.now.wall.as_millis().saturating_sub(written_at))
+    /// Returns the age of a record, which is at least the time for which this member has known it.
+    /// Its stamp can be far in the future, because each write advances the hybrid clock by 1 ms.
+    fn age_of(&self, written_at: u64, known_since: Option<Timestamp>) -> Duration {
+        let by_stamp = Duration::from_millis(self.now.wall.as_millis().saturating_sub(written_at));
+        by_stamp.max(known_since.map_or(Duration::ZERO, |since| self.now.mono.since(since)))
     }
 
     /// Marks the record of a finished initial child as permanent, if its version does not show
@@ -210,7 +221,7 @@ impl Node {
         }
         let is_garbage = |(child, stamp): &(&Child, Stamp)| {
             child.wanted().is_none()
-                && self.age_of(stamp.version.written_at()) >= self.config.retention
+                && self.age_of(stamp.version.written_at(), None) >= self.config.retention
         };
         match self.child_record(&key).filter(|it| !is_garbage(it)) {
             Some((_, stamp)) => self.outbox.get(key, Lookup::Gone(stamp)),

@@ -45,16 +45,22 @@ async fn churn(url: &str, records: impl AsyncFn() -> usize) {
                 result.unwrap();
             }
         }
-        eventually("all records are collected", WITHIN, || async {
-            for member in [&first, &second] {
-                for id in ids.iter().rev() {
-                    if member.lookup(id).await.unwrap().is_some()
-                        || member.ending(id).await.unwrap().is_some()
-                    {
-                        return Err(format!("{id} is still known"));
+        for ids in ids.chunks(500) {
+            eventually("the members forget the ids", WITHIN, || async {
+                for member in [&first, &second] {
+                    for id in ids {
+                        if member.lookup(id).await.unwrap().is_some()
+                            || member.ending(id).await.unwrap().is_some()
+                        {
+                            return Err(format!("{id} is still known"));
+                        }
                     }
                 }
-            }
+                Ok(())
+            })
+            .await;
+        }
+        eventually("all records are collected", WITHIN, || async {
             let count = records().await;
             if count == 0 { Ok(()) } else { Err(format!("{count} records remain")) }
         })

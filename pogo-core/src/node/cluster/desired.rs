@@ -11,6 +11,7 @@ use crate::{
     node::wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
+    time::Timestamp,
 };
 
 /// The spec record of a child.
@@ -24,7 +25,8 @@ pub(in crate::node) struct Desired {
 enum Write {
     /// The first version of a child, at stage `Live`. This is the common case.
     New(Arc<ChildSpec>, Encoding),
-    Tombstone,
+    /// A tombstone, and when this member received it.
+    Tombstone(Timestamp),
     Other(Box<Whole>),
 }
 
@@ -44,7 +46,7 @@ enum Encoded {
 
 impl Desired {
     /// Creates the in-memory form of `record`. `value` is its decoded value.
-    pub(super) fn new(record: Record, value: Option<SpecRecord>) -> Self {
+    pub(super) fn new(record: Record, value: Option<SpecRecord>, now: Timestamp) -> Self {
         let Stamp { version, stage } = record.stamp;
         let value = value.zip(record.value).map(|(value, bytes)| {
             // Copy the bytes, because a slice would keep the whole receive buffer alive.
@@ -53,7 +55,7 @@ impl Desired {
             (value, encoded)
         });
         let write = match (stage, value) {
-            (Stage::Live, None) => Write::Tombstone,
+            (Stage::Live, None) => Write::Tombstone(now),
             (Stage::Live, Some((value, Encoded::In(encoding)))) if value.is_new() => {
                 Write::New(value.spec, encoding)
             }
@@ -70,6 +72,12 @@ impl Desired {
 
     pub(in crate::node) fn stamp(&self) -> Stamp {
         Stamp { version: self.version, stage: self.stage() }
+    }
+
+    /// Returns when this member received the record, if it is a tombstone that can expire.
+    pub(in crate::node) const fn stopped_since(&self) -> Option<Timestamp> {
+        let Write::Tombstone(received) = self.write else { return None };
+        Some(received)
     }
 
     fn stage(&self) -> Stage {
@@ -204,7 +212,7 @@ mod tests {
         let version = Version::of(7, BootId::from_random(1), value.as_deref());
         let read = value.as_ref().map(|bytes| SpecRecord::read(bytes).unwrap());
         let record = Record { stamp: Stamp { version, stage }, value };
-        (record.clone(), Desired::new(record, read))
+        (record.clone(), Desired::new(record, read, Timestamp::ZERO))
     }
 
     #[test]

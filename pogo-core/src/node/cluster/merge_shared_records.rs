@@ -76,7 +76,7 @@ impl Node {
         self.track_prior_grace(id, value.as_ref());
         let version = record.stamp.version;
         let rebased = value.as_ref().and_then(|it| self.rebased_update(id, version, it));
-        let desired = Desired::new(record, value);
+        let desired = Desired::new(record, value, self.now.mono);
         let repair = self.repair(id, &desired).filter(|it| it.stamp > desired.stamp());
         if let Some(winner) = repair.or(rebased).or_else(|| self.merge_pause(id, &desired)) {
             self.outbox.put_in_background(spec_key(id), winner.clone());

@@ -263,7 +263,7 @@ mod tests {
                     (0, _) => child.set_owner(said.map(|_| Arc::new(by))),
                     (1, _) => {
                         let stamp = Stamp { version: version(number), stage: Stage::Live };
-                        child.set_desired(said.map(|_| Desired::new(Record { stamp, value: None }, None)));
+                        child.set_desired(said.map(|_| Desired::new(Record { stamp, value: None }, None, Timestamp::ZERO)));
                     }
                     (_, None) => {
                         child.set_report(by, None, now);

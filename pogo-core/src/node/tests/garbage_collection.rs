@@ -73,6 +73,23 @@ fn retention_counts_from_the_end_and_spares_running_children() {
 }
 
 #[test]
+fn hybrid_clock_that_runs_ahead_does_not_postpone_collection() {
+    let mut solo = member();
+    // As after 100 million writes in a short time.
+    solo.node.hlc.observe(solo.now.wall.as_millis() + 100_000_000);
+    solo.running("stopped");
+    stop(&mut solo, "stopped");
+    solo.start(job("job")).unwrap();
+    solo.exit("job", ExitReason::Normal);
+    for mut node in [successor(&solo), solo] {
+        pass_minutes(&mut node, 59);
+        assert_eq!(keys(&node).len(), 2);
+        pass_minutes(&mut node, 5);
+        assert_eq!(keys(&node), [""; 0]);
+    }
+}
+
+#[test]
 fn restarting_members_do_not_postpone_collection() {
     let mut solo = member();
     solo.start(job("job")).unwrap();
