@@ -79,7 +79,7 @@ impl Overlap {
         let is_unknown = is_in_flight
             || !(self.knowledge.must_know(started.boot, (other.boot, other.since), now, picture)
                 || self.knowledge.is_detected(other.since, now, picture));
-        let has_timed_out = |release: Release| {
+        let has_timed_out = |release: Release, owner: BootId| {
             let had_fault = !all_reachable(picture) || picture.disturbed >= release.published;
             let was_too_short = |wait: Duration| {
                 let is_slow = self.way + picture.delay * 3 >= wait;
@@ -87,20 +87,24 @@ impl Overlap {
                 release.published + wait <= now + wait / 50
                     && ((is_slow && is_in_flight) || (had_fault && is_unknown))
             };
-            let has_disappeared = release.by != started.boot
-                && (release.withdrawn.is_some() || !sees(started.boot, release.by, picture));
+            let has_disappeared = release.by != owner
+                && (release.withdrawn.is_some() || !sees(owner, release.by, picture));
             was_too_short(self.handover_timeout)
                 || (has_disappeared && was_too_short(self.view_settle))
         };
-        // A release explains nothing if its recipient has since taken the child and given it up.
-        let earlier = picture.ended.get(&(started.child.clone(), other.boot));
-        let earlier = earlier.map(|it| it.held).filter(|held| *held < other.held);
-        [started.exclusivity, other.exclusivity].contains(&Exclusivity::Available)
-            && self
-                .releases
-                .addressed_to(other.boot, &started.child)
+        let is_late_recipient = |boot: BootId, held: Timestamp| {
+            // A release explains nothing if its recipient has since taken the child and given it up.
+            let earlier = picture.ended.get(&(started.child.clone(), boot));
+            let earlier = earlier.map(|it| it.held).filter(|earlier| *earlier < held);
+            let owner = if boot == other.boot { started.boot } else { other.boot };
+            self.releases
+                .addressed_to(boot, &started.child)
                 .filter(|it| earlier < Some(it.published) && it.published <= other.since)
-                .any(has_timed_out)
+                .any(|release| has_timed_out(release, owner))
+        };
+        // If the release itself is late, the recipient starts after the owner.
+        [started.exclusivity, other.exclusivity].contains(&Exclusivity::Available)
+            && (is_late_recipient(other.boot, other.held) || is_late_recipient(started.boot, now))
     }
 
     fn is_explained(

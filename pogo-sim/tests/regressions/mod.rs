@@ -1651,3 +1651,9 @@ fn zero_view_settle_may_duplicate_forwarded_child() {
 fn short_handover_timeout_may_duplicate_forwarded_child() {
     holds("short-handover-timeout-may-duplicate-forwarded-child.plan");
 }
+
+/// On a store, the report of a balanced child's recipient arrives after the timeout (S7, R21).
+#[test]
+fn store_late_report_may_duplicate_balanced_child() {
+    holds("store-late-report-may-duplicate-balanced-child.plan");
+}
