@@ -1657,3 +1657,9 @@ fn short_handover_timeout_may_duplicate_forwarded_child() {
 fn store_late_report_may_duplicate_balanced_child() {
     holds("store-late-report-may-duplicate-balanced-child.plan");
 }
+
+/// With a fast clock, the simulated hub dated a lease renewal after the partition began (S15).
+#[test]
+fn drift_does_not_postdate_lease_renewal() {
+    holds("drift-does-not-postdate-lease-renewal.plan");
+}

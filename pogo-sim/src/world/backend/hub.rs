@@ -13,11 +13,15 @@ use pogo_core::{
 };
 
 use super::{BackendOutput, Delivery, Joiner, Session};
-use crate::{plan::Plan, world::events::Process};
+use crate::{
+    plan::Plan,
+    world::{events::Process, host::HostClock},
+};
 
 #[derive(Debug)]
 pub(in crate::world) struct HubBackend {
     hub: Hub,
+    lease_ttl: Duration,
     sessions: BTreeMap<Session, memory::SessionId>,
     /// The latest session of each process, even if the join response is still in flight.
     last: BTreeMap<Process, Session>,
@@ -40,6 +44,7 @@ impl HubBackend {
         };
         Self {
             hub: Hub::new(config),
+            lease_ttl: options.lease_ttl,
             sessions: BTreeMap::new(),
             last: BTreeMap::new(),
             deliveries: VecDeque::new(),
@@ -106,9 +111,16 @@ impl HubBackend {
         self.hub.set_delay(&(Duration::ZERO..=delay * 2));
     }
 
-    /// Returns the earliest time at which the session's lease can expire.
-    pub(super) fn lease(&self, now: Timestamp, session: Session) -> Option<Timestamp> {
-        self.hub.lease_deadline(now, *self.sessions.get(&session)?)
+    /// Returns the lease deadline as a member computes it: the last renewal on its own clock, plus
+    /// the ttl.
+    pub(super) fn lease(
+        &self,
+        now: Timestamp,
+        session: Session,
+        clock: HostClock,
+    ) -> Option<Timestamp> {
+        let deadline = self.hub.lease_deadline(now, *self.sessions.get(&session)?)?;
+        Some(clock.local_time(deadline.earlier_by(self.lease_ttl)) + self.lease_ttl)
     }
 
     pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {

@@ -124,8 +124,7 @@ impl Backend {
     pub(super) fn contact(&self, now: Timestamp, session: Session, clock: HostClock) -> Contact {
         match self {
             Self::Hub(hub) => {
-                let lease = hub.lease(now, session).map(|lease| clock.local_time(lease));
-                Contact { lease, answered: Vec::new() }
+                Contact { lease: hub.lease(now, session, clock), answered: Vec::new() }
             }
             Self::Gossip(net) => Contact { lease: None, answered: net.contacts(session) },
             Self::Store(store) => {
