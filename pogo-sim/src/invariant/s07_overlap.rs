@@ -38,6 +38,8 @@ pub(super) struct Overlap {
     evicted: BTreeMap<BootId, Timestamp>,
     handover_timeout: Duration,
     releases: Releases,
+    /// The process, time and length of each jump of a monotonic clock.
+    jumps: Vec<(BootId, Timestamp, Duration)>,
 }
 
 impl Overlap {
@@ -50,6 +52,7 @@ impl Overlap {
             evicted: BTreeMap::new(),
             handover_timeout: Duration::ZERO,
             releases: Releases::default(),
+            jumps: Vec::new(),
         }
     }
 
@@ -81,10 +84,15 @@ impl Overlap {
                 || self.knowledge.is_detected(other.since, now, picture));
         let has_timed_out = |release: Release, owner: BootId| {
             let had_fault = !all_reachable(picture) || picture.disturbed >= release.published;
+            let jumps = self
+                .jumps
+                .iter()
+                .filter(|(boot, at, _)| *boot == owner && *at >= release.published);
+            let jumped: Duration = jumps.map(|(.., by)| *by).sum();
             let was_too_short = |wait: Duration| {
                 let is_slow = self.way + picture.delay * 3 >= wait;
-                // The member measures the wait with its own clock, which may drift.
-                release.published + wait <= now + wait / 50
+                // The member measures the wait with its own clock, which may drift or jump.
+                release.published + wait <= now + jumped + wait / 50
                     && ((is_slow && is_in_flight) || (had_fault && is_unknown))
             };
             let has_disappeared = release.by != owner
@@ -220,6 +228,8 @@ impl Law for Overlap {
         let boot = || picture.hosts.get(fact.host()?).map(|host| host.boot);
         if matches!(fact, Fact::Evicted { .. }) {
             self.evicted.extend(boot().map(|boot| (boot, Timestamp::MAX)));
+        } else if let Fact::Jumped { by, .. } = fact {
+            self.jumps.extend(boot().map(|boot| (boot, now, *by)));
         } else if matches!(fact, Fact::Joined { .. } | Fact::Refused { .. })
             && let Some(until) = boot().and_then(|boot| self.evicted.get_mut(&boot))
         {

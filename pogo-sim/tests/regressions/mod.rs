@@ -1663,3 +1663,9 @@ fn store_late_report_may_duplicate_balanced_child() {
 fn drift_does_not_postdate_lease_renewal() {
     holds("drift-does-not-postdate-lease-renewal.plan");
 }
+
+/// A clock jump expired a release, and the owner duplicated the forwarded child at once (S7).
+#[test]
+fn store_clock_jump_expires_forwarding() {
+    holds("store-clock-jump-expires-forwarding.plan");
+}

@@ -53,6 +53,24 @@ impl Node {
         self.begin_release(id, to, state);
     }
 
+    /// Makes this member wait like its peers after it withdraws an expired release (R7). The
+    /// recipient's report may be in transit, or unread because this process was suspended. Claims
+    /// and the view barrier already protect exclusive children.
+    pub(in crate::node) fn await_late_recipient(&mut self, id: &ChildId) {
+        let is_available = |child: &Child| {
+            child
+                .wanted()
+                .is_some_and(|(spec, _)| self.exclusivity_of(spec) == Exclusivity::Available)
+        };
+        let child =
+            self.children.get(id).filter(|it| self.balancer.balances(it) && is_available(it));
+        let Some(to) = child.and_then(Child::local_release) else { return };
+        let now = self.now.mono;
+        if let Some(child) = self.children.get_mut(id) {
+            child.change_rare(|it| it.passed_on = Some((to, now)));
+        }
+    }
+
     /// A suspended child counts too, because the recipient of its release may already see it woken (R32).
     fn is_balanced_quorum_child(&self, child: &Child) -> bool {
         let mode = || child.wanted().map(|(spec, _)| self.exclusivity_of(spec));

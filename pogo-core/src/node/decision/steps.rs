@@ -137,6 +137,7 @@ impl Node {
             }
             DropReason::NotTakenOver => {
                 self.departure.note_left_behind(id);
+                self.await_late_recipient(id);
                 self.resume_quarantine(id);
                 "released, but no member took over"
             }
