@@ -58,14 +58,14 @@ fn member(index: u64) -> MemberName {
 
 impl Test {
     fn new(backend: BackendKind, mode: Mode, seed: u64) -> Self {
-        let text = format!(
+        let source = format!(
             "seed {seed}\n0 boot m0\n0 boot m1\n0 boot m2\n4000 start m0 c0,c1,c2,c3,c4,c5\n"
         );
-        let mut plan: Plan = text.parse().unwrap();
+        let mut plan: Plan = source.parse().unwrap();
         (plan.options.backend, plan.options.mode) = (backend, mode.exclusivity(3));
         (plan.options.detection, plan.options.lease_ttl) =
             (Duration::from_secs(1), Duration::from_secs(3));
-        plan.options.max_load = (seed % 3 != 0).then(|| "1.25".parse().unwrap());
+        plan.options.max_load = (!seed.is_multiple_of(3)).then(|| "1.25".parse().unwrap());
         let mut world = World::new(&plan);
         world.laws.retain(&INVARIANTS);
         world.begin(&plan);
@@ -150,7 +150,7 @@ impl Test {
             Fact::HandoverLost { host, child } => drop(self.going_idle.remove(&(host, child))),
             Fact::Started(started) => self.going_idle.retain(|(_, id), _| *id != started.child),
             Fact::Crashed { host, .. } | Fact::Stopped { host } => {
-                self.going_idle.retain(|(it, _), _| *it != host)
+                self.going_idle.retain(|(it, _), _| *it != host);
             }
             _ => {}
         }
