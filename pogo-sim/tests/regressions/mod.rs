@@ -1667,5 +1667,6 @@ fn drift_does_not_postdate_lease_renewal() {
 /// A clock jump expired a release, and the owner duplicated the forwarded child at once (S7).
 #[test]
 fn store_clock_jump_expires_forwarding() {
-    holds("store-clock-jump-expires-forwarding.plan");
+    // Three planned children and the two that L7 requests start once each.
+    assert_eq!(starts_of("store-clock-jump-expires-forwarding.plan"), 5);
 }
