@@ -20,9 +20,10 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 ///
 /// Configuration: flags override environment variables, which override the TOML file. Empty
 /// variables count as unset. The file has the tables `[membership]` (backend), `[agent]` (name,
-/// http, labels, weight), `[command]` (allow: absolute program paths), `[children]` (path: a file
-/// or directory of initial specs; retention) and `[restart]` (backoff delays). See docs/settings.md for all
-/// keys.
+/// http, labels, weight), `[command]` (allow: absolute program paths; `allow_env`: variables that
+/// specs may set; `env_dirs`: directories of environment files), `[children]` (path: a file or
+/// directory of initial specs; retention), `[placement]` (`max_load`, `rebalance_delay`) and
+/// `[restart]` (backoff delays). See docs/settings.md for all keys.
 ///
 /// Authentication: the HTTP API requires a bearer token unless it listens on loopback.
 ///

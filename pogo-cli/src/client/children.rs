@@ -22,9 +22,12 @@ use super::{
     display, is_unknown_outcome,
     members::POLL_INTERVAL,
     specs,
-    table::{printable, table},
+    table::{printable, table, table_with_limits},
 };
 use crate::text::{self, segment};
+
+/// The width limit of each column of `pogo children`. A status can include a long error message.
+const COLUMN_LIMITS: [usize; 5] = [usize::MAX, usize::MAX, usize::MAX, 60, usize::MAX];
 
 /// Builds the URL query string for a filtered list of children.
 pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
@@ -49,18 +52,40 @@ pub(super) async fn list(client: &Client, query: &str) -> Result<Answered, Clien
     let children: Vec<ChildInfo> = client.agent.request(Method::GET, &path, None).await?;
     client.show(&children, |children| {
         let rows: Vec<_> = children.iter().map(display::child).collect();
-        table(display::CHILD, &rows)
+        table_with_limits(display::CHILD, &rows, COLUMN_LIMITS)
     })?;
     Ok(Answered::Done)
 }
 
 pub(super) async fn lookup(client: &Client, id: &str) -> Result<Answered, ClientError> {
-    let child = find(client, id).await?;
+    let child = match find(client, id).await {
+        Err(ClientError::Refused { mut error, code }) if code == "not_found" => {
+            if let Ok(Some(ending)) = ending(client, id).await {
+                error = describe_ending(id, &ending).unwrap_or(error);
+            }
+            return Err(ClientError::Refused { error, code });
+        }
+        response => response?,
+    };
     client.show(&child, |child| {
         let finding = child.finding.as_ref().map(app_status::details).unwrap_or_default();
         table(display::CHILD, &[display::child(child)]) + &finding
     })?;
     Ok(Answered::Done)
+}
+
+/// Describes how a job ended. Returns `None` for a child that was stopped.
+fn describe_ending(id: &str, ending: &Ending) -> Option<String> {
+    let Ending::Failed { reason } = ending else {
+        return matches!(ending, Ending::Completed)
+            .then(|| format!("child {id:?} has completed successfully and is no longer running"));
+    };
+    let reason = printable(reason.trim_start_matches("failed: "));
+    Some(format!(
+        "child {id:?} has failed and will not be restarted: {reason}\n\
+         To repeat it, use `pogo restart` if it came from `pogo apply`, or `pogo start` otherwise.\n\
+         To dismiss the failure, use `pogo stop`. The next `pogo apply` that lists the job then runs it again."
+    ))
 }
 
 async fn find(client: &Client, id: &str) -> Result<ChildInfo, ClientError> {
@@ -407,5 +432,15 @@ mod tests {
             assert!(outcome.has_failed());
             assert_eq!(outcome.to_text(), "a was not confirmed: timeout\n");
         }
+    }
+
+    #[test]
+    fn long_status_is_complete_and_does_not_pad_other_rows() {
+        let long = format!("backoff: {}", "x".repeat(200));
+        let rows = ["running", &long].map(|it| ["a", "idle", "m", it, "0"].map(str::to_owned));
+        assert_eq!(
+            table_with_limits(display::CHILD, &rows, COLUMN_LIMITS),
+            format!("{}a   idle  m       {long}  0\n", table(display::CHILD, &rows[..1]))
+        );
     }
 }

@@ -19,10 +19,14 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The arguments of `pogo trigger`.
 #[derive(Debug, Clone, clap::Args)]
-#[command(override_usage = "pogo trigger [OPTIONS] <ID>")]
+// The id is required, but clap would list it as optional: see `id_and_wait`.
+#[command(
+    override_usage = "pogo trigger [OPTIONS] <ID>",
+    help_template = "{about-with-newline}\n{usage-heading} {usage}\n\nArguments:\n  <ID>  Child id\n\n{all-args}"
+)]
 pub struct TriggerArgs {
     /// Child id
-    #[arg(required_unless_present = "wait")]
+    #[arg(required_unless_present = "wait", hide = true)]
     id: Option<String>,
     /// Waits for the outcome, with an optional timeout. Exits with 1 unless the run succeeds
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "")]

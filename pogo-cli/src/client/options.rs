@@ -75,7 +75,10 @@ pub enum ClientCommand {
         /// Connection and output options
         target: Target,
     },
-    /// Stops children and removes them from the cluster
+    /// Stops children and deletes their specs and state
+    ///
+    /// To keep the spec and state, use `pogo pause`. Stopping a finished or failed job deletes its
+    /// outcome, so the next `pogo apply` that lists the job runs it again.
     Stop {
         /// Child ids
         #[arg(required = true, value_name = "ID")]
@@ -88,6 +91,8 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Restarts children on their current members, clearing any backoff or quarantine
+    ///
+    /// A finished or failed job from `pogo apply` runs again.
     Restart {
         /// Child ids
         #[arg(required = true, value_name = "ID")]
@@ -135,6 +140,8 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Shows the status and member of the given children
+    ///
+    /// If a job has ended, prints its outcome to stderr and exits with code 1.
     Lookup {
         /// Child ids
         #[arg(required = true, value_name = "ID")]

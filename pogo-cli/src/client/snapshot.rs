@@ -174,8 +174,9 @@ fn file_error(file: &Path, error: &impl ToString) -> ClientError {
 
 fn describe_save(summary: &SnapshotSummary) -> String {
     let SnapshotSummary { children, with_state, ended, running, cordons, .. } = *summary;
+    let noun = if children == 1 { "child" } else { "children" };
     let saved = format!(
-        "saved: {children} to run ({with_state} with state), {ended} stopped or finished, {cordons} cordoned\n"
+        "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n"
     );
     if running == 0 {
         return saved;

@@ -36,8 +36,9 @@ fn to_text(status: &ClusterStatus) -> String {
         0 => String::new(),
         omitted => format!("and {omitted} more; `pogo children` lists all children\n"),
     };
+    // Never suggest `pogo stop` here: it would delete a listed child that has not ended.
     let hint = if status.children.contains_key("failed") {
-        "\n`pogo logs ID` shows the output of a failed child, and `pogo stop ID` dismisses it\n"
+        "\n`pogo logs ID` shows a program's output, and `pogo lookup ID` how to repeat or dismiss a failed job\n"
     } else {
         ""
     };

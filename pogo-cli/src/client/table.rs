@@ -5,6 +5,15 @@ use crate::text;
 
 /// Formats a header and rows. Each column is as wide as its widest cell.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
+    table_with_limits(head, rows, [usize::MAX; N])
+}
+
+/// Like [`table`], but a cell that exceeds its column's limit, in characters, widens only its own row.
+pub(super) fn table_with_limits<const N: usize>(
+    head: [&str; N],
+    rows: &[[String; N]],
+    limits: [usize; N],
+) -> String {
     let head = head.map(str::to_owned);
     let rows: Vec<[String; N]> = std::iter::once(&head)
         .chain(rows)
@@ -12,8 +21,11 @@ pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> St
         .collect();
     let mut widths = [0; N];
     for row in &rows {
-        for (width, text) in widths.iter_mut().zip(row) {
-            *width = (*width).max(text.chars().count());
+        for ((width, text), limit) in widths.iter_mut().zip(row).zip(limits) {
+            let length = text.chars().count();
+            if length <= limit {
+                *width = (*width).max(length);
+            }
         }
     }
     rows.iter().map(|row| line(row, &widths)).collect()
@@ -23,7 +35,7 @@ fn line<const N: usize>(row: &[String; N], widths: &[usize; N]) -> String {
     let mut line = String::new();
     for (text, width) in row.iter().zip(widths) {
         line.push_str(&paint(text));
-        let space = (width + 2).saturating_sub(text.chars().count());
+        let space = width.saturating_sub(text.chars().count()) + 2;
         line.extend(std::iter::repeat_n(' ', space));
     }
     line.truncate(line.trim_end().len());

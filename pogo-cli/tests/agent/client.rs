@@ -138,3 +138,20 @@ fn every_command_has_help() {
         assert_eq!(pogo(&words).arg("--no-such-flag").output().unwrap().status.code(), Some(2));
     }
 }
+
+#[test]
+fn help_names_settings_and_side_effects() {
+    let help = |name| String::from_utf8(pogo(&[name, "--help"]).output().unwrap().stdout).unwrap();
+    for (name, expected) in [
+        ("agent", "[placement]"),
+        ("agent", "allow_env"),
+        ("agent", "env_dirs"),
+        ("restart", "runs again"),
+        ("stop", "deletes their specs and state"),
+        ("trigger", "<ID>  Child id"),
+        ("sim", "checks invariants\n"),
+    ] {
+        assert!(help(name).contains(expected), "{name}: {expected}");
+    }
+    assert!(!help("trigger").contains("[ID]"));
+}

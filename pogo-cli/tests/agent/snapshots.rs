@@ -50,3 +50,12 @@ fn read_only_token_cannot_save_a_snapshot() {
     ));
     assert_eq!(answer.refusal(), (403, "read_only".to_owned()));
 }
+
+#[test]
+fn save_does_not_claim_that_a_paused_child_will_run() {
+    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    agent.run_child("a", &json!({"kind": "idle"}));
+    agent.done(&["pause", "a"]);
+    let text = agent.done(&["snapshot", "save", dir.path().join("backup").to_str().unwrap()]);
+    assert!(text.starts_with("saved: 1 child ("), "{text}");
+}

@@ -179,3 +179,28 @@ fn member_that_failed_is_listed_for_a_while_with_its_address() {
     let gone = a.done_json(&["members", "--gone"]);
     assert!(gone[1]["gone"]["since"].is_string(), "{gone}");
 }
+
+#[test]
+fn lookup_reports_how_a_job_ended_and_status_never_suggests_stop() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = member(dir.path(), "a", None);
+    for (id, script, expected) in [
+        ("good", "exit 0", ["has completed", "no longer running"]),
+        ("bad", "exit 3", ["not be restarted: exit status: 3", "then runs it again"]),
+    ] {
+        let args = shell(script);
+        agent.done(&["start", id, "--kind", "command", "--restart", "temporary", "--args", &args]);
+        let output = wait_for("the outcome", || {
+            let output = agent.command(&["lookup", id, "--json"]);
+            let message = String::from_utf8_lossy(&output.stderr).into_owned();
+            expected.iter().all(|it| message.contains(it)).then_some(output)
+        });
+        assert!(output.status.code() == Some(1) && output.stdout.is_empty(), "{output:?}");
+    }
+    let text = wait_for("the hint", || {
+        String::from_utf8(agent.command(&["status"]).stdout)
+            .ok()
+            .filter(|it| it.contains("pogo lookup"))
+    });
+    assert!(!text.contains("pogo stop"), "{text}");
+}

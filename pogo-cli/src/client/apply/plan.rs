@@ -128,19 +128,25 @@ impl Plan {
                 names(&self.not_pruned)
             ));
         }
-        lines.push(format!(
-            "{} created, {} changed, {} stopped, {} unchanged{}",
-            self.created.len(),
-            self.changed.len(),
-            self.stopped.len(),
-            self.unchanged.len(),
-            match self.rolled_back.len() {
-                0 if self.dry_run => " (dry run: nothing was changed)".to_owned(),
-                0 => String::new(),
-                count => format!(", {count} rolled back"),
-            }
-        ));
+        lines.push(self.summary());
         lines.iter().map(|line| printable(line) + "\n").collect()
+    }
+
+    fn summary(&self) -> String {
+        let always = [
+            (self.created.len(), "created"),
+            (self.changed.len(), "changed"),
+            (self.stopped.len(), "stopped"),
+            (self.unchanged.len(), "unchanged"),
+        ];
+        let problems = [
+            (self.rolled_back.len(), "rolled back"),
+            (self.refused.len(), "refused"),
+            (self.unknown.len(), "not confirmed"),
+        ];
+        let counts = always.into_iter().chain(problems.into_iter().filter(|(count, _)| *count > 0));
+        let parts: Vec<_> = counts.map(|(count, what)| format!("{count} {what}")).collect();
+        parts.join(", ") + if self.dry_run { " (dry run: nothing was changed)" } else { "" }
     }
 
     fn change_lines(&self) -> Vec<String> {
@@ -191,5 +197,6 @@ mod tests {
         let mut plan = Plan::default();
         plan.record_failures(failures.into());
         assert!(plan.to_text().starts_with("a was refused: cause\nb was not confirmed: cause\n"));
+        assert!(plan.to_text().ends_with("0 unchanged, 1 refused, 1 not confirmed\n"));
     }
 }

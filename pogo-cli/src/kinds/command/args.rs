@@ -220,4 +220,15 @@ mod tests {
             assert!(text.contains("cannot be set"), "{text}");
         }
     }
+
+    #[test]
+    fn forbidden_variable_is_refused_with_one_cause_and_its_remedy() {
+        for (name, expected, other) in
+            [("LD_LIBRARY_PATH", "wrapper script", "invalid"), ("", "invalid", "inject")]
+        {
+            let args = json!({"program": "/b", "env": {name: "x"}});
+            let text = refusal(args);
+            assert!(text.contains(expected) && !text.contains(other), "{text}");
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::variables::is_forbidden;
+use super::variables::{is_forbidden, why_forbidden};
 use crate::text;
 
 /// Maximum size of a file, in bytes. It is also Linux's limit for a single variable.
@@ -62,7 +62,7 @@ fn assignment<'a>(
         return Err("a name must consist of letters, digits, `_`, `.` and `-`".to_owned());
     }
     if is_forbidden(name) {
-        return Err(format!("{name} cannot be set, because it can inject code: remove it"));
+        return Err(format!("{name} cannot be set, because {}", why_forbidden(name, "the file")));
     }
     let value = match value.trim_start_matches(BLANKS).split_at_checked(1) {
         Some((quote @ ("\"" | "'"), rest)) => {

@@ -11,9 +11,7 @@ pub enum CommandError {
     #[error("{0:?} contains a NUL character, which cannot be passed to a process")]
     Nul(String),
     /// An environment variable has an invalid name or can inject code into a program.
-    #[error(
-        "variable {0:?} cannot be set (the name is invalid, or it can inject code): remove it from `env`"
-    )]
+    #[error("variable {:?} cannot be set, because {}", .0, super::variables::why_forbidden(.0, "`env`"))]
     Variable(String),
     /// The schedule, time zone or time limit is invalid.
     #[error("{0}")]

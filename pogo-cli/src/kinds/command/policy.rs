@@ -115,7 +115,8 @@ impl TryFrom<BTreeSet<String>> for AllowedVariables {
         for name in &names {
             if variables::is_forbidden(name) {
                 return Err(format!(
-                    "{name:?} is invalid or can inject code: remove it from `allow_env`"
+                    "{name:?} cannot be allowed, because {}",
+                    variables::why_forbidden(name, "`allow_env`")
                 ));
             }
             if name.contains('*') && name != Self::ORDINARY {

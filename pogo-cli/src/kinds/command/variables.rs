@@ -1,7 +1,8 @@
 //! Recognizes environment variables that make a loader or interpreter run the code in their value.
 //!
-//! Search paths and tuning options are left alone, because stored specs rely on them. No such list
-//! is complete, since every program may define its own variables. `allow_env` closes the gap.
+//! Search paths and tuning options, except the dynamic loader's, are left alone, because stored
+//! specs rely on them. No such list is complete, since every program may define its own variables.
+//! `allow_env` closes the gap.
 
 /// Variables that inject code into every dynamically linked program or Bash script.
 const FORBIDDEN: &[&str] = &["BASH_ENV", "BASH_FUNC_*", "DYLD_*", "LD_*"];
@@ -81,6 +82,15 @@ fn switches(word: &str) -> &str {
 /// Returns whether `name` is invalid or can never be set for a program.
 pub(super) fn is_forbidden(name: &str) -> bool {
     name.is_empty() || name.contains(['=', '\0']) || matches_any(FORBIDDEN, name)
+}
+
+/// Returns the cause and the remedy for a forbidden `name` that appears in `place`.
+pub(super) fn why_forbidden(name: &str, place: &str) -> String {
+    if matches_any(FORBIDDEN, name) {
+        format!("it can inject code: remove it from {place} and set it in a wrapper script")
+    } else {
+        format!("its name is invalid: remove it from {place}")
+    }
 }
 
 /// Returns whether a spec may set this value only on members that list `name` in `allow_env`.
