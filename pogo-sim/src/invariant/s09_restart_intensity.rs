@@ -282,7 +282,7 @@ impl Law for RestartIntensity {
         self.release(now, fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
-            Fact::Exited { host, child, run, .. } => {
+            Fact::Exited { host, child, run, how, .. } => {
                 let mut all = picture.of(child).iter();
                 if let Some(ended) = all.find(|one| one.host == *host && one.run == *run) {
                     self.on_end(now, child, ended);
@@ -292,8 +292,9 @@ impl Law for RestartIntensity {
                     }
                 }
                 // Failures do not count while the member leaves (R4), and unreachable members never
-                // learn of them.
+                // learn of them. If a member cannot start the child, they count only there (R11).
                 if !all_reachable(picture)
+                    || how.starts_with("cannot be started")
                     || picture.hosts.get(host).is_some_and(|host| host.leaving)
                 {
                     self.quarantined.remove(child);

@@ -1670,3 +1670,9 @@ fn store_clock_jump_expires_forwarding() {
     // Three planned children and the two that L7 requests start once each.
     assert_eq!(starts_of("store-clock-jump-expires-forwarding.plan"), 5);
 }
+
+/// The only eligible member cannot start a child, and a joiner starts it at once (S9, R11).
+#[test]
+fn unstartable_quarantine_stays_on_its_member() {
+    holds("unstartable-quarantine-stays-on-its-member.plan");
+}
