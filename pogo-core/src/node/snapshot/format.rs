@@ -40,7 +40,7 @@ pub struct ClusterSnapshot {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct SnapshotSummary {
-    /// Children that run after a restore.
+    /// Children that exist after a restore, including paused and idle ones.
     pub children: usize,
     /// Children with a checkpoint or handed-over state.
     pub with_state: usize,
