@@ -68,6 +68,8 @@ fn forwarded_child_starts_on_its_hash_owner_if_it_is_not_taken() {
     let forwarded = ReportPhase::Released { to: boot("b"), lineage: None };
     assert_eq!((solo.published(&child), solo.started.len()), (Some(forwarded), 1));
     solo.advance(Config::default().handover_timeout);
+    assert_eq!(solo.started.len(), 1, "a late report of the recipient may be in transit (R21)");
+    solo.advance(solo.node.session.capabilities.as_ref().unwrap().view_settle);
     assert_eq!(solo.status(&child), Some(Status::Starting));
 }
 
