@@ -122,7 +122,14 @@ impl World {
 
     pub(crate) async fn join_with(&self, join: Join) -> Outcome<Member> {
         let member = self.enter(join).await?;
-        member.set_status(MemberStatus::Active).await?;
+        self.eventually("the member becomes active", async || {
+            let request = member.presence.set_status(MemberStatus::Active);
+            match member.bounded("set_status", request).await? {
+                Err(error) if error.is_retryable() => Ok(None),
+                result => Ok(Some(result?)),
+            }
+        })
+        .await?;
         Ok(member)
     }
 

@@ -253,7 +253,11 @@ impl Member {
         self.claims.as_ref().ok_or_else(|| Failure::new("the session has no claims"))
     }
 
-    async fn bounded<T>(&self, what: &str, asked: impl Future<Output = T>) -> Outcome<T> {
+    pub(crate) async fn bounded<T>(
+        &self,
+        what: &str,
+        asked: impl Future<Output = T>,
+    ) -> Outcome<T> {
         let answer = timeout(self.step_timeout, asked).await;
         answer.map_err(|_late| {
             Failure::new(format!("the {what} request of {} timed out", self.me.name))

@@ -201,8 +201,14 @@ stage_stores() {
     export_store_images
     build_programs
     # Not nextest: with a process for each test, the conformance cases could not share a server container.
-    timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}" >"$LOGS/stores.tests" 2>&1 ||
-        status=$?
+    local run=(timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}")
+    if is_soak; then
+        # At their soak size, these tests take so much CPU that the leases of other tests would expire.
+        "${run[@]}" --skip garbage_collection:: || status=$?
+        "${run[@]}" garbage_collection:: || status=$?
+    else
+        "${run[@]}" || status=$?
+    fi >"$LOGS/stores.tests" 2>&1
     count_passed <"$LOGS/stores.tests"
     return "$status"
 }

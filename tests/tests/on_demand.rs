@@ -238,11 +238,14 @@ async fn rolling_restart(on: On, configure: fn(Builder) -> Builder, calls: u64) 
     while (restarts < NAMES.len() || made() < calls)
         && !callers.iter().any(tokio::task::JoinHandle::is_finished)
     {
-        let goal = idle_stops() + by_tier(30, 300);
-        eventually("children stop and wake", async || {
-            if idle_stops() >= goal { Ok(()) } else { Err(idle_stops()) }
-        })
-        .await;
+        let before = idle_stops();
+        // Each stop has its own deadline, so that the test does not depend on their rate.
+        for goal in before..=before + by_tier(30, 300) {
+            eventually("children stop and wake", async || {
+                if idle_stops() >= goal { Ok(()) } else { Err(idle_stops()) }
+            })
+            .await;
+        }
         let slot = &service.members[restarts % 3];
         let neighbour = service.members[(restarts + 1) % 3].read().await.clone();
         let old = std::mem::replace(&mut *slot.write().await, neighbour);

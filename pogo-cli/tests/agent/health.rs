@@ -8,8 +8,8 @@ use serde_json::json;
 use super::process::{Agent, wait_for};
 
 fn two_agents() -> (Agent, Agent) {
-    let a = Agent::start(&["--name", "a", "--backend", "gossip://127.0.0.1:0?preset=local"]);
-    let backend = format!("gossip://127.0.0.1:0?preset=local&seeds={}", a.gossip_address());
+    let a = Agent::start(&["--name", "a", "--backend", "gossip://127.0.0.1:0?preset=lan"]);
+    let backend = format!("gossip://127.0.0.1:0?preset=lan&seeds={}", a.gossip_address());
     let b = Agent::start(&["--name", "b", "--backend", &backend]);
     wait_for_status(&a, 0, "2 active");
     (a, b)

@@ -32,8 +32,8 @@ fn wait_for_line(agent: &Agent, line: &str) {
 #[test]
 fn any_agent_triggers_a_job_and_shows_its_outcome() {
     let dir = tempfile::tempdir().unwrap();
-    let worker = Agent::spawn(&mut member(dir.path(), "worker", "gossip://127.0.0.1:0"));
-    let backend = format!("gossip://127.0.0.1:0?seeds={}", worker.gossip_address());
+    let worker = Agent::spawn(&mut member(dir.path(), "worker", "gossip://127.0.0.1:0?preset=lan"));
+    let backend = format!("gossip://127.0.0.1:0?preset=lan&seeds={}", worker.gossip_address());
     let other = Agent::start(&["--name", "other", "--backend", &backend]);
     let mut spec = job("test -e ran && exit; touch ran; echo disk full >&2; exit 3");
     spec["args"]["dir"] = json!(dir.path());

@@ -21,8 +21,9 @@ fn start(dir: &Path, name: &str, backend: &str) -> Agent {
 }
 
 fn pair(dir: &Path) -> [Agent; 2] {
-    let a = start(dir, "a", "gossip://127.0.0.1:0");
-    let b = start(dir, "b", &format!("gossip://127.0.0.1:0?seeds={}", a.gossip_address()));
+    let a = start(dir, "a", "gossip://127.0.0.1:0?preset=lan");
+    let b =
+        start(dir, "b", &format!("gossip://127.0.0.1:0?preset=lan&seeds={}", a.gossip_address()));
     [a, b]
 }
 
@@ -97,11 +98,12 @@ fn output_of_a_moved_program_is_shown_once_and_in_order() {
 
 /// Starts `job` on the agent `a`, and then the agent `b`, to which the job moves only if `a` exits.
 fn job_on_first_of_pair(dir: &Path) -> [Agent; 2] {
-    let a = start(dir, "a", "gossip://127.0.0.1:0");
+    let a = start(dir, "a", "gossip://127.0.0.1:0?preset=lan");
     let args = shell("trap 'echo bye; exit' TERM; tail -f /dev/null & echo on $HOST; wait");
     put_job(&a, &json!({"kind": "command", "args": args, "placement": {"prefer": {"host": "a"}}}));
     wait_for_output(&a, "on a");
-    let b = start(dir, "b", &format!("gossip://127.0.0.1:0?seeds={}", a.gossip_address()));
+    let b =
+        start(dir, "b", &format!("gossip://127.0.0.1:0?preset=lan&seeds={}", a.gossip_address()));
     wait_for("b sees the job", || {
         (b.get("/v1/children/job").json()["member"] == "a").then_some(())
     });

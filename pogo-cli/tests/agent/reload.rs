@@ -60,10 +60,10 @@ fn write_settings(dir: &Path, table: &str) {
 
 #[test]
 fn placement_on_every_member_follows_a_reloaded_list() {
-    let a = Member::start("a", "gossip://127.0.0.1:0", "allow = ['/usr/bin/env']", &[]);
+    let a = Member::start("a", "gossip://127.0.0.1:0?preset=lan", "allow = ['/usr/bin/env']", &[]);
     let b = Member::start(
         "b",
-        &format!("gossip://127.0.0.1:0?seeds={}", a.agent.gossip_address()),
+        &format!("gossip://127.0.0.1:0?preset=lan&seeds={}", a.agent.gossip_address()),
         "",
         &[],
     );

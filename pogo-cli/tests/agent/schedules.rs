@@ -146,11 +146,13 @@ fn slow_scheduled_run_times_out_and_overlapping_runs_are_skipped() {
             .any(|(_, text)| text.contains("took longer than 2500ms"))
             .then_some(())
     });
-    let page = agent.get("/metrics").body;
-    let skipped = page
-        .lines()
-        .find_map(|line| line.strip_prefix("pogo_schedule_runs_total{outcome=\"skipped\"} "));
-    assert!(skipped.unwrap().parse::<u64>().unwrap() >= 2, "{page}");
+    wait_for("two runs are skipped", || {
+        let page = agent.get("/metrics").body;
+        let skipped = page
+            .lines()
+            .find_map(|line| line.strip_prefix("pogo_schedule_runs_total{outcome=\"skipped\"} "))?;
+        (skipped.parse::<u64>().unwrap() >= 2).then_some(())
+    });
     let runs = wait_for("the timeout is stored", || {
         let history = history(&agent);
         history.last_failure.and(Some(history.runs))

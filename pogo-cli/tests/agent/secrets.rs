@@ -84,7 +84,11 @@ fn no_route_shows_env_values_to_the_read_token() {
     for path in paths.map(|path| path.replace("{id}", "p").replace("{name}", "a")) {
         let mut stream = open(&member.agent, &get(&path, "read"));
         let is_stream = read_until(&mut stream, "\r\n\r\n").contains("text/event-stream");
-        let body = read_until(&mut stream, if is_stream { "\"p\"" } else { SECRET });
+        let body = if is_stream {
+            read_until(&mut stream, "\"p\"")
+        } else {
+            std::io::read_to_string(stream).unwrap()
+        };
         assert!(!body.contains(SECRET), "{path}: {body}");
     }
     for path in ["/v1/specs", "/v1/children/p", "/v1/children/p/spec"] {

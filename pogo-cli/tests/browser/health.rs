@@ -106,8 +106,8 @@ fn job_is_triggered_paused_and_resumed_and_its_runs_are_listed() {
 
     confirm(&mut page, "[data-action=pause]");
     wait_for_text(&mut page, "#child-now", "paused");
-    assert_eq!(page.value("document.querySelector('#problems').hidden"), true);
-    assert_eq!(page.value("document.querySelector('[data-action=trigger]').hidden"), true);
+    page.wait("document.querySelector('#problems').hidden");
+    page.wait("document.querySelector('[data-action=trigger]').hidden");
     confirm(&mut page, "[data-action=resume]:not([hidden])");
     wait_for_text(&mut page, "#child-now", "unhealthy");
 

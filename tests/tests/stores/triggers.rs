@@ -9,7 +9,7 @@ use pogo::{
 };
 use tokio::time::timeout;
 
-use crate::{etcd::EtcdServer, redis::RedisServer};
+use crate::{etcd::EtcdServer, redis::RedisServer, supervisors::shows};
 
 async fn job((): (), cx: ChildContext<ScheduleState>) -> Exit {
     Schedule::new("0 0 29 2 */7")?.run(&cx, |_| async { Ok(()) }).await
@@ -22,6 +22,8 @@ async fn trigger_through(url: &str) {
     let id: ChildId = "report".parse().unwrap();
     let spec = ChildSpec::of_kind(id.clone(), "job".parse().unwrap(), Args::new(&()).unwrap());
     client.start_child(spec).await.unwrap();
+    shows(&client, &id, "the job has published its schedule", |child| child.finding.is_some())
+        .await;
     let mut triggered = schedule::trigger(&client, &id).await.unwrap();
     let run = timeout(Duration::from_secs(60), triggered.wait()).await.unwrap().unwrap();
     assert_eq!(run.outcome, Outcome::Succeeded);
