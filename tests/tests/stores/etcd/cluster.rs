@@ -10,7 +10,12 @@ use super::{
     quota::free_space,
     restore::{borrowed, restore},
 };
-use crate::{proxy::Route, server_host::machines, support::shared_runtime, wait::eventually};
+use crate::{
+    proxy::Route,
+    server_host::{Subnet, Traffic},
+    support::shared_runtime,
+    wait::eventually,
+};
 
 /// Timeout for a leader election on a busy machine.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
@@ -30,7 +35,8 @@ impl EtcdCluster {
     /// Starts a cluster with `settings` and waits until it is ready.
     pub(crate) async fn start_with(settings: Settings) -> Self {
         let keys = JwtKeys::new(&settings);
-        let machines = machines(&ETCD, 3).await;
+        let subnet = Subnet::private(&ETCD, Traffic::Peers).await;
+        let machines = join_all((0..3).map(|_| subnet.add_machine(&ETCD))).await;
         let names = (1..).map(|at| format!("etcd-{at}"));
         let each: Vec<_> = names.zip(machines).collect();
         let urls =

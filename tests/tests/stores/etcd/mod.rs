@@ -36,7 +36,7 @@ pub(crate) use self::{
 };
 use crate::{
     proxy::{Proxy, Route},
-    server_host::{Engine, Machine, Ports, Targets, machines},
+    server_host::{Engine, Machine, Ports, Subnet, Targets},
     support::on_shared_runtime,
     wait::eventually,
 };
@@ -117,7 +117,7 @@ impl EtcdServer {
 
     /// Starts a server with `settings` and waits until it is ready.
     pub(crate) async fn start_with(settings: Settings) -> Arc<Self> {
-        let machine = machines(&ETCD, 1).await.pop().expect("one");
+        let machine = Subnet::default().add_machine(&ETCD).await;
         let peers = format!("etcd=http://{}", machine.binds().peer_outside);
         let keys = JwtKeys::new(&settings);
         let server = Self::on(machine, "etcd".to_owned(), peers, settings, keys).await;

@@ -84,9 +84,7 @@ async fn server_that_denies_info_and_config_is_accepted() {
 
 #[tokio::test]
 async fn replica_is_rejected_and_a_listed_primary_is_used() {
-    let (primary, replica) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = primary.host_and_port().await;
-    replica.admin(&["replicaof", &host, &port]).await;
+    let (primary, replica) = RedisServer::start_with_replica().await;
     let text = refused(config(&[replica.endpoint()])).await;
     assert!(text.contains("replica") && text.contains("redis+sentinel://"), "{text}");
     // Given several endpoints, the backend picks the one that accepts writes.
@@ -146,9 +144,7 @@ async fn self_signed_certificate_needs_ca_or_an_explicit_opt_out() {
 #[tokio::test]
 async fn slot_owner_is_found_through_any_cluster_node() {
     let lines = vec!["cluster-enabled yes".to_owned()];
-    let settings = || Settings { lines: lines.clone(), ..Settings::default() };
-    let (has, asks) =
-        (RedisServer::start_with(settings()).await, RedisServer::start_with(settings()).await);
+    let (has, asks) = RedisServer::start_pair(Settings { lines, ..Settings::default() }).await;
     has.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
     has.serves_cluster().await;
     asks.meets(&has).await;

@@ -27,7 +27,7 @@ use crate::{
     etcd::Identity,
     members::TTL,
     proxy::{Proxy, Route},
-    server_host::{Engine, Machine, Ports, Targets, machines},
+    server_host::{Engine, Machine, Ports, Subnet, Targets, Traffic},
     wait::eventually,
 };
 
@@ -61,6 +61,7 @@ pub(crate) struct Settings {
 #[derive(Debug)]
 pub(crate) struct RedisServer {
     machine: Box<dyn Machine>,
+    subnet: Subnet,
     settings: Settings,
     targets: Targets,
     front: Proxy,
@@ -76,9 +77,30 @@ impl RedisServer {
     }
 
     pub(crate) async fn start_with(settings: Settings) -> Arc<Self> {
+        Self::start_on(Subnet::default(), settings).await
+    }
+
+    /// Starts two servers that may connect to each other.
+    async fn start_pair(settings: Settings) -> (Arc<Self>, Arc<Self>) {
+        let subnet = Subnet::private(&REDIS, Traffic::All).await;
+        let start = || Self::start_on(subnet.clone(), settings.clone());
+        tokio::join!(start(), start())
+    }
+
+    /// Starts a primary and its replica, and waits until the replica is synchronized.
+    async fn start_with_replica() -> (Arc<Self>, Arc<Self>) {
+        let (primary, replica) = Self::start_pair(Settings::default()).await;
+        let [host, port] = primary.host_and_port().await;
+        replica.admin(&["replicaof", &host, &port]).await;
+        sentinel::wait_for_replication(&replica).await;
+        (primary, replica)
+    }
+
+    async fn start_on(subnet: Subnet, settings: Settings) -> Arc<Self> {
         let targets = Targets::default();
         let server = Self {
-            machine: machines(&REDIS, 1).await.pop().expect("one"),
+            machine: subnet.add_machine(&REDIS).await,
+            subnet,
             settings,
             front: Proxy::before(&targets.client).await,
             targets,

@@ -1,12 +1,10 @@
 //! Tests that planned changes of a Sentinel or Redis Cluster deployment do not disturb children.
 
-use std::sync::Arc;
-
 use pogo::{ChildId, Exclusivity, Status, Supervisor};
 
 use super::{
     RedisServer, Settings,
-    sentinel::{FAILOVER, MASTER, Sentinel, wait_for_replication},
+    sentinel::{FAILOVER, MASTER, Sentinel},
 };
 use crate::{
     members::WITHIN,
@@ -74,10 +72,7 @@ async fn wait_for_output<F: Future<Output = String>>(part: &str, command: impl F
 /// The sentinel in the member's URL is gone, and another one performs the failover.
 #[tokio::test]
 async fn member_follows_a_planned_sentinel_failover() {
-    let (primary, replica) = tokio::join!(RedisServer::start(), RedisServer::start());
-    let [host, port] = primary.host_and_port().await;
-    replica.admin(&["replicaof", &host, &port]).await;
-    wait_for_replication(&replica).await;
+    let (primary, replica) = RedisServer::start_with_replica().await;
     let (listed, other) = tokio::join!(Sentinel::of(&primary), Sentinel::of(&primary));
     for sentinel in [&listed, &other] {
         // A busy machine must not cause or abort a failover.
@@ -109,16 +104,16 @@ async fn member_follows_a_planned_sentinel_failover() {
     workload.assert_moves_once(&url(&other)).await;
 }
 
-async fn cluster_node() -> Arc<RedisServer> {
+fn cluster_node_settings() -> Settings {
     // One of two nodes is no majority, so it serves requests only until it gives up on the other.
     let lines = ["cluster-enabled yes", "cluster-node-timeout 120000"].map(str::to_owned);
-    RedisServer::start_with(Settings { lines: lines.into(), ..Settings::default() }).await
+    Settings { lines: lines.into(), ..Settings::default() }
 }
 
 /// The member is never redirected: the only node in its URL is gone when the migration ends.
 #[tokio::test]
 async fn plain_url_survives_a_slot_migration_and_the_loss_of_its_node() {
-    let (source, target) = tokio::join!(cluster_node(), cluster_node());
+    let (source, target) = RedisServer::start_pair(cluster_node_settings()).await;
     source.admin(&["cluster", "addslotsrange", "1", "16383"]).await;
     target.admin(&["cluster", "addslots", "0"]).await;
     target.meets(&source).await;

@@ -10,7 +10,7 @@ use super::{COMMAND, RedisServer, faults::claim};
 use crate::{
     members::{Member, TTL, all_work},
     proxy::Proxy,
-    server_host::{Engine, Machine, Ports, Targets, machines},
+    server_host::{Engine, Machine, Ports, Targets},
     wait::eventually,
 };
 
@@ -34,13 +34,13 @@ pub(super) struct Sentinel {
 
 impl Sentinel {
     pub(super) async fn of(primary: &RedisServer) -> Self {
-        let machine = machines(&SENTINEL, 1).await.pop().expect("one");
+        let machine = primary.subnet.add_machine(&SENTINEL).await;
         let [host, port] = primary.host_and_port().await;
         let address = machine.binds().client;
         let (bind, own) = address.rsplit_once(':').expect("an address");
         let text = format!(
             "bind {bind}\nport {own}\nprotected-mode no\ndir {}\nsentinel monitor {MASTER} {host} {port} 1\n\
-             sentinel down-after-milliseconds {MASTER} 1000\nsentinel failover-timeout {MASTER} 3000\n",
+             sentinel down-after-milliseconds {MASTER} 2000\nsentinel failover-timeout {MASTER} 3000\n",
             machine.path("")
         );
         let targets = Targets::default();
@@ -109,10 +109,7 @@ pub(super) async fn wait_for_replication(replica: &RedisServer) {
 /// The primary crashes before its last acknowledged write is replicated.
 #[tokio::test]
 async fn members_detect_writes_lost_in_a_failover() {
-    let (primary, replica) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = primary.host_and_port().await;
-    replica.admin(&["replicaof", &host, &port]).await;
-    wait_for_replication(&replica).await;
+    let (primary, replica) = RedisServer::start_with_replica().await;
     let sentinel = Sentinel::of(&primary).await;
     let mut members = Vec::new();
     for name in ["ash", "birch", "cedar"] {

@@ -80,10 +80,7 @@ async fn members_recover_from_outages_of_a_cluster_node() {
 /// The old primary resumes as a replica and is promoted again when its successor is paused.
 #[tokio::test]
 async fn members_follow_a_primary_there_and_back() {
-    let (first, second) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = first.host_and_port().await;
-    second.admin(&["replicaof", &host, &port]).await;
-    wait_for_replication(&second).await;
+    let (first, second) = RedisServer::start_with_replica().await;
     let sentinel = Sentinel::of(&first).await;
     let mut members = Vec::new();
     for name in ["ash", "birch", "cedar"] {

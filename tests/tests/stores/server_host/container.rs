@@ -22,7 +22,7 @@ use testcontainers::{
 };
 use tokio::{process::Command, sync::OnceCell};
 
-use super::{Binds, Endpoints, Engine, Machine};
+use super::{Binds, Endpoints, Engine, Machine, Traffic};
 use crate::{
     support::{on_shared_runtime, output, seconds, shared_runtime},
     temp_dirs::temp_dir,
@@ -60,19 +60,10 @@ pub(super) struct Container {
 }
 
 impl Container {
-    /// Prepares `count` containers that can reach each other by name.
-    pub(super) async fn several(engine: &'static Engine, count: usize) -> Vec<Self> {
+    /// Prepares a container on `network`, or on Docker's default network.
+    pub(super) async fn new(engine: &'static Engine, network: Option<Arc<Network>>) -> Self {
         let image = image(engine).await;
-        let network = if count > 1 { Some(Arc::new(Network::make().await)) } else { None };
-        let container = |_| Self {
-            engine,
-            name: fresh_name(),
-            image: image.clone(),
-            dir: temp_dir(),
-            network: network.clone(),
-            made: Mutex::default(),
-        };
-        (0..count).map(container).collect()
+        Self { engine, name: fresh_name(), image, dir: temp_dir(), network, made: Mutex::default() }
     }
 
     fn made(&self) -> Option<Arc<ContainerAsync<GenericImage>>> {
@@ -98,7 +89,7 @@ impl Container {
                 }
             });
         if let Some(network) = &self.network {
-            request = request.with_network(&network.0);
+            request = request.with_network(&network.name);
         }
         request
     }
@@ -108,7 +99,7 @@ impl Container {
         let made = on_shared_runtime(request.start()).await;
         let made = Arc::new(made.unwrap_or_else(|error| panic!("no container: {error}")));
         *self.made.lock().expect("no panic under this lock") = Some(Arc::clone(&made));
-        if self.network.is_some() {
+        if self.network.as_ref().is_some_and(|it| it.traffic == Traffic::Peers) {
             // Clients use a separate network, which stays connected during a partition.
             docker_output(["network", "connect", "bridge", &self.name]).await;
         }
@@ -206,7 +197,7 @@ impl Machine for Container {
     }
 
     async fn set_partitioned(&self, is_partitioned: bool) {
-        let network = &self.network.as_ref().expect("it has peers").0;
+        let network = &self.network.as_ref().expect("it has peers").name;
         let verb = if is_partitioned { "disconnect" } else { "connect" };
         docker_output(["network", verb, network, &self.name]).await;
     }
@@ -227,19 +218,22 @@ impl Drop for Container {
     }
 }
 
-/// A Docker network for peer traffic. It is removed with its last container.
+/// The Docker network of one test. It is removed with its last container.
 #[derive(Debug)]
-struct Network(String);
+pub(super) struct Network {
+    name: String,
+    traffic: Traffic,
+}
 
 impl Network {
-    async fn make() -> Self {
+    pub(super) async fn make(traffic: Traffic) -> Self {
         let name = fresh_name();
         let run = format!("{RUN_LABEL}={}", *RUN);
         let started = format!("{STARTED_LABEL}={}", seconds());
         docker_output([
             "network",
             "create",
-            "--internal",
+            &format!("--internal={}", traffic == Traffic::Peers),
             "--label",
             &run,
             "--label",
@@ -247,13 +241,13 @@ impl Network {
             &name,
         ])
         .await;
-        Self(name)
+        Self { name, traffic }
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let removed = process::Command::new("docker").args(["network", "rm", &self.0]).output();
+        let removed = process::Command::new("docker").args(["network", "rm", &self.name]).output();
         drop(removed);
     }
 }

@@ -3,12 +3,15 @@
 mod container;
 mod process;
 
-use std::{env, fmt::Debug, fs, net::SocketAddr, path::Path};
+use std::{env, fmt::Debug, fs, net::SocketAddr, path::Path, sync::Arc};
 
 use async_trait::async_trait;
 use tokio::process::Command;
 
-use self::{container::Container, process::LocalProcess};
+use self::{
+    container::{Container, Network},
+    process::LocalProcess,
+};
 use crate::{proxy::Target, support::output};
 
 /// Describes how to start a server program.
@@ -119,14 +122,33 @@ pub(crate) struct Endpoints {
     pub(crate) metrics: SocketAddr,
 }
 
-/// Creates `count` machines that can reach each other.
-pub(crate) async fn machines(engine: &'static Engine, count: usize) -> Vec<Box<dyn Machine>> {
-    if engine.is_process() {
-        let boxed = |machine| Box::new(machine) as Box<dyn Machine>;
-        return (0..count).map(|_| boxed(LocalProcess::new(engine))).collect();
+/// The connections that a private network carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Traffic {
+    /// Only those between servers, so that a partition does not disconnect the clients.
+    Peers,
+    All,
+}
+
+/// A network of machines. All tests share the default one.
+///
+/// Servers that connect to each other need a private one. Docker gives the address of a killed
+/// container to the next container, so the surviving servers would reach a server of another test.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Subnet(Option<Arc<Network>>);
+
+impl Subnet {
+    pub(crate) async fn private(engine: &Engine, traffic: Traffic) -> Self {
+        Self(if engine.is_process() { None } else { Some(Arc::new(Network::make(traffic).await)) })
     }
-    let boxed = |machine| Box::new(machine) as Box<dyn Machine>;
-    Container::several(engine, count).await.into_iter().map(boxed).collect()
+
+    pub(crate) async fn add_machine(&self, engine: &'static Engine) -> Box<dyn Machine> {
+        if engine.is_process() {
+            Box::new(LocalProcess::new(engine))
+        } else {
+            Box::new(Container::new(engine, self.0.clone()).await)
+        }
+    }
 }
 
 /// A server's current addresses for proxies, updated on each restart.
