@@ -513,6 +513,10 @@ impl ChildSpec {
         self
     }
 
+    pub(crate) fn eq_ignoring_labels(&self, other: &Self) -> bool {
+        *self == Self { labels: self.labels.clone(), ..other.clone() }
+    }
+
     /// Checks the spec against the [`limits`].
     ///
     /// # Errors

@@ -317,6 +317,27 @@ fn finished_jobs_are_rerun_neither_by_apply_nor_by_rollback() {
 }
 
 #[test]
+fn finished_job_is_not_repeated_after_a_rollback_or_for_a_new_label() {
+    let cluster = Cluster::start(1);
+    let mut migration = job("transient", "echo ran >>record");
+    let broken = program("web", "until test -e go; do sleep 0.1; done; exit 3");
+    let options = ["--rolling", "1", "--healthy-for", "1m"];
+    let mut deploy = cluster.apply(&json!([migration, broken]), &options).spawn().unwrap();
+    wait_for("the job has finished", || {
+        (!cluster.record().is_empty() && cluster.ids() == ["web"]).then_some(())
+    });
+    cluster.write("go", "");
+    assert_eq!(deploy.wait().unwrap().code(), Some(1));
+
+    migration["labels"] = json!({"release": "2"});
+    for options in [&["--wait"][..], &["--wait", "--set", "shop"]] {
+        assert!(cluster.expect(0, &migration, options).contains("1 unchanged"));
+    }
+    assert!(cluster.expect(1, &migration, &["--set", "other"]).contains("shop"));
+    assert_eq!(cluster.record(), "ran\n");
+}
+
+#[test]
 fn wait_reports_a_failure_with_its_output_and_keeps_the_spec() {
     let cluster = Cluster::start(1);
     for restart in ["temporary", "permanent"] {

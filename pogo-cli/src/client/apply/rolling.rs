@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::{Child, ChildId, ChildSpec, Restart};
+use pogo::{Child, ChildId, ChildSpec, Restart, Status};
 use pogo_core::id::Generation;
 
 use super::{
@@ -264,10 +264,17 @@ impl Deploy<'_> {
     /// temporary children, because restoring a spec would run it again.
     async fn reversible(&self) -> Result<(Vec<ChildId>, Vec<ChildId>), ClientError> {
         let (mut replaced, mut started) = (Vec::new(), Vec::new());
-        for spec in self.cluster.get::<Vec<ChildSpec>>("/v1/specs").await? {
+        let specs: Vec<ChildSpec> = self.cluster.get("/v1/specs").await?;
+        let children = self.cluster.children().await?;
+        for spec in specs {
             let Some(Entry { previous, .. }) = self.journal.entries.get(&spec.id) else { continue };
             let is_temporary = previous.as_ref().unwrap_or(&spec).restart == Restart::Temporary;
-            if self.specs.get(&spec.id) == Some(&&spec) && !is_temporary {
+            // A job that has completed is listed as stopping until its completion is stored.
+            let is_finished = spec.restart == Restart::Transient
+                && children
+                    .get(&spec.id)
+                    .is_none_or(|it| it.status == Status::Stopping && !it.outdated);
+            if self.specs.get(&spec.id) == Some(&&spec) && !is_temporary && !is_finished {
                 let list = if previous.is_some() { &mut replaced } else { &mut started };
                 list.push(spec.id);
             }

@@ -186,7 +186,7 @@ impl Desired {
             && is_relabelled
             && self.spec().is_some()
             && new.restarts_asked == old.restarts_asked
-            && *new.spec == ChildSpec { labels: new.spec.labels.clone(), ..(*old.spec).clone() }
+            && new.spec.eq_ignoring_labels(&old.spec)
     }
 
     /// Returns the process that reserved a temporary child's single start (R5).

@@ -82,7 +82,9 @@ impl Node {
             return Err(StartChildError::InOtherSet { id: spec.id.clone(), set: set.clone() });
         }
         if **stored != *spec {
-            return Ok(Action::Replace);
+            return Ok(self
+                .relabelled_finished_job(spec)
+                .map_or(Action::Replace, |_| Action::Keep));
         }
         let is_finished = child.and_then(|child| self.present(child)).is_none();
         let needs_declaration = if list.set.is_some() {
@@ -95,6 +97,14 @@ impl Node {
                         && self.members.all_support(Feature::Sets)))
         };
         Ok(if needs_declaration { Action::Adopt } else { Action::Keep })
+    }
+
+    /// Returns the stored spec of a finished job, if `spec` changes only its labels. The job keeps
+    /// that spec, because writing a different one would run it again.
+    fn relabelled_finished_job(&self, spec: &ChildSpec) -> Option<&ChildSpec> {
+        let child = self.children.get(&spec.id).filter(|child| self.present(child).is_none())?;
+        let stored: &ChildSpec = child.desired()?.written_spec()?;
+        (stored.labels != spec.labels && stored.eq_ignoring_labels(spec)).then_some(stored)
     }
 
     /// Returns whether `list` removes the child if it does not name it. A list without a set spares

@@ -90,6 +90,8 @@ impl Inspect<'_> {
         let mut conflicts = node.group_conflicts(&specs, StartMode::StartOrReplace);
         let mut seen = BTreeSet::new();
         let plan = |spec: ChildSpec| {
+            // With its stored spec, the job can still join the set.
+            let spec = node.relabelled_finished_job(&spec).cloned().unwrap_or(spec);
             let is_first = seen.insert(spec.id.clone());
             let mut action = node.action_for(&spec, list);
             if !is_first || matches!(action, Ok(Action::Create | Action::Replace)) {
