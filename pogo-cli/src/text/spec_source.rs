@@ -151,7 +151,7 @@ fn kind(spec: &Node) -> &str {
     spec.get("kind").and_then(Node::as_str).unwrap_or_default().trim()
 }
 
-/// Reads an unquoted YAML value such as `yes` or `08` as 0.1.0 did, for a kind with unknown argument types.
+/// Infers the type of an unquoted YAML value such as `yes` or `08`, for a kind with unknown argument types.
 ///
 /// Single letters and upper-case words are more often codes, such as `NO` for Norway, so they stay strings.
 fn infer_type(value: &mut Value, text: &str, span: Range<usize>) {
