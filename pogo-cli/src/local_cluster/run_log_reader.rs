@@ -19,8 +19,11 @@ use crate::{
     run_tracker::{Edge, Entry, Ledger, RunKey},
 };
 
-/// The assumed maximum delay in detecting that a process exited unexpectedly.
+/// The usual delay in detecting that a process exited unexpectedly.
 const EXIT_DETECTION_DELAY: Duration = Duration::from_millis(5);
+/// The longest such delay on a busy machine. A run that begins this shortly before the detection
+/// counts as a successor, because the actual time of the exit is unknown.
+const MAX_EXIT_DETECTION_DELAY: Duration = Duration::from_secs(1);
 
 /// An error from reading a span file.
 #[derive(Debug, thiserror::Error)]
@@ -124,8 +127,7 @@ impl SpanReader {
         while self.dying.is_none()
             && let Some((process, found)) = self.files.iter().find_map(is_over)
         {
-            // Backdate the exit: other members may have taken over before it was detected.
-            self.end_process(process, found.saturating_sub(EXIT_DETECTION_DELAY))?;
+            self.end_process(process, found)?;
         }
         self.enter_until(monotonic().saturating_sub(EXIT_DETECTION_DELAY))
     }
@@ -161,12 +163,16 @@ impl SpanReader {
         self.dying.get_or_insert_with(monotonic);
     }
 
-    /// Applies the remaining records of a process that exited at `at`, and ends its open runs.
-    pub(super) fn end_process(&mut self, process: u64, at: Duration) -> Result<(), SpansError> {
+    /// Applies the remaining records of a process that had exited by `at`, and ends its open runs.
+    pub(super) fn end_process(&mut self, process: u64, mut at: Duration) -> Result<(), SpansError> {
         self.fetch()?;
         let index = self.files.iter().position(|file| file.process == process);
         if let Some(mut file) = index.map(|index| self.files.swap_remove(index)) {
             file.read(&mut self.held)?;
+            // The process exited on its own. Others may have taken over before that was detected.
+            if let Some(detected) = file.ended.get().filter(|detected| **detected <= at) {
+                at = detected.saturating_sub(MAX_EXIT_DETECTION_DELAY);
+            }
         }
         let is_last = |entry: &mut Entry| entry.key.process == process;
         let last: Vec<_> = self.held.extract_if(.., is_last).collect();
@@ -293,6 +299,26 @@ mod tests {
         reader.end_process(1, over).unwrap();
         assert_eq!((running(&ledger), ledger.overlaps()), (1, 0));
         assert_eq!(ledger.by_member().keys().collect::<Vec<_>>(), ["m2"]);
+    }
+
+    #[test]
+    fn late_detection_of_an_unexpected_exit_counts_no_duplicate() {
+        for (delay_ms, is_reaped_first, overlaps) in
+            [(200, false, 0), (200, true, 0), (2_000, false, 1)]
+        {
+            let ledger = Ledger::default();
+            let mut reader = SpanReader::new(ledger.clone());
+            for process in [1, 2] {
+                Agent::join(&mut reader, process).write("begin", monotonic());
+            }
+            let detected = monotonic() + Duration::from_millis(delay_ms);
+            reader.files[0].ended.set(detected).unwrap();
+            if is_reaped_first {
+                reader.end_process(1, detected + Duration::from_secs(5)).unwrap();
+            }
+            reader.follow().unwrap();
+            assert_eq!((running(&ledger), ledger.overlaps()), (1, overlaps), "{delay_ms} ms");
+        }
     }
 
     #[test]
