@@ -71,12 +71,14 @@ impl Quiet {
         self.digests_may_change = !self.balanced_quorum.is_subset(&self.healthy);
     }
 
-    /// Checks that no balanced child is about to be placed or to complete, which changes the loads.
-    /// L1 waits only for healthy children.
+    /// Checks that no balanced child is about to be placed, to move or to complete, which changes
+    /// the loads (R21). L1 waits only for healthy children.
     fn check_loads_settled(&self, rest: &Rest<'_>) -> Result<(), Violation> {
         let mut listed = rest.nodes.values().flat_map(|node| &node.children);
         let unsettled = listed.find(|(child, listed)| {
-            matches!(
+            let instances = rest.picture.of(child);
+            let is_stopping = instances.iter().any(|it| it.stopping.is_some());
+            let is_waiting = matches!(
                 listed.status,
                 Status::Stopping
                     | Status::Pending {
@@ -84,8 +86,8 @@ impl Quiet {
                             | PendingReason::FailoverDelay
                             | PendingReason::ClaimHeld { .. }
                     }
-            ) && self.options.balances(child)
-                && rest.picture.of(child).is_empty()
+            ) && instances.is_empty();
+            (is_stopping || is_waiting) && self.options.balances(child)
         });
         unsettled.map_or(Ok(()), |(child, listed)| {
             self.broken(
