@@ -2,12 +2,12 @@
 //!
 //! If daylight saving time skips a fixed time, the run is due at the next valid time. If it repeats
 //! a fixed time, the run is due once. Interval schedules such as `*/10 * * * *` follow elapsed
-//! time.
+//! time. An interval within named hours, such as `*/30 2 * * *`, is also due once after a skipped hour.
 
 use std::time::{Duration, SystemTime};
 
 use croner::{
-    Cron,
+    Cron, JobType,
     parser::{CronParser, FixedTimeRule, Year},
 };
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
@@ -27,7 +27,8 @@ pub(crate) struct CronSchedule {
 
 #[derive(Clone)]
 enum Rule {
-    Cron(Box<Cron>),
+    /// The due times of one or two readings of an expression, which differ only in daylight saving time.
+    Cron(Vec<Cron>),
     /// Multiples of this many seconds since the Unix epoch.
     Every(u64),
 }
@@ -54,9 +55,10 @@ impl CronSchedule {
     /// Returns the first due time after `time`.
     pub(crate) fn after(&self, time: SystemTime) -> Option<SystemTime> {
         match &self.rule {
-            Rule::Cron(cron) => {
-                let next = cron.find_next_occurrence(&self.local(time)?, false).ok()?;
-                SystemTime::try_from(next.timestamp()).ok()
+            Rule::Cron(readings) => {
+                let local = self.local(time)?;
+                let next = readings.iter().flat_map(|it| it.find_next_occurrence(&local, false));
+                SystemTime::try_from(next.map(|it| it.timestamp()).min()?).ok()
             }
             Rule::Every(seconds) => self.before(time)?.checked_add(Duration::from_secs(*seconds)),
         }
@@ -65,9 +67,10 @@ impl CronSchedule {
     /// Returns the last due time at or before `time`.
     pub(crate) fn before(&self, time: SystemTime) -> Option<SystemTime> {
         match &self.rule {
-            Rule::Cron(cron) => {
-                let last = cron.find_previous_occurrence(&self.local(time)?, true).ok()?;
-                SystemTime::try_from(last.timestamp()).ok()
+            Rule::Cron(readings) => {
+                let local = self.local(time)?;
+                let last = readings.iter().flat_map(|it| it.find_previous_occurrence(&local, true));
+                SystemTime::try_from(last.map(|it| it.timestamp()).max()?).ok()
             }
             Rule::Every(seconds) => round_down(time, *seconds),
         }
@@ -127,14 +130,22 @@ fn parse_cron(fields: &[&str]) -> Result<Rule, String> {
     // In Vixie cron, one matching day field is enough only if neither begins with `*`.
     let needs_both_days =
         matches!(fields, [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
-    let parser = CronParser::builder()
-        .year(Year::Disallowed)
-        .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .sloppy_ranges(true)
-        .dom_and_dow(needs_both_days)
-        .build();
-    let cron = parser.parse(&fields.join(" ")).map_err(|error| error.to_string())?;
-    Ok(Rule::Cron(Box::new(cron)))
+    let parse = |rule| {
+        let parser = CronParser::builder()
+            .year(Year::Disallowed)
+            .fixed_time_rule(rule)
+            .sloppy_ranges(true)
+            .dom_and_dow(needs_both_days)
+            .build();
+        parser.parse(&fields.join(" ")).map_err(|error| error.to_string())
+    };
+    let cron = parse(FixedTimeRule::NoWildcard)?;
+    let names_hours = matches!(fields, [.., hour, _, _, _] if !hour.starts_with('*'));
+    if names_hours && cron.determine_job_type() != JobType::FixedTime {
+        // As an interval alone, the expression could have no due time on the day that skips its hour.
+        return Ok(Rule::Cron(vec![cron, parse(FixedTimeRule::All)?]));
+    }
+    Ok(Rule::Cron(vec![cron]))
 }
 
 /// Returns whether an expression looks like Quartz and depends on how weekdays are numbered.
@@ -184,6 +195,32 @@ mod tests {
         let berlin = |schedule| dues(schedule, "Europe/Berlin", "2026-03-28T12:00:00Z", 2);
         assert_eq!(berlin("30 2 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]);
         assert_eq!(berlin("0 3 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T01:00:00Z"]);
+    }
+
+    #[test]
+    fn interval_within_a_skipped_hour_is_due_once_after_it() {
+        for schedule in ["0 */30 2 * * *", "*/30 2 * * *", "*/20 0 2 * * *", "0 2/23 * * *"] {
+            let found = dues(schedule, "Europe/Berlin", "2026-03-28T12:00:00Z", 2);
+            assert_eq!(found, ["2026-03-29T01:00:00Z", "2026-03-30T00:00:00Z"], "{schedule}");
+        }
+        let found = dues("0 */2 * * *", "Europe/Berlin", "2026-03-28T23:30:00Z", 1);
+        assert_eq!(found, ["2026-03-29T02:00:00Z"]);
+    }
+
+    #[test]
+    fn both_directions_agree_around_daylight_saving_changes() {
+        for schedule in ["0 */30 2 * * *", "*/20 1-3 * * *", "30 2 * * *"] {
+            let cron = CronSchedule::new(schedule, Some("Europe/Berlin")).unwrap();
+            for start in ["2026-03-28T23:00:00Z", "2026-10-24T23:00:00Z"].map(time) {
+                for now in (0..24).map(|step| start + Duration::from_secs(600 * step)) {
+                    let last = cron.before(now).unwrap();
+                    let context = format!("{schedule} at {}", cron.show(now));
+                    assert!(last <= now && cron.after(last) > Some(now), "{context}");
+                    assert_eq!(cron.after(last), cron.after(now), "{context}");
+                    assert_eq!(cron.after(last - Duration::from_secs(1)), Some(last), "{context}");
+                }
+            }
+        }
     }
 
     #[test]
