@@ -2,6 +2,7 @@
 //! Sentinel.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -31,17 +32,29 @@ pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The other sentinels or cluster nodes that the servers have named. Clones share the list.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Discovered(Arc<Mutex<Vec<Address>>>);
+pub(crate) struct Discovered {
+    addresses: Arc<Mutex<Vec<Address>>>,
+    /// The ids of the deployment's sentinels.
+    sentinel_ids: Arc<Mutex<BTreeSet<String>>>,
+}
 
 impl Discovered {
     pub(crate) fn replace(&self, addresses: Vec<Address>) {
         let mut addresses = distinct(addresses);
         addresses.truncate(MAX_DISCOVERED);
-        *lock(&self.0) = addresses;
+        *lock(&self.addresses) = addresses;
+    }
+
+    pub(crate) fn replace_sentinel_ids(&self, ids: BTreeSet<String>) {
+        *lock(&self.sentinel_ids) = ids;
+    }
+
+    pub(crate) fn has_any_sentinel(&self, ids: &BTreeSet<String>) -> bool {
+        !lock(&self.sentinel_ids).is_disjoint(ids)
     }
 
     fn list(&self) -> Vec<Address> {
-        lock(&self.0).clone()
+        lock(&self.addresses).clone()
     }
 }
 

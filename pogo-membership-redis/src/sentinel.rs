@@ -4,7 +4,12 @@
 //! them. A member therefore watches every sentinel. It pauses its writes when a failover starts,
 //! and reconnects as soon as a sentinel names the new primary.
 
-use std::{collections::BTreeMap, future::pending, sync::Mutex, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::pending,
+    sync::Mutex,
+    time::Duration,
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{membership::MembershipError, store::lock};
@@ -66,6 +71,15 @@ struct View {
     is_promoting: bool,
 }
 
+/// The sentinels that one sentinel knows.
+#[derive(Debug, Default)]
+struct Peers {
+    /// The addresses of the other sentinels that it can reach.
+    reachable: Vec<Address>,
+    /// The ids of all of them, including its own if it supports `SENTINEL MYID` (Redis 6.2).
+    ids: BTreeSet<String>,
+}
+
 /// Connects to the primary that the sentinels with the newest configuration name.
 pub(crate) async fn connect(
     config: &RedisConfig,
@@ -114,18 +128,20 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
         queries.push(async move {
             let query = async {
                 let sentinel = Sentinel::dial(config, &address, master).await?;
-                Ok::<_, Failure>((sentinel.view().await?, sentinel.peers().await?))
+                Ok::<_, Failure>((sentinel.view().await?, sentinel.peers))
             };
             (index, query.await, address)
         });
     }
     let (mut views, mut sentinels, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ids = BTreeSet::new();
     loop {
         match timeout(STRAGGLER_WAIT, queries.next()).await {
             Ok(Some((_, Ok((view, peers)), address))) => {
                 views.push(view);
                 sentinels.push(address);
-                sentinels.extend(peers);
+                sentinels.extend(peers.reachable);
+                ids.extend(peers.ids);
             }
             Ok(Some((index, Err(failure), address))) => {
                 errors.push((index, error_of(&address, failure)));
@@ -135,6 +151,7 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
             Ok(None) | Err(_) => break,
         }
     }
+    config.discovered.replace_sentinel_ids(ids);
     config.discovered.replace(sentinels);
     Ok(views)
 }
@@ -232,9 +249,14 @@ async fn next_event(events: Option<&mut PubSubStream>) {
 struct Sentinel<'a> {
     connection: Connection,
     master: &'a str,
+    peers: Peers,
 }
 
 impl<'a> Sentinel<'a> {
+    /// Connects to a sentinel of this deployment.
+    ///
+    /// A discovered address may have passed to another deployment whose primary has the same name. Its
+    /// sentinel is therefore accepted only if it is, or knows, a sentinel of the last survey.
     async fn dial(
         config: &RedisConfig,
         address: &Address,
@@ -242,7 +264,14 @@ impl<'a> Sentinel<'a> {
     ) -> Result<Self, Failure> {
         let credentials = config.sentinel_credentials.as_ref();
         let connection = Box::pin(Connection::dial(config, address, credentials, 0)).await?;
-        Ok(Self { connection, master })
+        let mut sentinel = Self { connection, master, peers: Peers::default() };
+        sentinel.peers = sentinel.query_peers().await?;
+        if !config.addresses.contains(address)
+            && !config.discovered.has_any_sentinel(&sentinel.peers.ids)
+        {
+            return Err(Failure::Broken("it belongs to another deployment".to_owned()));
+        }
+        Ok(sentinel)
     }
 
     fn command(&self, subcommand: &str) -> Cmd {
@@ -269,15 +298,19 @@ impl<'a> Sentinel<'a> {
         Ok(View { primary, epoch, is_promoting })
     }
 
-    /// Returns the other sentinels that this one can reach.
-    async fn peers(&self) -> Result<Vec<Address>, Failure> {
+    async fn query_peers(&self) -> Result<Peers, Failure> {
+        let mut peers = Peers::default();
+        let own_id = self.connection.query_optional(cmd("SENTINEL").arg("myid")).await?;
+        if let Value::BulkString(id) = own_id {
+            peers.ids.insert(String::from_utf8_lossy(&id).into_owned());
+        }
         let mut reply =
             Reply::of(self.connection.query_optional(&self.command("sentinels")).await?)?;
-        let mut peers = Vec::new();
         while let Some(peer) = reply.next() {
             let mut peer = fields(peer)?;
+            peers.ids.extend(peer.remove("runid").filter(|id| !id.is_empty()));
             if peer.get("flags").is_none_or(|flags| !flags.contains("s_down")) {
-                peers.extend(parse_address(peer.remove("ip"), peer.remove("port")));
+                peers.reachable.extend(parse_address(peer.remove("ip"), peer.remove("port")));
             }
         }
         Ok(peers)
@@ -291,4 +324,71 @@ fn parse_address(host: Option<String>, port: Option<String>) -> Option<Address> 
 fn fields(reply: Value) -> Result<BTreeMap<String, String>, Failure> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Ok(pairs(reply)?.iter().map(|(name, value)| (text(name), text(value))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::{
+        io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+    use crate::address::Servers;
+
+    /// A sentinel's id, and the id and port of its only peer. An empty id simulates Redis 6.0.
+    type Identity = Arc<Mutex<(&'static str, &'static str, u16)>>;
+
+    async fn start_sentinel(identity: Identity) -> Address {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let identity = *lock(&identity);
+                tokio::spawn(respond(stream, identity));
+            }
+        });
+        Address { host: "127.0.0.1".to_owned(), port }
+    }
+
+    async fn respond(mut stream: TcpStream, (id, peer, port): (&str, &str, u16)) {
+        let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+        let array = |items: &[&str]| {
+            format!("*{}\r\n", items.len()) + &items.iter().copied().map(bulk).collect::<String>()
+        };
+        let (reader, mut writer) = stream.split();
+        let mut lines = BufReader::new(reader).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            let reply = match line.as_str() {
+                "myid" if id.is_empty() => "-ERR unknown subcommand\r\n".to_owned(),
+                "myid" => bulk(id),
+                "sentinels" => {
+                    let port = port.to_string();
+                    "*1\r\n".to_owned() + &array(&["runid", peer, "ip", "127.0.0.1", "port", &port])
+                }
+                "master" => array(&[]),
+                "get-master-addr-by-name" => array(&["127.0.0.1", "1"]),
+                _ => continue,
+            };
+            drop(writer.write_all(reply.as_bytes()).await);
+        }
+    }
+
+    #[tokio::test]
+    async fn discovered_address_is_ignored_once_another_deployment_has_it() {
+        let identity = Identity::default();
+        let discovered = start_sentinel(Arc::clone(&identity)).await;
+        let configured = start_sentinel(Arc::new(Mutex::new(("a", "b", discovered.port)))).await;
+        let servers = Servers::Sentinels { master: "main".to_owned() };
+        let config = RedisConfig::new([configured.to_string()], servers).unwrap();
+        survey(&config, "main").await.unwrap();
+        assert!(known_addresses(&config).contains(&discovered));
+        for (id, peer, is_ours) in [("b", "c", true), ("", "a", true), ("x", "y", false)] {
+            *lock(&identity) = (id, peer, configured.port);
+            let sentinel = Sentinel::dial(&config, &discovered, "main").await;
+            assert_eq!(sentinel.is_ok(), is_ours, "{id}, {peer}");
+        }
+    }
 }

@@ -55,7 +55,7 @@ pub struct RedisOnly;
 
 impl Backends for RedisOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let parsed = parse(BackendUrl::parse(url)?)?;
+        let parsed = parse(url)?;
         Ok(Backend {
             membership: Arc::new(RedisMembership::new(parsed.config)),
             cluster: Some(parsed.cluster),
@@ -71,7 +71,7 @@ impl RedisConfig {
     /// # Errors
     /// Returns [`BackendError`] if the URL is invalid.
     pub fn from_url(url: &str) -> Result<(Self, ClusterName), BackendError> {
-        let parsed = parse(BackendUrl::parse(url)?)?;
+        let parsed = parse(url)?;
         Ok((parsed.config, parsed.cluster))
     }
 }
@@ -233,8 +233,24 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
     Ok(servers)
 }
 
-fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
+/// Returns whether `url` has a fragment. A `#` may be part of a password, a file name or a member name.
+fn has_fragment(url: &str) -> bool {
+    let url = BackendUrl::plain(url);
+    let (address, query) = url.split_once('?').unwrap_or((url, ""));
+    let mut parameters = query.split('&').filter_map(|it| it.split_once('='));
+    address.rsplit('@').next().is_some_and(|location| location.contains('#'))
+        || parameters.any(|(name, value)| name.trim() == "cluster" && value.contains('#'))
+        || query.ends_with("#insecure")
+}
+
+fn parse(text: &str) -> Result<Parsed, BackendError> {
+    let mut url = BackendUrl::parse(text)?;
     let scheme = url.scheme().to_owned();
+    if has_fragment(text) {
+        let why = "a fragment (`#...`) is not supported: write `verify=no` instead of `#insecure`, \
+                   or `%23` for a `#` in a name";
+        return Err(setting(&scheme, why));
+    }
     let servers = servers(&scheme, url.take("master").as_deref())?;
     let original = url.clone();
     let rest = original.rest();
@@ -306,6 +322,7 @@ mod tests {
             ("redis://10.0.0.1/0", "pogo", 0, "10.0.0.1:6379"),
             ("valkey://a/shop?db=2", "shop", 2, "a:6379"),
             ("valkeys+sentinel://a/2?db=2", "pogo", 2, "a:26379"),
+            ("redis://:p#w@a/shop%231?name=b#1", "shop#1", 0, "a:6379"),
             // These keep the meaning that they had in release 0.1.0.
             ("redis://a/2/shop", "2/shop", 0, "a:6379"),
             ("redis://a/12345", "12345", 0, "a:6379"),
@@ -401,6 +418,11 @@ mod tests {
             ("redis+cluster://a/3", "only database 0"),
             ("redis://a?ttl=1s", "2s to 600s"),
             ("redis://a?ttl=soon", "whole seconds, as in `5s`"),
+            ("rediss://a/2#insecure", "`verify=no`"),
+            ("rediss://a#insecure", "fragment"),
+            ("redis://:p@a/shop#1?ttl=3s", "`%23`"),
+            ("redis://a?cluster=shop#1", "fragment"),
+            ("rediss://a/shop?name=b#insecure", "fragment"),
             ("redis://a?tls=yes", "no parameter \"tls\""),
             ("redis://a?ca=/x", "`rediss://`"),
             ("redis+tls://a", "redis+sentinel"),
