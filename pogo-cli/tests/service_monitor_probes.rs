@@ -82,6 +82,34 @@ async fn probe_sends_a_valid_request_and_accepts_success() {
 }
 
 #[tokio::test]
+async fn url_with_a_query_and_no_path_requests_the_root() {
+    let (server, address) = answering("HTTP/1.1 204 No Content\r\n\r\n").await;
+    assert_eq!(outcome(&http(address, "?deep=1", None)).await, Ok(()));
+    let request = server.await.unwrap();
+    assert!(request.starts_with("GET /?deep=1 HTTP/1.1\r\n"), "{request}");
+}
+
+#[tokio::test]
+async fn server_can_finish_its_response_after_the_probe_has_a_result() {
+    let (listener, address) = listen().await;
+    for service in [http(address, "/", None), tcp(address)] {
+        let accept = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            // Wait for the request, or for the end of a TCP probe's stream.
+            let _request = stream.read(&mut [0; 1024]).await.unwrap();
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\n").await.unwrap();
+            stream
+        };
+        let (outcome, mut stream) = tokio::join!(outcome(&service), accept);
+        assert_eq!(outcome, Ok(()));
+        for byte in *b"ok\n" {
+            stream.write_u8(byte).await.unwrap();
+        }
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn answer_counts_whether_or_not_the_server_keeps_the_connection() {
     let answers = [
         "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nthat was it",

@@ -2,10 +2,14 @@
 //!
 //! Every probe opens a new connection, because a reused one would not show whether the service
 //! still accepts connections. A failure is part of the probe's result.
+//!
+//! Closing a socket with unread data resets the connection, which servers log as an error. A
+//! background task therefore reads the rest of the response, so that it cannot delay the result.
 
 use std::{io, time::Duration};
 
-use http_body_util::Empty;
+use futures_util::future::{FusedFuture as _, FutureExt as _};
+use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::{
     Request, StatusCode, Uri,
     body::Bytes,
@@ -15,11 +19,18 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink},
     net::TcpStream,
     time::{Instant, timeout},
 };
 
 use super::service::{Service, Target};
+
+/// How much of a response is read before the connection is closed anyway, in bytes.
+const DRAIN_BYTES: u32 = 1024 * 1024;
+/// The bounds of the time allowed for that. It follows the interval, so that few connections linger.
+const MIN_DRAIN_TIME: Duration = Duration::from_millis(250);
+const MAX_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// The result of one probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,31 +66,43 @@ pub enum ProbeError {
 /// Dropping the future closes the connection.
 pub async fn probe(service: &Service) -> Probe {
     let begun = Instant::now();
-    let outcome = match timeout(service.probe_timeout(), check(service.target())).await {
+    let outcome = match timeout(service.probe_timeout(), check(service)).await {
         Ok(outcome) => outcome,
         Err(_) => Err(ProbeError::TimedOut),
     };
     Probe { latency: begun.elapsed(), outcome }
 }
 
-async fn check(target: &Target) -> Result<(), ProbeError> {
-    match target {
-        Target::Tcp(address) => TcpStream::connect(address).await.map(drop).map_err(trouble),
+async fn check(service: &Service) -> Result<(), ProbeError> {
+    let drain_time = service.probe_interval().clamp(MIN_DRAIN_TIME, MAX_DRAIN_TIME);
+    match service.target() {
+        Target::Tcp(address) => {
+            let mut stream = TcpStream::connect(address).await.map_err(trouble)?;
+            // Servers such as SSH and SMTP send a greeting.
+            tokio::spawn(timeout(drain_time, async move {
+                stream.shutdown().await?;
+                copy(&mut stream.take(DRAIN_BYTES.into()), &mut sink()).await
+            }));
+            Ok(())
+        }
         Target::Http { url, expect_status } => {
-            let status = get(url).await?;
+            let status = get(url, drain_time).await?;
             let is_good = expect_status.map_or(status.is_success(), |expected| status == expected);
             if is_good { Ok(()) } else { Err(ProbeError::Status(status.as_u16())) }
         }
     }
 }
 
-async fn get(url: &Uri) -> Result<StatusCode, ProbeError> {
+async fn get(url: &Uri, drain_time: Duration) -> Result<StatusCode, ProbeError> {
     let host = url.host().unwrap_or_default();
     let authority = url.authority().map_or(host, |authority| authority.as_str());
     let address = if url.port().is_some() { authority.to_owned() } else { format!("{host}:80") };
     let stream = TcpStream::connect(address).await.map_err(trouble)?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let path = url.path_and_query().map_or("/", |path| path.as_str());
+    let mut connection = Box::pin(connection.fuse());
+    // Unlike `path_and_query`, `path` supplies the slash that `http://host?query` lacks.
+    let path =
+        url.query().map_or_else(|| url.path().to_owned(), |it| format!("{}?{it}", url.path()));
     let request = Request::get(path)
         .header(HOST, authority)
         .header(USER_AGENT, "pogo")
@@ -89,9 +112,20 @@ async fn get(url: &Uri) -> Result<StatusCode, ProbeError> {
     let answer = tokio::select! {
         answer = &mut answer => answer,
         // The connection may have delivered the response just before it closed.
-        _ = connection => answer.await,
+        _ = &mut connection => answer.await,
     };
-    answer.map(|answer| answer.status()).map_err(broken)
+    let (head, body) = answer.map_err(broken)?.into_parts();
+    if !connection.is_terminated() {
+        tokio::spawn(timeout(drain_time, async move {
+            let mut body = Limited::new(body, DRAIN_BYTES as usize);
+            let drain = async { while let Some(Ok(_)) = body.frame().await {} };
+            tokio::select! {
+                () = drain => {}
+                _ = connection => {}
+            }
+        }));
+    }
+    Ok(head.status)
 }
 
 fn trouble(error: io::Error) -> ProbeError {
