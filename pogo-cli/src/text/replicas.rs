@@ -8,6 +8,33 @@ pub(crate) const REPLICA_OF: &str = "pogo.replica-of";
 /// The label that holds a replica's index.
 pub(crate) const REPLICA_INDEX: &str = "pogo.replica-index";
 const MAX_REPLICAS: u64 = 100_000;
+/// The limits for all replicas of one command. They bound the memory that a small file can claim.
+const MAX_TOTAL_REPLICAS: u64 = 200_000;
+const MAX_TOTAL_MIB: u64 = 128;
+
+/// The number and size of the replicas that templates will expand to.
+#[derive(Debug, Default)]
+pub(super) struct ReplicaTotal {
+    count: u64,
+    bytes: u64,
+}
+
+impl ReplicaTotal {
+    /// Counts the replicas of `template`, and fails if they exceed a limit.
+    pub(super) fn add(&mut self, template: &Template) -> Result<(), String> {
+        let Some(replicas) = template.replicas else { return Ok(()) };
+        let json = serde_json::to_vec(&template.spec).map_err(|error| error.to_string())?;
+        self.count += replicas;
+        self.bytes += replicas * json.len() as u64;
+        if self.count > MAX_TOTAL_REPLICAS || self.bytes > MAX_TOTAL_MIB << 20 {
+            return Err(format!(
+                "`replicas` exceeds the total of {MAX_TOTAL_REPLICAS} replicas or {MAX_TOTAL_MIB} MiB \
+                 of specs for one command: lower the number, or split the specs over several commands"
+            ));
+        }
+        Ok(())
+    }
+}
 
 /// A spec as written in a file.
 #[derive(Debug)]

@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::{
     document::{Content, Format, Node},
     limits, read,
+    replicas::{ReplicaTotal, Template},
     spec_source::{SourceFile, SpecSource},
 };
 
@@ -42,7 +43,8 @@ pub(crate) struct SpecFiles {
 
 impl SpecFiles {
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, FileFault> {
-        let mut all = Self::default();
+        let (mut all, mut templates) = (Self::default(), Vec::new());
+        let mut total = ReplicaTotal::default();
         for path in paths {
             let mut files = Vec::new();
             find(path, &mut files).map_err(|error| (path.clone(), error.to_string()))?;
@@ -50,13 +52,21 @@ impl SpecFiles {
                 all.empty.push(path.clone());
             }
             for file in files {
-                all.read_file(&file).map_err(|reason| (file, reason))?;
+                let in_file = |reason| (file.clone(), reason);
+                for source in all.read_file(&file).map_err(in_file)? {
+                    let template = source.parse().map_err(in_file)?;
+                    total.add(&template).map_err(|error| in_file(source.describe(&error)))?;
+                    templates.push((Arc::new(source), template));
+                }
             }
+        }
+        for (source, template) in templates {
+            all.add(&source, template).map_err(|reason| (source.path().to_owned(), reason))?;
         }
         Ok(all)
     }
 
-    fn read_file(&mut self, path: &Path) -> Result<(), String> {
+    fn read_file(&mut self, path: &Path) -> Result<Vec<SpecSource>, String> {
         let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
         let format = Format::from_extension(path).unwrap_or_else(|| Format::guess(&text));
         let file = Arc::new(SourceFile::new(path, &text));
@@ -67,14 +77,10 @@ impl SpecFiles {
         if specs.is_empty() {
             self.empty.push(path.to_owned());
         }
-        for node in specs {
-            self.add(&Arc::new(SpecSource::new(Arc::clone(&file), node, &text)))?;
-        }
-        Ok(())
+        Ok(specs.into_iter().map(|node| SpecSource::new(Arc::clone(&file), node, &text)).collect())
     }
 
-    fn add(&mut self, source: &Arc<SpecSource>) -> Result<(), String> {
-        let template = source.parse()?;
+    fn add(&mut self, source: &Arc<SpecSource>, template: Template) -> Result<(), String> {
         if template.replicas.is_some() {
             self.replicated.insert(template.spec.id.to_string());
         }
@@ -298,6 +304,19 @@ mod tests {
             ("colocate: shop", json!({"colocate": "shop"})),
         ] {
             assert_eq!(json!(specs(&format!("replicas: 1\n{rule}"))[0].placement), expected);
+        }
+    }
+
+    #[test]
+    fn replicas_have_a_total_limit() {
+        let spec = |id, args| json!({"id": id, "kind": "k", "args": args, "replicas": 100_000});
+        let many = json!([spec("a", ""), spec("b", ""), spec("c", "")]);
+        for specs in [many, spec("a", &"x".repeat(2_000))] {
+            let dir = written(&[("a.json", &specs.to_string())]);
+            let (_, error) = read_folder(dir.path()).unwrap_err();
+            assert!(error.contains("key `replicas`") && error.contains("total"), "{error}");
+            let error = crate::text::read_specs(&dir.path().join("a.json")).unwrap_err();
+            assert!(error.contains("total"), "{error}");
         }
     }
 

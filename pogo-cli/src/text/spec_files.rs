@@ -6,7 +6,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{BODY_BYTES, BODY_SPECS, advice, limits, read, replicas::Template};
+use super::{
+    BODY_BYTES, BODY_SPECS, advice, limits, read,
+    replicas::{ReplicaTotal, Template},
+};
 
 /// Reads a JSON array, a single spec or JSON lines. The path `-` means standard input. Specs with
 /// `replicas` are expanded. The agent validates the others.
@@ -15,8 +18,12 @@ use super::{BODY_BYTES, BODY_SPECS, advice, limits, read, replicas::Template};
 /// Fails if the file is unreadable or has none of these formats.
 pub fn read_specs(path: &Path) -> Result<Vec<Value>, String> {
     let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
+    let (written, mut total) = (specs_of(&text)?, ReplicaTotal::default());
+    for spec in written.iter().filter(|spec| spec.get("replicas").is_some()) {
+        total.add(&Template::parse(spec.clone())?)?;
+    }
     let mut specs = Vec::new();
-    for spec in specs_of(&text)? {
+    for spec in written {
         if spec.get("replicas").is_none() {
             specs.push(spec);
             continue;
