@@ -44,6 +44,10 @@ fn required_feature(spec: &ChildSpec) -> Option<Feature> {
         return None;
     }
     let args: Value = spec.args.decode().ok()?;
+    // The newest feature comes first, because a member that has it also has the older ones.
+    if ["stop_signal", "stop_target", "env_file_syntax"].iter().any(|key| args.get(key).is_some()) {
+        return Some(Feature::StopSignalsAndDotenv);
+    }
     if args.get("schedule").and_then(Value::as_str).is_some_and(jobs::is_extended_schedule) {
         return Some(Feature::ExtendedSchedules);
     }
@@ -82,6 +86,10 @@ mod tests {
             .unwrap()
         };
         assert_eq!(required_feature(&spec(json!({"env": {"health": "1"}}))), None);
+        for key in ["stop_signal", "stop_target", "env_file_syntax"] {
+            let spec = spec(json!({key: "", "health": {}, "schedule": "@every 1s"}));
+            assert_eq!(required_feature(&spec), Some(Feature::StopSignalsAndDotenv));
+        }
         for spec in [spec(json!({"health": {}})), spec(json!({"env_files": []}))] {
             let feature = required_feature(&spec).unwrap();
             let capable = [member("command", Feature::ALL), member("idle", &[])];

@@ -71,6 +71,39 @@ fn program_that_ignores_sigterm_is_killed_after_its_grace() {
 }
 
 #[cfg(target_os = "linux")]
+#[cfg(target_os = "linux")]
+#[test]
+fn stop_signal_reaches_only_its_target() {
+    // A worker records the signals that it receives. It finishes its task once the main process has been signalled.
+    const POOL: &str = r#"
+trap 'echo main >>record; : >stopping' USR1
+sh -c 'trap "echo interrupted >>record; exit" USR1 TERM; : >worker
+       until test -e stopping; do sleep 0.05; done; echo finished >>record' &
+worker=$!
+sh -c 'trap "echo leftover >>record; exit" TERM; : >leftover; while :; do sleep 0.05; done' &
+until wait $worker; do :; done
+"#;
+    let dir = tempfile::tempdir().unwrap();
+    let agent = agent(dir.path());
+    for (target, expected) in
+        [("main", ["finished", "leftover", "main"].as_slice()), ("all", &["interrupted", "main"])]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let mut args = shell(POOL);
+        (args["dir"], args["stop_signal"]) = (json!(dir.path()), json!("SIGUSR1"));
+        args["stop_target"] = json!(target);
+        agent.run_child(target, &json!({"kind": "command", "args": args, "grace": "1h"}));
+        for file in ["worker", "leftover"] {
+            wait_for(file, || dir.path().join(file).exists().then_some(()));
+        }
+        agent.done(&["stop", target, "--wait", "30s"]);
+        let record = fs::read_to_string(dir.path().join("record")).unwrap();
+        let mut lines: Vec<_> = record.lines().collect();
+        lines.sort_unstable();
+        assert_eq!(lines, expected);
+    }
+}
+
 #[test]
 fn program_ends_with_an_agent_that_is_killed() {
     let dir = tempfile::tempdir().unwrap();

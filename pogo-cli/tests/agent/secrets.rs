@@ -164,7 +164,7 @@ fn revoking_a_token_ends_its_streams_and_requests_only() {
 fn environment_file_is_read_at_each_start_and_stays_on_the_member() {
     let dir = tempfile::tempdir().unwrap();
     let (file, out) = (dir.path().join("db.env"), dir.path().join("out"));
-    fs::write(&file, format!("PASSWORD={SECRET}\nPORT=1\n")).unwrap();
+    fs::write(&file, format!("PASSWORD={SECRET}\nPORT=1 # {SECRET}\n")).unwrap();
     let member = Member::start("a", "memory://x", &format!("{ALLOW_SHELL}\nallow_env = []"), &[]);
     let mut args = shell(&format!("echo $PASSWORD $PORT > {}; {FOREVER}", out.display()));
     (args["env"], args["env_files"]) = (json!({"PORT": "2"}), json!([file]));
@@ -185,11 +185,17 @@ fn environment_file_is_read_at_each_start_and_stays_on_the_member() {
         });
     };
     restart_and_expect(SECRET);
+    wait_for_text(&member.agent, "p/logs", "db.env: line 2: ");
     assert!(
         !member.agent.get("/v1/children/p").body.contains(SECRET) && !member.log().contains(SECRET)
     );
     fs::write(&file, "PASSWORD=rotated").unwrap();
     restart_and_expect("rotated");
+
+    fs::write(&file, "PASSWORD=${POGO_LOG:-hidden} # comment").unwrap();
+    args["env_file_syntax"] = json!("dotenv");
+    member.agent.done(&["replace", "p", "--args", &args.to_string()]);
+    restart_and_expect("hidden");
 }
 
 #[test]

@@ -46,6 +46,8 @@ features! {
     Sets => "sets",
     /// Scheduled jobs can be triggered, and accept `@every`, `CRON_TZ=` and steps such as `0/5`.
     ExtendedSchedules => "extended-schedules",
+    /// The agent's programs can choose their stop signal, and the syntax of their environment files.
+    StopSignalsAndDotenv => "stop-signals-and-dotenv",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
 }

@@ -9,7 +9,14 @@ use pogo_http::redaction::REDACTED;
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use serde_json::Value;
 
-use super::{CommandError, Missed, Overlap, health::HealthCheck, schedule, variables};
+use super::{
+    CommandError, Missed, Overlap,
+    env_file::Syntax,
+    health::HealthCheck,
+    schedule,
+    stop::{Stop, StopSignal, StopTarget},
+    variables,
+};
 
 /// The validated arguments of a `command` child: the program and how to run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +35,8 @@ pub(super) struct Settings {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) env_files: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) env_file_syntax: Option<Syntax>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) health: Option<Box<HealthCheck>>,
     /// Working directory. Defaults to the agent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,6 +44,10 @@ pub(super) struct Settings {
     /// User to run as. Defaults to the agent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stop_signal: Option<StopSignal>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stop_target: Option<StopTarget>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) schedule: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -50,6 +63,13 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    pub(super) fn stop(&self) -> Stop {
+        Stop {
+            signal: self.stop_signal.unwrap_or_default(),
+            target: self.stop_target.unwrap_or_default(),
+        }
+    }
+
     /// Returns the name of a setting that requires `schedule` but was given without it.
     fn stray(&self) -> Option<&'static str> {
         let given = [
@@ -200,6 +220,19 @@ mod tests {
         let text =
             refusal(json!({"program": "/b", "schedule": "@daily", "health": {"tcp": "a:1"}}));
         assert!(text.contains("`time_limit`"), "{text}");
+    }
+
+    #[test]
+    fn stop_signal_is_named_with_or_without_its_prefix() {
+        for name in ["SIGQUIT", "QUIT", "quit"] {
+            let args = json!({"program": "/b", "stop_signal": name});
+            let Program(settings) = serde_json::from_value(args).unwrap();
+            assert_eq!(settings.stop(), Stop { signal: StopSignal::Quit, target: StopTarget::All });
+        }
+        for signal in [json!("SIGSTOP"), json!(3)] {
+            assert!(refusal(json!({"program": "/b", "stop_signal": signal})).contains("SIGTERM"));
+        }
+        assert!(refusal(json!({"program": "/b", "stop_target": "first"})).contains("`main`"));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub(super) async fn run(
     let index = replica_index(cx.spec()).unwrap_or_default();
     let check = settings.health.as_ref().map(|health| health.resolve(index)).transpose()?;
     let capture = OutputCapture::new(output, cx);
-    let environment = Environment::load(settings, cx, policy).await?;
+    let environment = Environment::load(&capture, settings, cx, policy).await?;
     let mut process = Process::spawn(settings, &environment, cx).await?;
     capture.write(Pen::Pogo, "started".to_owned());
     process.capture(&capture);

@@ -1,11 +1,14 @@
 //! Builds a program's environment.
 
-use std::{collections::BTreeMap, ffi::OsString, io};
+use std::{collections::BTreeMap, io};
 
 use pogo::{ChildContext, ChildSpec};
 use tokio::{process::Command, task::spawn_blocking};
 
-use super::{Process, ScheduleState, Settings, SharedPolicy, output_capture::OutputCapture, user};
+use super::{
+    Process, ScheduleState, Settings, SharedPolicy, output_capture::OutputCapture,
+    variables::is_inherited,
+};
 
 /// Environment variable that holds the fencing token of a strict program, in decimal.
 const FENCING_TOKEN: &str = "POGO_FENCING_TOKEN";
@@ -17,8 +20,10 @@ pub(super) const REPLICA_INDEX: &str = "POGO_REPLICA_INDEX";
 pub(super) struct Environment(BTreeMap<String, String>);
 
 impl Environment {
-    /// Checks that the member still allows the program, and reads its environment files.
+    /// Checks that the member still allows the program, and reads its environment files. Warnings
+    /// about them go to `capture`.
     pub(super) async fn load<S>(
+        capture: &OutputCapture,
         settings: &Settings,
         cx: &ChildContext<S>,
         policy: &SharedPolicy,
@@ -26,14 +31,15 @@ impl Environment {
         let (settings, policy) = (settings.clone(), policy.current());
         let load = spawn_blocking(move || -> io::Result<_> {
             policy.check(&settings).map_err(io::Error::other)?;
-            let of_user = settings.user.iter().flat_map(|name| user::variables(name));
-            let mut variables: BTreeMap<_, _> =
-                of_user.map(|(name, value)| (name.to_owned(), value)).collect();
-            variables.extend(policy.read_env_files(&settings).map_err(io::Error::other)?);
+            let (mut variables, warnings) =
+                policy.read_env_files(&settings).map_err(io::Error::other)?;
             variables.extend(settings.env);
-            Ok(variables)
+            Ok((variables, warnings))
         });
-        let mut variables = load.await??;
+        let (mut variables, warnings) = load.await??;
+        for warning in &warnings {
+            capture.warn(warning);
+        }
         variables
             .extend(replica_index(cx.spec()).map(|it| (REPLICA_INDEX.to_owned(), it.to_string())));
         variables.extend(cx.token().map(|it| (FENCING_TOKEN.to_owned(), it.get().to_string())));
@@ -42,10 +48,9 @@ impl Environment {
 
     /// Gives `command` these variables and the agent's, except `POGO_*`, which may hold a token.
     pub(super) fn apply(&self, command: &mut Command) {
-        let is_ours = |name: &OsString| name.to_string_lossy().starts_with("POGO_");
         command
             .env_clear()
-            .envs(std::env::vars_os().filter(|(name, _)| !is_ours(name)))
+            .envs(std::env::vars_os().filter(|(name, _)| is_inherited(&name.to_string_lossy())))
             .envs(&self.0);
     }
 }
@@ -58,7 +63,7 @@ impl Process {
         cx: &ChildContext<ScheduleState>,
         policy: &SharedPolicy,
     ) -> io::Result<Self> {
-        let environment = Environment::load(settings, cx, policy).await?;
+        let environment = Environment::load(capture, settings, cx, policy).await?;
         let mut process = Self::spawn(settings, &environment, cx).await?;
         process.capture(capture);
         Ok(process)

@@ -13,6 +13,7 @@ mod cgroup;
 mod continuous;
 #[cfg(target_os = "linux")]
 mod control_socket;
+mod dotenv;
 mod env_file;
 mod environment;
 mod error;
@@ -37,6 +38,7 @@ mod schedule_metrics;
 mod shim;
 #[cfg(target_os = "linux")]
 mod shim_protocol;
+mod stop;
 mod user;
 mod variables;
 #[cfg(target_os = "linux")]

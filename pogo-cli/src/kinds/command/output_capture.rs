@@ -67,6 +67,13 @@ impl OutputCapture {
         self.output.write(&self.child, (&self.member, self.run), pen, text);
     }
 
+    /// Writes a warning about the run to the agent's log and the output buffer.
+    pub(super) fn warn(&self, text: &str) {
+        let child = &self.child;
+        tracing::warn!(target: "pogo::command", %child, "{text}");
+        self.output.write(child, (&self.member, self.run), Pen::Pogo, format!("warning: {text}"));
+    }
+
     /// Captures lines from a stream until it ends.
     pub(super) async fn copy(self, pen: Pen, from: impl AsyncRead + Unpin) {
         let mut lines = LineReader::new(from);

@@ -45,19 +45,26 @@ impl Policy {
             .map_err(|it| refuse(&settings.program, it))
     }
 
-    /// Returns the variables in the program's environment files. Later files override earlier ones.
+    /// Returns the variables of the program's user and environment files, and warnings about the
+    /// files. Later files override earlier ones.
     pub(super) fn read_env_files(
         &self,
         settings: &Settings,
-    ) -> Result<BTreeMap<String, String>, CommandError> {
-        let mut variables = BTreeMap::new();
+    ) -> Result<(BTreeMap<String, String>, Vec<String>), CommandError> {
+        let of_user = settings.user.iter().flat_map(|name| user::variables(name));
+        let mut variables = of_user.map(|(name, value)| (name.to_owned(), value)).collect();
+        let mut warnings = Vec::new();
         for file in &settings.env_files {
-            let read = env_file::read(Path::new(file), &self.env_dirs);
-            variables.extend(
-                read.map_err(|reason| CommandError::EnvFile { file: file.clone(), reason })?,
-            );
+            let doubts = env_file::read(Path::new(file), &self.env_dirs)
+                .and_then(|text| env_file::parse(&text, settings.env_file_syntax, &mut variables))
+                .map_err(|reason| CommandError::EnvFile { file: file.clone(), reason })?;
+            warnings.extend(doubts.iter().map(|doubt| {
+                format!(
+                    "{file}: {doubt}; correct the file, or set `env_file_syntax` to `dotenv` or `literal`"
+                )
+            }));
         }
-        Ok(variables)
+        Ok((variables, warnings))
     }
 }
 

@@ -64,6 +64,7 @@ impl Process {
             args: settings.args.clone(),
             dir: settings.dir.clone(),
             user: settings.user.clone(),
+            stop: settings.stop(),
             open_files: crate::agent::open_files::given(),
             deadline,
         };
@@ -95,7 +96,7 @@ impl Process {
         }
     }
 
-    /// Asks the shim to send SIGTERM to the program and its descendants.
+    /// Asks the shim to send the program's stop signal.
     pub(super) fn terminate(&mut self) {
         Control::Terminate.send(self.stream());
     }

@@ -6,13 +6,14 @@ use std::{io, process::Stdio};
 use pogo::{ChildContext, Exit, http::Pen};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
-use super::{Environment, ScheduleState, Settings, output_capture::OutputCapture};
+use super::{Environment, ScheduleState, Settings, output_capture::OutputCapture, stop::Stop};
 
 /// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
     group: Group,
+    stop: Stop,
 }
 
 impl Process {
@@ -31,7 +32,7 @@ impl Process {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.kill_on_drop(true).spawn()?;
         let group = Group::of(&child);
-        Ok(Self { child, group })
+        Ok(Self { child, group, stop: settings.stop() })
     }
 
     /// Takes the program's stdout and stderr pipes. The program blocks unless they are read.
@@ -50,9 +51,9 @@ impl Process {
         }
     }
 
-    /// Sends SIGTERM to the process group.
+    /// Sends the program's stop signal.
     pub(super) fn terminate(&self) {
-        self.group.terminate();
+        self.group.terminate(self.stop, self.child.id().is_some());
     }
 
     /// Waits for the program to exit and returns its result.
@@ -103,8 +104,15 @@ impl Group {
         Self(id.and_then(rustix::process::Pid::from_raw))
     }
 
-    fn terminate(&self) {
-        self.signal(rustix::process::Signal::TERM);
+    fn terminate(&self, stop: Stop, has_leader: bool) {
+        match (stop.target, self.0.filter(|_| has_leader)) {
+            (super::stop::StopTarget::All, _) => self.signal(stop.signal.into()),
+            (super::stop::StopTarget::Main, Some(leader)) => {
+                // An error means that the process has already exited.
+                let _ = rustix::process::kill_process(leader, stop.signal.into());
+            }
+            (super::stop::StopTarget::Main, None) => self.signal(rustix::process::Signal::TERM),
+        }
     }
 
     fn kill(&self) {
@@ -131,7 +139,7 @@ impl Group {
         Self
     }
 
-    fn terminate(&self) {}
+    fn terminate(&self, _: Stop, _: bool) {}
 
     fn kill(&self) {}
 }

@@ -34,13 +34,14 @@ use super::{
     process_tree::{self, ProcessInfo},
     reexec, run_lock,
     shim_protocol::{LaunchRequest, ShimStatus},
+    stop::{Stop, StopTarget},
     watchdog::uptime,
 };
 
 /// The shim's name in process listings. Its command line mentions neither the agent nor the
 /// program, so killing those by name spares the shim.
 const NAME: &str = "keeper";
-/// How long the process group may take to exit after SIGTERM before the shim scans for descendants
+/// How long the process group may take to exit after the stop signal before the shim scans for descendants
 /// outside it.
 const TERM_SCAN_DELAY: Duration = Duration::from_millis(250);
 /// How long the process group may take to exit after SIGKILL before the shim scans. Only a lack of
@@ -78,8 +79,9 @@ pub(super) fn run() -> io::Result<()> {
         let group = ControlGroup::of(std::process::id()).and_then(ControlGroup::make);
         match start(&request) {
             Ok(program) => {
-                let group = group.as_ref();
-                let shim = Shim { agent, program, has_ended: false, group, stage: Stage::Running };
+                let (group, stop) = (group.as_ref(), request.stop);
+                let shim =
+                    Shim { agent, program, has_ended: false, group, stop, stage: Stage::Running };
                 shim.supervise(child_exits).await;
             }
             Err(error) => {
@@ -131,13 +133,16 @@ struct Shim<'a> {
     program: i32,
     has_ended: bool,
     group: Option<&'a ControlGroup>,
+    stop: Stop,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
     Running,
-    /// The program has been sent SIGTERM.
+    /// Only the program's own process has been sent the stop signal.
+    StoppingMain,
+    /// All processes are being asked to stop.
     Terminating(Termination),
     /// The program has been sent SIGKILL.
     Killing(ScanBackoff),
@@ -147,10 +152,13 @@ impl Shim<'_> {
     /// Follows the agent's instructions and the deadline until all descendants have exited.
     async fn supervise(mut self, mut child_exits: Signals) {
         while self.reap() {
+            if self.has_ended && matches!(self.stage, Stage::StoppingMain) {
+                self.stage = Stage::Terminating(Termination::new(Signal::TERM, None));
+            }
             let scan = self.next_scan();
             let current = match self.stage {
                 Stage::Running => Instruction::Run,
-                Stage::Terminating(_) => Instruction::Terminate,
+                Stage::StoppingMain | Stage::Terminating(_) => Instruction::Terminate,
                 Stage::Killing(_) => Instruction::Kill,
             };
             tokio::select! {
@@ -186,9 +194,19 @@ impl Shim<'_> {
     }
 
     fn terminate(&mut self) {
-        if matches!(self.stage, Stage::Running) {
-            self.stage = Stage::Terminating(Termination::new(self.signal(Signal::TERM)));
+        if !matches!(self.stage, Stage::Running) {
+            return;
         }
+        let signal = self.stop.signal.into();
+        self.stage = match self.stop.target {
+            StopTarget::All => Stage::Terminating(Termination::new(signal, self.signal(signal))),
+            StopTarget::Main => {
+                if !self.has_ended {
+                    process_tree::signal(self.program, signal);
+                }
+                Stage::StoppingMain
+            }
+        };
     }
 
     fn kill(&mut self) {
@@ -210,7 +228,7 @@ impl Shim<'_> {
     /// Returns when to scan next for descendants that the group signal missed.
     fn next_scan(&self) -> Option<Instant> {
         let scans = match &self.stage {
-            Stage::Running => return None,
+            Stage::Running | Stage::StoppingMain => return None,
             Stage::Terminating(termination) => &termination.scans,
             Stage::Killing(scans) => scans,
         };
@@ -222,7 +240,7 @@ impl Shim<'_> {
     fn scan(&mut self) {
         let all = process_tree::descendants(getpid().as_raw_pid());
         match &mut self.stage {
-            Stage::Running => {}
+            Stage::Running | Stage::StoppingMain => {}
             Stage::Terminating(termination) => termination.signal_remaining(&all),
             Stage::Killing(scans) => {
                 for process in &all {
@@ -260,10 +278,11 @@ impl ScanBackoff {
     }
 }
 
-/// Tracks which processes were sent SIGTERM. Each gets it once, because some programs treat a
+/// Tracks which processes were asked to stop. Each gets one signal, because some programs treat a
 /// second one as a forced exit.
 #[derive(Debug)]
 struct Termination {
+    signal: Signal,
     /// The process group that was signalled as a whole.
     group: Option<i32>,
     /// The time of that signal, in the unit of [`process_tree::ProcessInfo::start_time`].
@@ -273,14 +292,14 @@ struct Termination {
 }
 
 impl Termination {
-    fn new(group: Option<i32>) -> Self {
+    fn new(signal: Signal, group: Option<i32>) -> Self {
         let at = u64::try_from(uptime().as_millis() / 10).unwrap_or_default();
         // If the group could not be signalled, scan immediately.
         let group_delay = group.map_or(Duration::ZERO, |_| TERM_SCAN_DELAY);
-        Self { group, at, signalled: BTreeSet::new(), scans: ScanBackoff::new(group_delay) }
+        Self { signal, group, at, signalled: BTreeSet::new(), scans: ScanBackoff::new(group_delay) }
     }
 
-    /// Sends SIGTERM to processes that have not received it. A process started after the first
+    /// Sends the signal to processes that have not received it. A process started after the first
     /// signal is probably doing cleanup, and is spared until its parent exits.
     fn signal_remaining(&mut self, all: &[ProcessInfo]) {
         let me = getpid().as_raw_pid();
@@ -291,7 +310,7 @@ impl Termination {
                 && (is_old || process.parent == me)
                 && self.signalled.insert(process.id)
             {
-                process_tree::signal(process.id, Signal::TERM);
+                process_tree::signal(process.id, self.signal);
             }
         }
         self.scans.back_off();

@@ -10,7 +10,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::watchdog::Deadline;
+use super::{stop::Stop, watchdog::Deadline};
 
 /// The first message to a shim, which describes the program to start.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +24,7 @@ pub(super) struct LaunchRequest {
     pub(super) dir: Option<String>,
     /// User to run as. Defaults to the agent's.
     pub(super) user: Option<String>,
+    pub(super) stop: Stop,
     /// The open-file limit to restore, if the agent has raised its own.
     pub(super) open_files: Option<u64>,
     /// Initial deadline of a strict or quorum program.
@@ -33,7 +34,7 @@ pub(super) struct LaunchRequest {
 /// A message from the agent to a running shim, sent as one line of JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Control {
-    /// Send SIGTERM to the program and its descendants.
+    /// Send the stop signal.
     Terminate,
     /// The lease or quorum was renewed.
     Renew(Deadline),
@@ -105,6 +106,7 @@ mod tests {
             args: vec!["\n".to_owned()],
             dir: None,
             user: Some("nobody".to_owned()),
+            stop: Stop::default(),
             open_files: None,
             deadline: None,
         };

@@ -85,6 +85,8 @@ impl Monitor<'_> {
                 let settings = Settings {
                     program: program.clone(),
                     args: args.clone(),
+                    stop_signal: None,
+                    stop_target: None,
                     ..self.settings.clone()
                 };
                 self.run_program(&settings, output)
