@@ -29,6 +29,8 @@ pub(crate) enum SnapshotCommand {
     /// Children keep running, and the file has their latest checkpoints. To include the state that
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
     /// others. See docs/snapshots.md.
+    ///
+    /// If the cluster has no children, an existing backup is kept as FILE.previous.
     Save {
         /// File to create or replace; - writes to standard output
         file: PathBuf,
@@ -91,6 +93,15 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
         io::stdout().write_all(&bytes)?;
         return Ok(io::stdout().flush()?);
     }
+    if summary.children == 0
+        && let Some(copy) = keep_earlier(file, &summary).map_err(|it| file_error(file, &it))?
+    {
+        let copy = printable(&copy.display().to_string());
+        drop(writeln!(
+            io::stderr(),
+            "pogo: warning: the cluster has no children, so the earlier backup is kept as {copy}"
+        ));
+    }
     replace(file, &bytes).map_err(|error| file_error(file, &error))?;
     client.show(&summary, describe_save)
 }
@@ -148,6 +159,34 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::stdin().read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+/// Copies `file` if it has content that the `empty` snapshot lacks. Returns the path of the copy, which
+/// never replaces an earlier one.
+fn keep_earlier(file: &Path, empty: &SnapshotSummary) -> io::Result<Option<PathBuf>> {
+    if !fs::metadata(file).is_ok_and(|it| it.is_file() && it.len() > 0) {
+        return Ok(None);
+    }
+    let bytes = fs::read(file)?;
+    // A file that cannot be decoded may be from a later release.
+    if let Ok(earlier) = ClusterSnapshot::from_bytes(&bytes).map(|it| it.summary())
+        && earlier.children == 0
+        && (earlier.ended == 0 || empty.ended > 0)
+    {
+        return Ok(None);
+    }
+    let with_suffix = |suffix: &str| {
+        let mut name = file.as_os_str().to_owned();
+        name.push(suffix);
+        PathBuf::from(name)
+    };
+    let (mut copy, mut number) = (with_suffix(".previous"), 1_u64);
+    while copy.try_exists()? {
+        number += 1;
+        copy = with_suffix(&format!(".previous.{number}"));
+    }
+    replace(&copy, &bytes)?;
+    Ok(Some(copy))
 }
 
 /// Replaces a file atomically, so that a failure keeps the previous backup. Only its owner can read

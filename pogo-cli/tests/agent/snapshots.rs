@@ -59,3 +59,21 @@ fn save_does_not_claim_that_a_paused_child_will_run() {
     let text = agent.done(&["snapshot", "save", dir.path().join("backup").to_str().unwrap()]);
     assert!(text.starts_with("saved: 1 child ("), "{text}");
 }
+
+#[test]
+fn saving_an_empty_cluster_keeps_the_earlier_backup() {
+    let (full, empty, dir) = (Agent::alone(), Agent::alone(), tempfile::tempdir().unwrap());
+    let file = dir.path().join("backup");
+    let save = ["snapshot", "save", file.to_str().unwrap()];
+    for name in ["backup.previous", "backup.previous.2"] {
+        full.done(&["start", name, "--kind", "idle"]);
+        full.done(&save);
+        let backup = fs::read(&file).unwrap();
+        let output = empty.command(&save);
+        let warning = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warning.contains(name), "{output:?}");
+        assert_eq!(empty.command(&save).stderr, b"");
+        assert_eq!(fs::read(dir.path().join(name)).unwrap(), backup);
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 3);
+}
