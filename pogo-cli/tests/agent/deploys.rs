@@ -22,6 +22,7 @@ case $VERSION-$i in
   crashing-*) : >"ready-$VERSION-$i"; sleep 1; exit 3 ;;
   late-3) exit 3 ;;
   hanging-*) ;;
+  exiting-*) exit 0 ;;
   *) echo "up $i" >>record; : >"ready-$VERSION-$i" ;;
 esac
 sleep 600 & wait
@@ -257,6 +258,63 @@ fn rerun_of_a_bad_batch_takes_down_no_more_workers() {
 }
 
 #[test]
+fn later_deploy_wins_and_the_earlier_one_rolls_nothing_back() {
+    let cluster = Cluster::with_workers(1, 4);
+    for (earlier, options) in [("v2", ["--rolling", "2"]), ("v4", ["--wait", "1h"])] {
+        let options = [&options[..], &["--healthy-for", "1h"]].concat();
+        let deploy = cluster.apply(&workers(earlier, 4), &options).stdout(Stdio::piped()).spawn();
+        wait_for("the first change", || (cluster.count(earlier) > 0).then_some(()));
+        cluster.expect(0, &workers("v3", 4), &ROLLING);
+        let output = deploy.unwrap().wait_with_output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains("superseded") && !text.contains("rolled back"), "{text}");
+        assert_eq!((output.status.code(), cluster.count("v3")), (Some(1), 4));
+    }
+}
+
+#[test]
+fn service_that_exits_successfully_is_rolled_back() {
+    let cluster = Cluster::with_workers(1, 3);
+    let mut exiting = workers("exiting", 3);
+    exiting["restart"] = json!("transient");
+    let text = cluster.expect(1, &exiting, &ROLLING);
+    assert!(text.contains("must keep running") && text.contains("2 rolled back"), "{text}");
+    assert_eq!((cluster.count("v1"), cluster.outage(&[])), (3, (2, 0)));
+    assert!(cluster.expect(1, &exiting, &["--wait"]).contains("must keep running"));
+}
+
+#[test]
+fn unchanged_child_must_stay_or_become_healthy() {
+    let cluster = Cluster::start(1);
+    let files = |version| {
+        let api = program("api", &format!("echo {version} >version; sleep 600"));
+        json!([api, program("worker", "until grep -qs bad version; do sleep 0.1; done; exit 3")])
+    };
+    cluster.expect(0, &files("v1"), &["--wait", "--healthy-for", "0s"]);
+    let text = cluster.expect(1, &files("bad"), &["--rolling", "1", "--healthy-for", "4s"]);
+    assert!(text.contains("worker failed") && text.contains("api rolled back"), "{text}");
+
+    let failing = program("failing", "exit 3");
+    cluster.expect(1, &failing, &["--wait"]);
+    let specs = json!([failing, {"id": "new", "kind": "idle"}]);
+    let text =
+        cluster.expect(1, &specs, &["--rolling", "1", "--healthy-for", "1s", "--wait", "2s"]);
+    assert!(text.contains("failing failed") && text.contains("new created"), "{text}");
+}
+
+#[test]
+fn pruning_does_not_make_a_finished_job_run_again() {
+    let cluster = Cluster::start(1);
+    for set in [&[][..], &["--set", "shop"]] {
+        let migration = job("temporary", "echo ran >>record");
+        cluster.expect(0, &migration, &[set, &["--wait"]].concat());
+        cluster.expect(0, &json!({"id": "web", "kind": "idle"}), &[set, &["--prune"]].concat());
+        assert!(cluster.expect(0, &migration, set).contains("1 unchanged"));
+    }
+    assert_eq!(cluster.record(), "ran\n");
+}
+
+#[test]
 fn lowering_replicas_stops_only_the_surplus() {
     let cluster = Cluster::with_workers(1, 3);
     cluster.agents[0].done(&["start", "w-7", "--kind", "idle"]);
@@ -384,7 +442,7 @@ fn pruning_needs_complete_files_and_stays_in_its_set() {
     let cluster = Cluster::start(1);
     let idle = |id| json!({"id": id, "kind": "idle"});
     cluster.expect(0, &json!([idle("a"), idle("other")]), &[]);
-    cluster.expect(0, &idle("a"), &["--set", "shop", "--rolling", "1"]);
+    cluster.expect(0, &idle("a"), &["--set", "shop", "--rolling", "1", "--healthy-for", "0s"]);
     cluster.write("empty.yaml", "# The template produced nothing.\n");
     assert!(cluster.expect(2, &idle("b"), &["empty.yaml", "--prune"]).contains("empty.yaml"));
     assert_eq!(cluster.ids(), ["a", "other"]);

@@ -1,5 +1,6 @@
 //! `pogo apply`: creates, updates and prunes children to match spec files.
 
+mod conflicts;
 mod diff;
 mod journal;
 mod legacy;
@@ -17,10 +18,15 @@ use std::{
     time::Duration,
 };
 
-use pogo::{ChildId, ChildInfo, Restart};
+use pogo::{ChildId, ChildInfo, Restart, Status};
 
 pub use self::options::{ApplyArgs, DeployArgs};
-use self::{plan::Plan, requests::Cluster, watch::Watch};
+use self::{
+    conflicts::Conflicts,
+    plan::Plan,
+    requests::Cluster,
+    watch::{Role, Watch},
+};
 use super::{Answered, Client, ClientError};
 use crate::text::{SpecFiles, printable};
 
@@ -57,23 +63,49 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
             names(&finished)
         ));
     }
+    if args.rolling.is_some() || args.wait.is_some() {
+        warn_of_paused(&files, &before);
+    }
     if args.apply.dry_run {
         plan.preview(&report.previous, &files);
     } else if let Some(batch_size) = args.rolling {
-        rolling::deploy(&cluster, args, batch_size, (&files, &report), &mut plan).await?;
+        rolling::deploy(&cluster, args, batch_size, (&files, report), &mut plan).await?;
     } else if args.wait.is_some() && plan.is_success() {
-        let mut watch = Watch::new(args.timeout(), args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
-        watch.add(files.sources.keys());
-        if args.healthy_for.is_none() {
-            let jobs = files.specs.iter().filter(|spec| spec.restart == Restart::Temporary);
-            watch.add_jobs(jobs.map(|spec| &spec.id));
-        }
-        plan.failed = watch.until_healthy(&cluster).await?;
+        wait(&cluster, args, &files, &before, &mut plan).await?;
     }
     // Print the changes that were made, even if the agent fails during pruning.
     let pruned = prune::run(&cluster, &files, &before, args.apply.prune, &mut plan).await;
     client.show(&plan, Plan::to_text)?;
     pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
+}
+
+/// Waits until all children in the files are healthy with the specs that were applied.
+async fn wait(
+    cluster: &Cluster<'_>,
+    args: &DeployArgs,
+    files: &SpecFiles,
+    before: &Children,
+    plan: &mut Plan,
+) -> Result<(), ClientError> {
+    let mut watch = Watch::new(args.timeout(), args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
+    for spec in &files.specs {
+        let is_job = args.healthy_for.is_none() && spec.restart == Restart::Temporary;
+        watch.add(&spec.id, if is_job { Role::Job } else { Role::of(spec) }, before);
+    }
+    let mut conflicts = Conflicts::new(&files.specs);
+    plan.record_outcome(watch.until_healthy(cluster, &mut conflicts).await?);
+    if plan.is_success() {
+        plan.superseded = conflicts.find_all(cluster).await?;
+    }
+    Ok(())
+}
+
+fn warn_of_paused(files: &SpecFiles, children: &Children) {
+    let is_paused = |id: &&ChildId| children.get(*id).is_some_and(|it| it.status == Status::Paused);
+    let paused: Vec<_> = files.sources.keys().filter(is_paused).cloned().collect();
+    if !paused.is_empty() {
+        note(format_args!("warning: paused, so neither started nor checked: {}", names(&paused)));
+    }
 }
 
 /// Reads the files, and rejects input that would destroy children or their secrets.

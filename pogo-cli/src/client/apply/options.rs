@@ -22,7 +22,8 @@ pub struct ApplyArgs {
     /// Spec files or directories; use - for standard input
     #[arg(required = true, value_name = "FILE|DIR")]
     pub paths: Vec<PathBuf>,
-    /// Stop the children that the files do not define, except on-demand children and those of other sets
+    /// Stop the children that the files do not define, except on-demand children and those of other sets.
+    /// Finished jobs are remembered, so that they do not run again
     #[arg(long)]
     pub prune: bool,
     /// Print the planned changes, field by field, without applying them

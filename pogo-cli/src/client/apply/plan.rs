@@ -9,7 +9,7 @@ use super::{
     diff::{self, Change},
     names,
     requests::{Failure, Report, Unrunnable},
-    watch::FailedChild,
+    watch::{FailedChild, Outcome},
 };
 use crate::{
     client::is_unknown_outcome,
@@ -27,7 +27,7 @@ pub(super) struct Plan {
     pub(super) created: Vec<ChildId>,
     pub(super) changed: Vec<ChildId>,
     pub(super) stopped: Vec<ChildId>,
-    unchanged: Vec<ChildId>,
+    pub(super) unchanged: Vec<ChildId>,
     refused: Vec<Failure>,
     /// Changes that may have been applied.
     unknown: Vec<Failure>,
@@ -37,6 +37,9 @@ pub(super) struct Plan {
     /// The child that ended the deploy or the wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed: Option<FailedChild>,
+    /// The children that another command has changed or stopped, which ended the deploy or the wait.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) superseded: Vec<ChildId>,
     pub(super) rolled_back: Vec<ChildId>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     diffs: BTreeMap<ChildId, Vec<Change>>,
@@ -89,6 +92,15 @@ impl Plan {
             && self.unknown.is_empty()
             && self.not_pruned.is_empty()
             && self.failed.is_none()
+            && self.superseded.is_empty()
+    }
+
+    pub(super) fn record_outcome(&mut self, outcome: Outcome) {
+        match outcome {
+            Outcome::Healthy => {}
+            Outcome::Failed(child) => self.failed = Some(child),
+            Outcome::Superseded(ids) => self.superseded = ids,
+        }
     }
 
     /// Records the failed changes and removes them from the lists of successful changes.
@@ -121,6 +133,13 @@ impl Plan {
         if let Some(FailedChild { id, reason, output }) = &self.failed {
             lines.push(format!("{id} failed: {}", reason.trim_start_matches("failed: ")));
             lines.extend(output.iter().map(|line| format!("  | {line}")));
+        }
+        if !self.superseded.is_empty() {
+            lines.push(format!(
+                "superseded: another command has changed or stopped {}, so this deploy has ended and \
+                 leaves the children as they are",
+                names(&self.superseded)
+            ));
         }
         if !self.not_pruned.is_empty() {
             lines.push(format!(

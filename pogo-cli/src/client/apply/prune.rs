@@ -1,14 +1,13 @@
 //! Stops the children that the files no longer define, unless anything else has gone wrong.
+//!
+//! The children are stopped by id. Pruning through the agent would also delete the records of finished
+//! jobs, and the next `pogo apply` that lists such a job would repeat it.
 
 use std::collections::BTreeSet;
 
 use pogo::{ChildId, ChildInfo};
 
-use super::{
-    Children, names, note,
-    plan::Plan,
-    requests::{Cluster, Report},
-};
+use super::{Children, names, note, plan::Plan, requests::Cluster};
 use crate::{
     client::ClientError,
     text::{REPLICA_OF, SpecFiles},
@@ -30,19 +29,18 @@ pub(super) async fn run(
     let surplus = others().filter(|child| {
         child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
     });
-    let mut surplus: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
-    let mut report = if all { cluster.prune(&keep, dry_run).await? } else { Report::default() };
-    // Pruning without a set spares the surplus replicas that are in one.
-    for id in report.stopped.iter().chain(report.failed.iter().map(|it| &it.id)) {
-        surplus.remove(id);
+    let mut ids: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
+    if all || (cluster.set.is_some() && !ids.is_empty()) {
+        let prunable: BTreeSet<_> = cluster.prunable(&keep).await?.into_iter().collect();
+        // Without a set, the surplus replicas are stopped even if they are in one.
+        if cluster.set.is_some() {
+            ids.retain(|id| prunable.contains(id));
+        }
+        if all {
+            ids.extend(prunable);
+        }
     }
-    if cluster.set.is_some() && !surplus.is_empty() {
-        let in_set = cluster.prune(&keep, true).await?.stopped;
-        surplus = in_set.into_iter().filter(|id| surplus.contains(id)).collect();
-    }
-    let replicas = cluster.stop(surplus.into_iter().collect(), dry_run).await?;
-    report.stopped.extend(replicas.stopped);
-    report.failed.extend(replicas.failed);
+    let report = cluster.stop(ids.into_iter().collect(), dry_run).await?;
     if is_safe && !all {
         warn_of_leftovers(others(), files);
     }

@@ -126,17 +126,13 @@ impl<'a> Cluster<'a> {
         Ok(all)
     }
 
-    /// Stops the children of the set, or of no set, except for those in the sorted list `keep`.
-    pub(super) async fn prune(
-        &self,
-        keep: &[&ChildId],
-        dry_run: bool,
-    ) -> Result<Report, ClientError> {
+    /// Returns the unfinished children of the set, or of no set, that are not in the sorted list `keep`.
+    pub(super) async fn prunable(&self, keep: &[&ChildId]) -> Result<Vec<ChildId>, ClientError> {
         if self.is_legacy {
-            return self.stop(legacy::others(self, keep).await?, dry_run).await;
+            return legacy::others(self, keep).await;
         }
         let body = json!({"keep": keep}).to_string();
-        self.post_apply(&format!("prune=true&dry_run={dry_run}"), body.into()).await
+        Ok(self.post_apply("prune=true&dry_run=true", body.into()).await?.stopped)
     }
 
     pub(super) async fn stop(

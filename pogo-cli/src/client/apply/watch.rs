@@ -3,15 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use humantime::format_duration;
-use pogo::{Child, ChildId, ChildInfo, Ending, MemberName, Status};
+use pogo::{Child, ChildId, ChildInfo, ChildSpec, Ending, MemberName, Restart, Status};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{names, note, requests::Cluster};
+use super::{Children, conflicts::Conflicts, names, note, requests::Cluster};
 use crate::{
     client::{ClientError, children, display, members::POLL_INTERVAL},
-    kinds::service_monitor::ServiceMonitor,
+    kinds::{
+        command::{Command, Program},
+        service_monitor::ServiceMonitor,
+    },
 };
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,6 +46,41 @@ impl FailedChild {
     }
 }
 
+/// The result of a wait.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Healthy,
+    Failed(FailedChild),
+    /// Another command has changed or stopped these children.
+    Superseded(Vec<ChildId>),
+}
+
+/// Decides what it means if a child completes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    /// The child passes if it stays healthy or completes.
+    #[default]
+    Either,
+    /// The child must complete.
+    Job,
+    /// The child must keep running.
+    Service,
+}
+
+impl Role {
+    /// A program with a health check is a service, unless it may run only once.
+    pub(super) fn of(spec: &ChildSpec) -> Self {
+        let is_service = spec.restart != Restart::Temporary && health_period(spec).is_some();
+        if is_service { Self::Service } else { Self::Either }
+    }
+}
+
+/// Returns the longest time between two health checks, if `spec` is a program that has one.
+pub(super) fn health_period(spec: &ChildSpec) -> Option<Duration> {
+    let program = (spec.kind.as_str() == Command::KIND).then(|| spec.args.decode::<Program>());
+    program?.ok()?.health_period()
+}
+
 /// The children that must be healthy.
 pub(super) struct Watch {
     /// How long a child may take to become healthy.
@@ -56,31 +94,49 @@ impl Watch {
         Self { timeout, healthy_for, children: BTreeMap::new() }
     }
 
-    pub(super) fn add<'a>(&mut self, ids: impl IntoIterator<Item = &'a ChildId>) {
-        self.children.extend(ids.into_iter().map(|id| (id.clone(), Tracker::default())));
+    /// Adds a child that has just been changed. `before` lists the children before that change.
+    pub(super) fn add(&mut self, id: &ChildId, role: Role, before: &Children) {
+        let may_pause = before.get(id).is_some_and(|child| child.status == Status::Paused);
+        self.children.insert(id.clone(), Tracker { role, may_pause, ..Tracker::default() });
     }
 
-    /// Adds children that pass only when they complete.
-    pub(super) fn add_jobs<'a>(&mut self, ids: impl IntoIterator<Item = &'a ChildId>) {
-        let job = || Tracker { must_complete: true, ..Tracker::default() };
-        self.children.extend(ids.into_iter().map(|id| (id.clone(), job())));
+    /// Adds a child that is not changed, and must stay as healthy as it is now.
+    pub(super) fn add_healthy(&mut self, child: &ChildInfo, role: Role) {
+        let mut tracker = Tracker { role, may_pause: true, ..Tracker::default() };
+        tracker.observe(child, Instant::now());
+        self.children.insert(child.id.clone(), tracker);
+    }
+
+    /// Adds a child that was failing before the deploy. It may crash again until the timeout.
+    pub(super) fn add_failing(&mut self, id: &ChildId, role: Role) {
+        self.children.insert(id.clone(), Tracker { role, may_crash: true, ..Tracker::default() });
+    }
+
+    pub(super) fn contains(&self, id: &ChildId) -> bool {
+        self.children.contains_key(id)
     }
 
     pub(super) fn retain(&mut self, keep: impl Fn(&ChildId) -> bool) {
         self.children.retain(|id, _| keep(id));
     }
 
-    /// Waits until every child has stayed healthy, or returns the first one that fails.
+    /// Waits until every child has stayed healthy, one fails, or another command takes over.
     pub(super) async fn until_healthy(
         &mut self,
         cluster: &Cluster<'_>,
-    ) -> Result<Option<FailedChild>, ClientError> {
+        conflicts: &mut Conflicts<'_>,
+    ) -> Result<Outcome, ClientError> {
         let began = Instant::now();
         let mut reported = began;
         loop {
             let polled = Instant::now();
             let (mut healthy, mut obstacle) = (0, None);
-            for (id, condition) in self.poll(cluster).await? {
+            let listed = cluster.children().await?;
+            let superseded = conflicts.find_new(cluster, &listed).await?;
+            if !superseded.is_empty() {
+                return Ok(Outcome::Superseded(superseded));
+            }
+            for (id, condition) in self.observe(cluster, &listed, polled).await? {
                 let reason = match condition {
                     Condition::Failed(reason) => reason,
                     Condition::Waiting(status) if polled - began >= self.timeout => {
@@ -96,11 +152,15 @@ impl Watch {
                         continue;
                     }
                 };
-                return FailedChild::with_output(cluster, &id, reason).await.map(Some);
+                let superseded = conflicts.find_all(cluster).await?;
+                if !superseded.is_empty() {
+                    return Ok(Outcome::Superseded(superseded));
+                }
+                return FailedChild::with_output(cluster, &id, reason).await.map(Outcome::Failed);
             }
             let total = self.children.len();
             if healthy == total {
-                return Ok(None);
+                return Ok(Outcome::Healthy);
             }
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 reported = Instant::now();
@@ -114,11 +174,12 @@ impl Watch {
         }
     }
 
-    async fn poll(
+    async fn observe(
         &mut self,
         cluster: &Cluster<'_>,
+        listed: &Children,
+        now: Instant,
     ) -> Result<Vec<(ChildId, Condition)>, ClientError> {
-        let (listed, now) = (cluster.children().await?, Instant::now());
         let mut conditions = Vec::new();
         for (id, tracker) in &mut self.children {
             let condition = match listed.get(id) {
@@ -128,6 +189,9 @@ impl Watch {
                     tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?)
                 }
             };
+            if matches!(condition, Condition::Healthy(time) if time >= self.healthy_for) {
+                tracker.may_pause = true;
+            }
             conditions.push((id.clone(), condition));
         }
         Ok(conditions)
@@ -179,20 +243,28 @@ struct Tracker {
     /// The member and restart count of the last instance seen with the current spec.
     instance: Option<(MemberName, u32)>,
     healthy_since: Option<Instant>,
-    must_complete: bool,
+    role: Role,
+    /// Whether a pause exempts the child. It must not hide a failure.
+    may_pause: bool,
+    may_crash: bool,
     has_completed: bool,
 }
 
 impl Tracker {
     fn observe(&mut self, child: &ChildInfo, now: Instant) -> Condition {
         let healthy_since = self.healthy_since.take();
+        if child.status == Status::Paused && !self.may_pause {
+            return Condition::Failed("it was paused before it had stayed healthy".to_owned());
+        }
         if is_suspended(child) {
             return Condition::Exempt;
         }
         if child.outdated {
             return Condition::Waiting("the previous version has not stopped yet".to_owned());
         }
-        if let Status::Backoff { last } | Status::Quarantined { last } = &child.status {
+        if let Status::Backoff { last } | Status::Quarantined { last } = &child.status
+            && (!self.may_crash || matches!(child.status, Status::Quarantined { .. }))
+        {
             return Condition::Failed(last.clone());
         }
         // A move or failover is not the child's failure, but its time starts again.
@@ -200,16 +272,20 @@ impl Tracker {
             self.instance.take().filter(|(member, _)| Some(member) == child.member.as_ref());
         self.instance = child.member.clone().map(|member| (member, child.restarts));
         if before.as_ref().is_some_and(|(_, restarts)| child.restarts > *restarts) {
-            return Condition::Failed(
-                "it exited or failed its health check, and was restarted".to_owned(),
-            );
+            let reason = "it exited or failed its health check, and was restarted".to_owned();
+            return if self.may_crash {
+                Condition::Waiting(reason)
+            } else {
+                Condition::Failed(reason)
+            };
         }
         if !is_healthy(child) {
+            self.may_pause &= child.status != Status::Running;
             return Condition::Waiting(
                 child.unhealthy.clone().unwrap_or_else(|| display::status(&child.status)),
             );
         }
-        if self.must_complete {
+        if self.role == Role::Job {
             return Condition::Waiting("the job has not finished yet".to_owned());
         }
         Condition::Healthy(
@@ -218,12 +294,13 @@ impl Tracker {
     }
 
     fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
-        *self = Self {
-            has_completed: ending == Some(Ending::Completed),
-            must_complete: self.must_complete,
-            ..Self::default()
-        };
+        (self.instance, self.healthy_since) = (None, None);
+        self.has_completed = ending == Some(Ending::Completed) && self.role != Role::Service;
         match ending {
+            Some(Ending::Completed) if self.role == Role::Service => Condition::Failed(
+                "it exited with status 0, but a program with a health check must keep running"
+                    .to_owned(),
+            ),
             Some(Ending::Completed) => Condition::Exempt,
             Some(Ending::Failed { reason }) => Condition::Failed(reason),
             Some(_) => Condition::Failed("another command stopped it".to_owned()),
@@ -259,7 +336,11 @@ mod tests {
 
     /// Observes a running child once a second, with the given fields overridden each time.
     fn after(observations: &Value) -> Condition {
-        let (mut tracker, mut now, mut last) = (Tracker::default(), Instant::now(), None);
+        observed_by(Tracker::default(), observations)
+    }
+
+    fn observed_by(mut tracker: Tracker, observations: &Value) -> Condition {
+        let (mut now, mut last) = (Instant::now(), None);
         for fields in observations.as_array().unwrap() {
             let mut child = json!({
                 "id": "w", "kind": "command", "member": "a", "restarts": 0, "generation": 2,
@@ -300,8 +381,30 @@ mod tests {
             after(&json!([{"status": backoff, "outdated": true}])),
             Condition::Waiting(_)
         ));
-        for status in [Status::Idle, Status::Paused] {
-            assert_eq!(after(&json!([{"status": status}])), Condition::Exempt);
+        assert_eq!(after(&json!([{"status": Status::Idle}])), Condition::Exempt);
+    }
+
+    #[test]
+    fn pause_does_not_hide_a_hang() {
+        let paused = json!({"status": Status::Paused});
+        let passed = || Tracker { may_pause: true, ..Tracker::default() };
+        assert_eq!(observed_by(passed(), &json!([{}, paused])), Condition::Exempt);
+        for condition in [
+            after(&json!([{"status": Status::Starting}, paused])),
+            observed_by(passed(), &json!([{"unhealthy": "timed out"}, paused])),
+        ] {
+            assert!(matches!(condition, Condition::Failed(_)), "{condition:?}");
         }
+    }
+
+    #[test]
+    fn child_that_was_failing_may_recover_until_it_is_quarantined() {
+        let failing = || Tracker { may_crash: true, ..Tracker::default() };
+        let [backoff, quarantined] = ["backoff", "quarantined"]
+            .map(|state| json!({"status": {"state": state, "last": "x"}}));
+        let recovery = json!([{}, backoff, {"restarts": 1}, {"restarts": 1}, {"restarts": 1}]);
+        assert_eq!(observed_by(failing(), &recovery), Condition::Healthy(Duration::from_secs(1)));
+        assert!(matches!(observed_by(failing(), &json!([backoff])), Condition::Waiting(_)));
+        assert!(matches!(observed_by(failing(), &json!([quarantined])), Condition::Failed(_)));
     }
 }
