@@ -86,8 +86,8 @@ const ACTIONS = {
   }),
   stop: (id, { member }) => ({
     title: `Stop ${id}?`,
-    text: `The child will stop${member ? ` on ${member}` : ""} and be removed from the cluster. It will not restart automatically.`,
-    button: "Stop and remove", method: "DELETE", path: childPath(id), done: `${id} is stopped.`,
+    text: `The child will stop${member ? ` on ${member}` : ""} and be removed from the cluster. Its spec and state will be deleted. To keep them, pause it instead.`,
+    button: "Stop and remove", isDestructive: true, method: "DELETE", path: childPath(id), done: `${id} is stopped.`,
   }),
   dismiss: (id) => ({
     title: `Dismiss the failure of ${id}?`,
@@ -111,12 +111,13 @@ const ACTIONS = {
   }),
 };
 
-function confirmed({ title, text, button }) {
+function confirmed({ title, text, button, isDestructive = false }) {
   const [heading, body] = [dialog.querySelector("h2"), dialog.querySelector("p")];
   const confirm = dialog.querySelector('[data-test="confirm"]');
   heading.textContent = printable(title);
   body.textContent = printable(text);
   confirm.textContent = button;
+  confirm.classList.toggle("danger", isDestructive);
   dialog.returnValue = "";
   dialog.showModal();
   return new Promise((answer) => {

@@ -4,7 +4,7 @@ import { act, childPath, read, request } from "./actions.js";
 import { readEvents } from "./feed.js";
 import { fields, withLocalTime } from "./fields.js";
 import { RunHistory } from "./runs.js";
-import { clock, count, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
+import { clock, count, dateTime, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
 
 const MOST_LINES = 500;
 const LOG_DRAW_MS = 50;
@@ -127,7 +127,7 @@ export class ChildPage {
       ...list("Members that cannot run the child", rejected.map(([member, why]) => `${member}: ${why}`)),
       ...list("Delayed move", busyOn ? [`The child is busy on ${busyOn}.`] : []),
       ...list("Instance status, by member", reports.map(([member, phase]) => `${member}: ${phase}`)),
-      ...list("Recent history on the connected member", history.map((line) => line.replace(/^(\d+) ms:/, (_, ms) => `${new Date(Number(ms)).toLocaleString("en-GB")}:`))),
+      ...list("Recent history on the connected member", history.map((line) => line.replace(/^(\d+) ms:/, (_, ms) => `${dateTime(new Date(Number(ms)))}:`))),
     );
   }
 
@@ -150,14 +150,18 @@ export class ChildPage {
     const note = id("child-log-note");
     const log = id("child-log");
     log.hidden = true;
+    this.hasLogEnded = false;
     try {
       const response = await request(`${childPath(this.id)}/logs?lines=200&follow=true`, { signal });
       log.hidden = false;
+      setText(note, "The program has not written any output yet.");
       await readEvents(response, this.logWriter(log, signal));
-      if (!signal.aborted) setText(note, "The log has ended.");
+      if (signal.aborted) return;
+      this.hasLogEnded = true;
+      setText(note, "The log has ended.");
     } catch (error) {
       if (signal.aborted) return;
-      setText(note, error.code === "no_logs" ? "No output was captured for this child." : `Cannot load the log: ${error.message}`);
+      setText(note, error.code === "no_logs" ? "There is no output. Only a program that has run has a log, and it is lost if its member fails." : `Cannot load the log: ${error.message}`);
     }
   }
 
@@ -167,6 +171,7 @@ export class ChildPage {
     let total = 0;
     const draw = () => {
       if (signal.aborted) return;
+      if (log.childElementCount === 0 && !this.hasLogEnded) setText(id("child-log-note"), "");
       const atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 24;
       log.append(...waiting.splice(0).map((line) => this.line(line)));
       while (log.childElementCount > MOST_LINES) log.firstElementChild.remove();

@@ -1,7 +1,7 @@
 // @ts-check
 // Turns a child's application status, which is any JSON value, into labelled fields.
 
-import { duration } from "./words.js";
+import { dateTime, duration } from "./words.js";
 
 /** @typedef {[label: string, text: string]} Field */
 
@@ -10,12 +10,11 @@ const TIMESTAMP = /^\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-]\d\d:\d\d)$/;
 /**
  * Formats an RFC 3339 timestamp in the browser's time zone. Returns any other text unchanged.
  * @param {string} text
- * @param {"short" | "medium" | "long"} timeStyle
  * @returns {string}
  */
-export function localTime(text, timeStyle = "long") {
+export function localTime(text) {
   const time = new Date(TIMESTAMP.test(text) ? text : NaN);
-  return Number.isNaN(time.getTime()) ? text : time.toLocaleString("en-GB", { dateStyle: "medium", timeStyle });
+  return Number.isNaN(time.getTime()) ? text : dateTime(time);
 }
 
 /**
@@ -24,7 +23,7 @@ export function localTime(text, timeStyle = "long") {
  * @returns {string}
  */
 export function withLocalTime(note) {
-  return note.replace(/(?<=^next |^DOWN since )\S+[\dZ]/, (time) => localTime(time, "medium"));
+  return note.replace(/(?<=^next |^DOWN since )\S+[\dZ]/, localTime);
 }
 
 /**

@@ -41,7 +41,7 @@ export const now = () => Date.now() + ahead;
 export function duration(ms) {
   if (ms < 1000) return `${Math.round(ms)} ms`;
   const s = ms / 1000;
-  if (s < 10) return `${s.toFixed(1)} s`;
+  if (s < 10) return `${Number(s.toFixed(1))} s`;
   if (s < 90) return `${Math.round(s)} s`;
   if (s < 5400) return `${Math.round(s / 60)} min`;
   if (s < 129600) return `${Math.round(s / 3600)} h`;
@@ -51,15 +51,18 @@ export function duration(ms) {
 export function ago(at) {
   const past = now() - Date.parse(at);
   if (Number.isNaN(past)) return printable(at);
-  return past < 1500 ? "just now" : `${duration(Math.floor(past / 1000) * 1000).replace(".0", "")} ago`;
+  return past < 1500 ? "just now" : `${duration(Math.floor(past / 1000) * 1000)} ago`;
 }
+
+/** Formats a date and time in the browser's time zone. */
+export const dateTime = (time) => time.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
 
 /** A `<time>` that `refreshTimes` keeps true. */
 export function timeElement(at) {
   const time = document.createElement("time");
   time.dateTime = at;
   const exact = new Date(at);
-  time.title = Number.isNaN(exact.getTime()) ? printable(at) : exact.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
+  time.title = Number.isNaN(exact.getTime()) ? printable(at) : dateTime(exact);
   time.textContent = ago(at);
   return time;
 }
