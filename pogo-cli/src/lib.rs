@@ -9,6 +9,7 @@ pub mod completions;
 pub mod demo;
 pub mod demo_services;
 pub mod epoch;
+mod help;
 mod interrupts;
 pub mod keygen;
 pub mod kinds;

@@ -15,10 +15,11 @@ use std::{
 use crate::{
     agent::{self, AgentArgs, AgentError, Departure},
     bench::{self, BenchArgs},
-    client::{self, Answered, ClientCommand, ClientError},
+    client::{self, Answered, ClientCommand, ClientError, WaitOptions},
     completions::{self, CompletionsArgs},
     demo::{self, DemoArgs},
     epoch::{self, EpochArgs},
+    help,
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
     sim::{self, Build, SimArgs},
@@ -66,8 +67,8 @@ pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
     }
-    let command = match parse() {
-        Ok(pogo) => pogo.command,
+    let (command, waiting) = match parse() {
+        Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error),
     };
     match command {
@@ -90,7 +91,7 @@ pub fn main(build: Build) -> ExitCode {
             Err(error) => fail(&error, error.is_usage()),
         },
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
-        Command::Client(command) => client_exit_code(run(client::run(command))),
+        Command::Client(command) => client_exit_code(run(client::run_with(command, waiting))),
         Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,
@@ -100,7 +101,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Completions(args) => match completions::run(&args, Pogo::command()) {
+        Command::Completions(args) => match completions::run(&args, definition()) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, false),
         },
@@ -111,9 +112,15 @@ pub fn main(build: Build) -> ExitCode {
     }
 }
 
+/// Returns the complete definition of the command line.
+fn definition() -> clap::Command {
+    help::group_commands(WaitOptions::augment(Pogo::command()))
+}
+
 /// Parses the command line and environment. Blank variables count as unset.
-fn parse() -> Result<Pogo, clap::Error> {
-    Pogo::from_arg_matches(&ignore_blank_variables(Pogo::command()).try_get_matches()?)
+fn parse() -> Result<(Command, WaitOptions), clap::Error> {
+    let matches = ignore_blank_variables(definition()).try_get_matches()?;
+    Ok((Pogo::from_arg_matches(&matches)?.command, WaitOptions::of(&matches)))
 }
 
 fn ignore_blank_variables(command: clap::Command) -> clap::Command {
@@ -208,4 +215,31 @@ fn fail_with_hint(error: &dyn Error, is_usage: bool, advice: &str) -> ExitCode {
 fn print_error(text: &str) {
     // If stderr is closed, the exit code still reports the failure.
     drop(writeln!(std::io::stderr(), "pogo: {}", printable_lines(text)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_lists_every_command_once() {
+        let help = definition().render_help().to_string();
+        for command in definition().get_subcommands() {
+            let name = command.get_name();
+            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "add {name} to help.rs");
+        }
+    }
+
+    #[test]
+    fn every_command_that_changes_children_can_wait() {
+        for command in ["apply", "start --kind k", "replace", "restart", "pause", "resume", "stop"]
+        {
+            for wait in ["--wait", "--wait 30s"] {
+                let line = format!("pogo {command} x {wait}");
+                definition().try_get_matches_from(line.split(' ')).unwrap();
+            }
+        }
+        let line = ["pogo", "restart", "x", "--healthy-for", "1s"];
+        definition().try_get_matches_from(line).unwrap_err();
+    }
 }

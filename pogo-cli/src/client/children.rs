@@ -1,7 +1,7 @@
 //! Commands that list, start, replace, stop, restart and explain children.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write as _},
     path::Path,
     time::Duration,
@@ -18,8 +18,10 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Answered, ChildFilter, Client, ClientError, ReplaceArgs, SpecArgs, StartArgs, app_status,
-    display, is_unknown_outcome,
+    Answered, ChildFilter, Client, ClientError, ReplaceArgs, SpecArgs, StartArgs, WaitOptions,
+    app_status,
+    apply::Verifier,
+    display, groups, is_unknown_outcome,
     members::POLL_INTERVAL,
     specs,
     table::{printable, table, table_with_limits},
@@ -50,8 +52,22 @@ pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
 pub(super) async fn list(client: &Client, query: &str) -> Result<Answered, ClientError> {
     let path = format!("/v1/children{query}");
     let children: Vec<ChildInfo> = client.agent.request(Method::GET, &path, None).await?;
+    show_all(client, &children).await
+}
+
+pub(super) async fn show_all(
+    client: &Client,
+    children: &[ChildInfo],
+) -> Result<Answered, ClientError> {
+    let notes =
+        if client.json { BTreeMap::new() } else { groups::mixed_specs(client, children).await };
+    let row = |child: &ChildInfo| {
+        let [id, kind, member, mut status, restarts] = display::child(child);
+        status.extend(notes.get(&child.id).map(|note| format!(" ({note})")));
+        [id, kind, member, status, restarts]
+    };
     client.show(&children, |children| {
-        let rows: Vec<_> = children.iter().map(display::child).collect();
+        let rows: Vec<_> = children.iter().map(row).collect();
         table_with_limits(display::CHILD, &rows, COLUMN_LIMITS)
     })?;
     Ok(Answered::Done)
@@ -88,7 +104,7 @@ fn describe_ending(id: &str, ending: &Ending) -> Option<String> {
     ))
 }
 
-async fn find(client: &Client, id: &str) -> Result<ChildInfo, ClientError> {
+pub(super) async fn find(client: &Client, id: &str) -> Result<ChildInfo, ClientError> {
     client.agent.request(Method::GET, &path_of(id)?, None).await
 }
 
@@ -220,10 +236,19 @@ pub(super) async fn replace(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
+    options: WaitOptions,
 ) -> Result<Answered, ClientError> {
     let body = to_json(&specs::changed(client, id, change).await?)?;
     let path = format!("{}?replace=existing", path_of(id)?);
+    let mut ids = vec![id.to_owned()];
+    let mut verifier = Verifier::new(client, options, &ids).await?;
+    if let Some(verifier) = &mut verifier {
+        verifier.next_batch(&mut ids, false).await?;
+    }
     let mut outcome: Outcome = client.agent.request(Method::PUT, &path, Some(body)).await?;
+    if let Some(verifier) = &mut verifier {
+        verifier.until_healthy([id]).await?;
+    }
     // An unchanged spec also counts as accepted: the child has the requested settings.
     "accepted".clone_into(&mut outcome.result);
     client.show(&outcome, Outcome::to_text)?;
@@ -327,47 +352,8 @@ pub(super) async fn is_present(client: &Client, id: &str) -> Result<bool, Client
     }
 }
 
-fn is_absent(error: &ClientError) -> bool {
+pub(super) fn is_absent(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { code, .. } if code == "not_found")
-}
-
-pub(super) async fn stop(
-    client: &Client,
-    id: &str,
-    wait: Option<Duration>,
-) -> Result<Answered, ClientError> {
-    let outcome: Outcome = client.agent.request(Method::DELETE, &path_of(id)?, None).await?;
-    if let Some(wait) = wait {
-        wait_until_gone(client, id, wait).await?;
-    }
-    client.show(&outcome, |_| {
-        let how = if wait.is_some() { "has stopped" } else { "will stop" };
-        format!("{} {how}\n", printable(id))
-    })?;
-    Ok(Answered::Done)
-}
-
-async fn wait_until_gone(client: &Client, id: &str, wait: Duration) -> Result<(), ClientError> {
-    let until = Instant::now() + wait;
-    loop {
-        match find(client, id).await {
-            Err(error) if is_absent(&error) => return Ok(()),
-            Err(error) => return Err(error),
-            Ok(child) if Instant::now() >= until => {
-                let status = printable(&display::status(&child.status));
-                let text = format!("{id} has not stopped after {wait:?}; status: {status}");
-                return Err(ClientError::TooLate(text));
-            }
-            Ok(_) => sleep(POLL_INTERVAL).await,
-        }
-    }
-}
-
-pub(super) async fn restart(client: &Client, id: &str) -> Result<Answered, ClientError> {
-    let path = format!("{}/restart", path_of(id)?);
-    let outcome: Outcome = client.agent.request(Method::POST, &path, None).await?;
-    client.show(&outcome, |_| format!("{} will restart\n", printable(id)))?;
-    Ok(Answered::Done)
 }
 
 pub(super) async fn explain(client: &Client, id: &str) -> Result<Answered, ClientError> {

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http_body_util::BodyExt;
 use hyper::{Method, body::Incoming};
 use serde::{Deserialize, Serialize};
@@ -9,10 +10,11 @@ use tokio::time::sleep;
 
 use super::{
     Answered, Client, ClientError,
+    apply::note,
     children::{self, path_of},
     colour::faint,
     events::Lines,
-    print, print_to_reader,
+    groups, print, print_to_reader,
 };
 use crate::text::{printable, printable_json};
 
@@ -58,6 +60,9 @@ struct Gap {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Line {
+    /// The replica that wrote the line, if a group was named.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    child: Option<String>,
     at: String,
     member: String,
     run: u64,
@@ -66,10 +71,19 @@ struct Line {
 }
 
 impl Line {
+    fn format(&self, as_json: bool) -> String {
+        if !as_json {
+            return self.to_text();
+        }
+        // A struct of strings and numbers always serializes.
+        printable_json(&serde_json::to_string(self).unwrap_or_default()) + "\n"
+    }
+
     fn to_text(&self) -> String {
         let time = self.at.get(11..19).unwrap_or(&self.at);
+        let child = self.child.as_ref().map(|id| printable(id) + " ").unwrap_or_default();
         let head = format!(
-            "{} {}/{} {:<6} ",
+            "{} {child}{}/{} {:<6} ",
             printable(time),
             printable(&self.member),
             self.run,
@@ -79,49 +93,103 @@ impl Line {
     }
 }
 
+/// Prints the output of a child, or of all replicas of a group.
 pub(super) async fn show(
     client: &Client,
-    id: &str,
+    name: &str,
     lines: usize,
     follow: bool,
 ) -> Result<Answered, ClientError> {
-    let path = format!("{}/logs?lines={lines}&follow={follow}", path_of(id)?);
-    let mut is_open = false;
-    if !follow {
-        let lines: Vec<Line> = client.agent.request(Method::GET, &path, None).await?;
-        let text = if client.json {
-            let lines: serde_json::Result<String> =
-                lines.iter().map(|line| Ok(serde_json::to_string(line)? + "\n")).collect();
-            printable_json(&lines.map_err(std::io::Error::from)?)
-        } else {
-            lines.iter().map(Line::to_text).collect()
-        };
-        print(&text)?;
+    let replicas = groups::replicas(client, name).await?;
+    let source = |id, is_replica| Source { id, is_replica, lines };
+    let mut sources: Vec<_> = replicas.iter().map(|it| source(it.id.as_str(), true)).collect();
+    if sources.is_empty() {
+        sources.push(source(name, false));
+    }
+    if follow {
+        let mut streams: FuturesUnordered<_> =
+            sources.iter().map(|source| follow_source(client, source)).collect();
+        while let Some(end) = streams.next().await {
+            if end? == End::ReaderGone {
+                break;
+            }
+        }
         return Ok(Answered::Done);
     }
+    let (mut all, mut failures) = (Vec::new(), Vec::new());
+    for source in &sources {
+        match client.agent.request::<Vec<Line>>(Method::GET, &source.path(false)?, None).await {
+            Ok(lines) => all.extend(lines.into_iter().map(|line| source.attribute(line))),
+            Err(error) if source.is_replica && error.affects_one_child() => failures.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    if sources.len() > 1 {
+        all.sort_by(|a, b| a.at.cmp(&b.at));
+        all.drain(..all.len().saturating_sub(lines));
+    }
+    print(&all.iter().map(|line| line.format(client.json)).collect::<String>())?;
+    failures.iter().for_each(note);
+    Ok(if failures.len() < sources.len() { Answered::Done } else { Answered::Refused })
+}
+
+/// A child whose output is printed.
+struct Source<'a> {
+    id: &'a str,
+    is_replica: bool,
+    lines: usize,
+}
+
+impl Source<'_> {
+    fn path(&self, follow: bool) -> Result<String, ClientError> {
+        Ok(format!("{}/logs?lines={}&follow={follow}", path_of(self.id)?, self.lines))
+    }
+
+    fn attribute(&self, line: Line) -> Line {
+        Line { child: self.is_replica.then(|| self.id.to_owned()), ..line }
+    }
+}
+
+/// The reason why following a child has ended.
+#[derive(Debug, PartialEq, Eq)]
+enum End {
+    ChildGone,
+    ReaderGone,
+}
+
+async fn follow_source(client: &Client, source: &Source<'_>) -> Result<End, ClientError> {
+    let path = source.path(true)?;
+    // A replica that has not started yet must not end the output of the others.
+    let mut may_retry = source.is_replica;
     let mut printed = Printed::default();
     loop {
         match client.agent.open(&path).await {
             Ok(body) => {
-                if print_stream(client, body, &mut printed).await {
-                    return Ok(Answered::Done);
+                if print_stream(client, source, body, &mut printed).await {
+                    return Ok(End::ReaderGone);
                 }
                 // The child moved or its member exited. Reconnect to find the new instance.
             }
             Err(ClientError::Refused { code, .. })
-                if TRANSIENT_CODES.contains(&code.as_str()) && is_open => {}
+                if TRANSIENT_CODES.contains(&code.as_str()) && may_retry => {}
+            Err(error) if may_retry && children::is_absent(&error) => return Ok(End::ChildGone),
             Err(error) => return Err(error),
         }
-        is_open = true;
+        may_retry = true;
         sleep(RECONNECT_DELAY).await;
-        if !children::is_present(client, id).await? {
-            return Ok(Answered::Done);
+        if !children::is_present(client, source.id).await? {
+            return Ok(End::ChildGone);
         }
     }
 }
 
 /// Prints log lines until the stream ends. Returns `true` if stdout was closed.
-async fn print_stream(client: &Client, mut body: Incoming, printed: &mut Printed) -> bool {
+async fn print_stream(
+    client: &Client,
+    source: &Source<'_>,
+    mut body: Incoming,
+    printed: &mut Printed,
+) -> bool {
     printed.begin_stream();
     let mut pieces = Lines::default();
     while let Some(Ok(frame)) = body.frame().await {
@@ -130,7 +198,9 @@ async fn print_stream(client: &Client, mut body: Incoming, printed: &mut Printed
             let Some(event) = event.strip_prefix("data:") else { continue };
             let text = match serde_json::from_str::<Line>(event) {
                 Ok(line) if !printed.insert(line.clone()) => continue,
-                Ok(line) if !client.json => line.to_text(),
+                Ok(line) if !client.json || source.is_replica => {
+                    source.attribute(line).format(client.json)
+                }
                 _ => match serde_json::from_str(event) {
                     Ok(Gap { missed }) if !client.json => {
                         format!("({missed} lines skipped to keep up; see the agent's log)\n")

@@ -8,13 +8,14 @@ mod call;
 mod children;
 mod colour;
 mod connection;
+mod control;
 mod display;
 mod events;
+mod groups;
 mod jobs;
 mod logs;
 mod members;
 mod options;
-mod pause;
 pub(crate) mod snapshot;
 mod specs;
 pub(crate) mod status;
@@ -33,11 +34,12 @@ use pogo::{
 use serde::Serialize;
 
 pub use self::apply::{ApplyArgs, DeployArgs};
-pub(crate) use self::connection::Connection;
+use self::control::Action;
 pub use self::jobs::TriggerArgs;
 pub use self::options::{
     ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target, When,
 };
+pub(crate) use self::{connection::Connection, control::WaitOptions};
 use crate::text::{NameError, printable_json, printable_lines};
 
 /// An error from a client command.
@@ -194,6 +196,14 @@ pub enum Answered {
 /// # Errors
 /// Returns [`ClientError`] if the input is invalid or a request fails.
 pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
+    run_with(command, WaitOptions::default()).await
+}
+
+/// Like [`run`], with the options that [`ClientCommand`] does not have.
+pub(crate) async fn run_with(
+    command: ClientCommand,
+    options: WaitOptions,
+) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
         C::Members { gone, target } => members::list(&Client::of(&target)?, gone).await,
@@ -213,18 +223,14 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
             children::start(&Client::of(&target)?.wait_for_startup(), &start).await
         }
         C::Replace { id, change, target } => {
-            children::replace(&Client::of(&target)?, &id, &change).await
+            children::replace(&Client::of(&target)?, &id, &change, options).await
         }
         C::Stop { ids, wait, target } => {
-            let client = Client::about(&ids, &target)?;
-            each(&ids, async |id| children::stop(&client, id, wait).await).await
+            control::run(Action::Stop, &ids, &target, WaitOptions { wait, ..options }).await
         }
-        C::Restart { ids, target } => {
-            let client = Client::about(&ids, &target)?;
-            each(&ids, async |id| children::restart(&client, id).await).await
-        }
-        C::Pause { ids, target } => pause::run("pause", &ids, &target).await,
-        C::Resume { ids, target } => pause::run("resume", &ids, &target).await,
+        C::Restart { ids, target } => control::run(Action::Restart, &ids, &target, options).await,
+        C::Pause { ids, target } => control::run(Action::Pause, &ids, &target, options).await,
+        C::Resume { ids, target } => control::run(Action::Resume, &ids, &target, options).await,
         C::Lookup { ids, spec, target } => {
             let client = Client::about(&ids, &target)?;
             each(&ids, async |id| specs::lookup(&client, id, spec).await).await
@@ -255,12 +261,16 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
 /// Runs `act` for each child. An error that affects one child does not skip the others.
 async fn each(
     ids: &[String],
-    act: impl AsyncFn(&str) -> Result<Answered, ClientError>,
+    mut act: impl AsyncFnMut(&str) -> Result<Answered, ClientError>,
 ) -> Result<Answered, ClientError> {
     let mut all = Answered::Done;
     for id in ids {
         let refusal = match act(id).await {
-            Ok(_) => continue,
+            Ok(Answered::Done) => continue,
+            Ok(other) => {
+                all = other;
+                continue;
+            }
             Err(refusal) if ids.len() > 1 && refusal.affects_one_child() => refusal,
             Err(error) => return Err(error),
         };

@@ -10,6 +10,7 @@ use std::{
 use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser};
 use pogo::{ChildSpec, Restart, Status};
 
+use super::control::wait_time;
 use crate::text::{duration, label, option_name, target};
 
 /// Commands that use an agent's HTTP API.
@@ -80,11 +81,11 @@ pub enum ClientCommand {
     /// To keep the spec and state, use `pogo pause`. Stopping a finished or failed job deletes its
     /// outcome, so the next `pogo apply` that lists the job runs it again.
     Stop {
-        /// Child ids
+        /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Wait up to this long for each child to stop, e.g. 30s
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        /// Wait up to this long for each child to stop [default: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,
         /// Connection and output options
         #[command(flatten)]
@@ -94,7 +95,7 @@ pub enum ClientCommand {
     ///
     /// A finished or failed job from `pogo apply` runs again.
     Restart {
-        /// Child ids
+        /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
         /// Connection and output options
@@ -103,7 +104,7 @@ pub enum ClientCommand {
     },
     /// Stops children until `pogo resume`, keeping their specs and state
     Pause {
-        /// Child ids
+        /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
         /// Connection and output options
@@ -112,7 +113,7 @@ pub enum ClientCommand {
     },
     /// Starts paused children again with their stored state
     Resume {
-        /// Child ids
+        /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
         /// Connection and output options
@@ -121,7 +122,7 @@ pub enum ClientCommand {
     },
     /// Prints the output of a `command` child (up to the last 1,000 lines) from any member
     Logs {
-        /// Child id
+        /// Child id, or name of a replica group
         id: String,
         /// Keep printing new output until Ctrl-C
         #[arg(short, long)]
@@ -143,7 +144,7 @@ pub enum ClientCommand {
     ///
     /// If a job has ended, prints its outcome to stderr and exits with code 1.
     Lookup {
-        /// Child ids
+        /// Child ids, or names of replica groups
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
         /// Print the child's spec as JSON
@@ -229,8 +230,8 @@ pub enum ClientCommand {
         /// [default: the agent's --drain setting]
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         within: Option<Duration>,
-        /// When draining another member, wait up to this long for it to leave
-        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        /// When draining another member, wait up to this long for it to leave [default: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
         wait: Option<Duration>,
         /// Connection and output options
         #[command(flatten)]
@@ -312,8 +313,8 @@ pub struct StartArgs {
     /// With --file, start no child if any spec is refused
     #[arg(long, requires = "file")]
     pub all_or_nothing: bool,
-    /// Wait up to this long for all children to be running or completed, e.g. 30s
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    /// Wait up to this long for all children to be running or completed [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
     pub wait: Option<Duration>,
 }
 

@@ -4,15 +4,25 @@ use hyper::Method;
 use pogo::{Args, ChildId, ChildSpec, Kind, Shutdown};
 use serde_json::Value;
 
-use super::{Answered, Client, ClientError, children::path_of, options::ReplaceArgs, print};
+use super::{
+    Answered, Client, ClientError, children::path_of, groups, options::ReplaceArgs, print,
+};
 use crate::text::printable_json;
 
-/// Prints a child's spec if `spec` is set, and its status otherwise.
+/// Prints the spec of a child or of each replica of a group if `spec` is set, and the status otherwise.
 pub(super) async fn lookup(client: &Client, id: &str, spec: bool) -> Result<Answered, ClientError> {
-    if spec {
-        print_json(client, &read(client, id).await?)
-    } else {
-        super::children::lookup(client, id).await
+    let replicas = groups::replicas(client, id).await?;
+    match (replicas.is_empty(), spec) {
+        (true, true) => print_json(client, &read(client, id).await?),
+        (true, false) => super::children::lookup(client, id).await,
+        (false, true) => {
+            let mut specs = Vec::new();
+            for replica in &replicas {
+                specs.push(read(client, replica.id.as_str()).await?);
+            }
+            print_json(client, &specs)
+        }
+        (false, false) => super::children::show_all(client, &replicas).await,
     }
 }
 
@@ -38,7 +48,7 @@ fn print_json<T: serde::Serialize>(client: &Client, value: &T) -> Result<Answere
     Ok(Answered::Done)
 }
 
-async fn read(client: &Client, id: &str) -> Result<ChildSpec, ClientError> {
+pub(super) async fn read(client: &Client, id: &str) -> Result<ChildSpec, ClientError> {
     let path = format!("{}/spec", path_of(id)?);
     client.agent.request(Method::GET, &path, None).await
 }

@@ -315,6 +315,37 @@ fn pruning_does_not_make_a_finished_job_run_again() {
 }
 
 #[test]
+fn replica_group_is_managed_by_its_name() {
+    let cluster = Cluster::with_workers(1, 3);
+    let agent = &cluster.agents[0];
+    agent.done(&["restart", "w", "--rolling", "1", "--healthy-for", "0s"]);
+    assert_eq!(cluster.record(), "down 0\nup 0\ndown 1\nup 1\ndown 2\nup 2\n");
+    let logs = agent.done(&["logs", "w"]);
+    assert!(["w-0", "w-1", "w-2"].iter().all(|id| logs.contains(id)), "{logs}");
+    assert_eq!(agent.done_json(&["logs", "w", "-n", "1"])["child"], "w-2");
+    agent.done(&["pause", "w", "--wait"]);
+    assert_eq!(cluster.outage(&[]).1, 3);
+    agent.done(&["resume", "w", "--wait", "--healthy-for", "0s"]);
+    assert_eq!(cluster.outage(&[]).1, 0);
+
+    assert!(!agent.done(&["children"]).contains("spec"));
+    let broken = workers("late", 3)["args"].to_string().replace("late-3", "late-1");
+    assert_eq!(
+        agent.command(&["replace", "w-1", "--args", &broken, "--wait"]).status.code(),
+        Some(1)
+    );
+    assert_eq!(agent.done(&["lookup", "w"]).matches(" of 2)").count(), 3);
+    cluster.write("record", "");
+    assert_eq!(agent.command(&["restart", "w", "--rolling", "1"]).status.code(), Some(1));
+    assert_eq!(cluster.record(), "");
+
+    agent.done(&["start", "w", "--kind", "idle"]);
+    assert_eq!(agent.done(&["stop", "w", "--wait"]), "w has stopped\n");
+    assert_eq!(agent.done(&["stop", "w", "--wait"]).lines().count(), 3);
+    assert_eq!(agent.children(), []);
+}
+
+#[test]
 fn lowering_replicas_stops_only_the_surplus() {
     let cluster = Cluster::with_workers(1, 3);
     cluster.agents[0].done(&["start", "w-7", "--kind", "idle"]);

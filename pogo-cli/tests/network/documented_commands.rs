@@ -115,7 +115,13 @@ fn encrypted_agent_answers_the_commands_of_the_manual() {
 #[test]
 fn workers_are_deployed_and_rolled_back_by_the_commands_of_the_manual() {
     let dir = tempfile::tempdir().expect("a directory");
-    let headings = ["## Start the workers", "## Deploy a change", "## Roll back", "## Secrets"];
+    let headings = [
+        "## Start the workers",
+        "## Deploy a change",
+        "## Roll back",
+        "## Manage a service by its name",
+        "## Secrets",
+    ];
     let commands = headings.map(|heading| blocks("docs/deploys.md", heading).concat()).concat();
     let output = shell_output(dir.path(), &commands);
     for expected in [

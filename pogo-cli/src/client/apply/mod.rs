@@ -9,6 +9,7 @@ mod plan;
 mod prune;
 mod requests;
 mod rolling;
+mod verifier;
 mod watch;
 
 use std::{
@@ -26,6 +27,10 @@ use self::{
     plan::Plan,
     requests::Cluster,
     watch::{Role, Watch},
+};
+pub(super) use self::{
+    options::{DEFAULT_TIMEOUT, batch_size},
+    verifier::Verifier,
 };
 use super::{Answered, Client, ClientError};
 use crate::text::{SpecFiles, printable};
@@ -138,7 +143,7 @@ fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
 }
 
 /// Prints progress or a warning to stderr, which leaves stdout to the result.
-fn note(message: impl Display) {
+pub(super) fn note(message: impl Display) {
     drop(writeln!(io::stderr(), "pogo: {}", printable(&message.to_string())));
 }
 

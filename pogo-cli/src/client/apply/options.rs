@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Default of `--wait`.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(in crate::client) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The basic options of `pogo apply`.
 #[derive(Debug, Clone, Args)]
@@ -77,7 +77,7 @@ impl DeployArgs {
     }
 
     pub(super) const fn timeout(&self) -> Duration {
-        if let Some(Wait::Timeout(timeout)) = self.wait { timeout } else { TIMEOUT }
+        if let Some(Wait::Timeout(timeout)) = self.wait { timeout } else { DEFAULT_TIMEOUT }
     }
 }
 
@@ -89,6 +89,6 @@ fn wait(text: &str) -> Result<Wait, String> {
     }
 }
 
-fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+pub(in crate::client) fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
     text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
 }

@@ -130,10 +130,7 @@ impl Plan {
         for (what, failures) in [(refused, &self.refused), ("was not confirmed", &self.unknown)] {
             lines.extend(failures.iter().map(|it| format!("{} {what}: {}", it.id, it.error)));
         }
-        if let Some(FailedChild { id, reason, output }) = &self.failed {
-            lines.push(format!("{id} failed: {}", reason.trim_start_matches("failed: ")));
-            lines.extend(output.iter().map(|line| format!("  | {line}")));
-        }
+        lines.extend(self.failed.iter().flat_map(FailedChild::lines));
         if !self.superseded.is_empty() {
             lines.push(format!(
                 "superseded: another command has changed or stopped {}, so this deploy has ended and \

@@ -75,7 +75,7 @@ pub(super) async fn deploy(
 
 /// Extends the default to cover a second health check. Otherwise a program that hangs after its
 /// first check would pass.
-fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>) -> Duration {
+pub(super) fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>) -> Duration {
     specs
         .filter_map(health_period)
         .map(|period| period + REPORT_DELAY)

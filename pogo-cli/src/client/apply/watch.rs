@@ -30,6 +30,13 @@ pub(super) struct FailedChild {
 }
 
 impl FailedChild {
+    /// Returns the reason, followed by the output.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let reason = format!("{} failed: {}", self.id, self.reason.trim_start_matches("failed: "));
+        let output = self.output.iter().map(|line| format!("  | {line}"));
+        std::iter::once(reason).chain(output).collect()
+    }
+
     async fn with_output(
         cluster: &Cluster<'_>,
         id: &ChildId,

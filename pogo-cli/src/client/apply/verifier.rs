@@ -1,0 +1,108 @@
+//! Applies the health checks of a deploy to `pogo restart`, `resume` and `replace`.
+
+use std::num::NonZeroUsize;
+
+use pogo::{ChildId, ChildSpec, Restart};
+
+use super::{
+    Children, WAIT_HEALTHY_FOR,
+    conflicts::Conflicts,
+    requests::Cluster,
+    rolling::default_healthy_for,
+    watch::{Outcome, Role, Watch, is_healthy},
+};
+use crate::client::{Client, ClientError, WaitOptions, children::is_absent, specs};
+
+/// Waits until changed children are healthy. Those of earlier batches must stay healthy.
+pub(in crate::client) struct Verifier<'a> {
+    cluster: Cluster<'a>,
+    options: WaitOptions,
+    watch: Watch,
+    /// The children before the current batch was changed.
+    before: Children,
+}
+
+impl<'a> Verifier<'a> {
+    /// Prepares to change `ids`. Returns `None` if the command does not wait.
+    pub(in crate::client) async fn new(
+        client: &'a Client,
+        options: WaitOptions,
+        ids: &[String],
+    ) -> Result<Option<Self>, ClientError> {
+        let Some(timeout) = options.wait else { return Ok(None) };
+        let cluster = Cluster::connect(client, None).await?;
+        if cluster.is_legacy {
+            let error =
+                "--rolling and --wait need an agent of version 0.2.0 or later; nothing was changed";
+            return Err(ClientError::Refused {
+                error: error.to_owned(),
+                code: "needs_upgrade".to_owned(),
+            });
+        }
+        let healthy_for = match options.healthy_for {
+            Some(time) => time,
+            None if options.rolling.is_none() => WAIT_HEALTHY_FOR,
+            None => {
+                let mut specs = Vec::new();
+                for id in ids {
+                    specs.extend(spec_of(client, id).await?);
+                }
+                default_healthy_for(specs.iter())
+            }
+        };
+        let watch = Watch::new(timeout, healthy_for);
+        Ok(Some(Self { cluster, options, watch, before: Children::new() }))
+    }
+
+    /// Removes the next batch from `remaining`, beginning with the children that are down. A paused
+    /// child is not expected to run, unless the command `resumes` it.
+    pub(in crate::client) async fn next_batch(
+        &mut self,
+        remaining: &mut Vec<String>,
+        resumes: bool,
+    ) -> Result<Vec<String>, ClientError> {
+        if !resumes {
+            self.before = self.cluster.children().await?;
+        }
+        let Some(size) = self.options.rolling.map(NonZeroUsize::get) else {
+            return Ok(std::mem::take(remaining));
+        };
+        let child = |id: &String| self.before.get(&id.parse::<ChildId>().ok()?);
+        remaining.sort_by_cached_key(|id| child(id).is_some_and(is_healthy));
+        let batch: Vec<_> = remaining.drain(..size.min(remaining.len())).collect();
+        let ids = batch.iter().map(|id| id.parse()).collect::<Result<Vec<ChildId>, _>>()?;
+        self.watch.until_between_runs(&self.cluster, &ids).await?;
+        Ok(batch)
+    }
+
+    /// Waits until `ids` have stayed healthy. The error for a failed child includes its last output.
+    pub(in crate::client) async fn until_healthy(
+        &mut self,
+        ids: impl IntoIterator<Item = &str>,
+    ) -> Result<(), ClientError> {
+        let awaits_jobs = self.options.healthy_for.is_none() && self.options.rolling.is_none();
+        for id in ids {
+            // The agent normalizes the id.
+            let (id, role) = match spec_of(self.cluster.client, id).await? {
+                Some(spec) if awaits_jobs && spec.restart == Restart::Temporary => {
+                    (spec.id, Role::Job)
+                }
+                Some(spec) => (spec.id.clone(), Role::of(&spec)),
+                None => (id.parse()?, Role::Either),
+            };
+            self.watch.add(&id, role, &self.before);
+        }
+        match self.watch.until_healthy(&self.cluster, &mut Conflicts::default()).await? {
+            Outcome::Failed(child) => Err(ClientError::Ended(child.lines().join("\n"))),
+            Outcome::Healthy | Outcome::Superseded(_) => Ok(()),
+        }
+    }
+}
+
+/// Returns `None` for a child that is unknown or has ended.
+async fn spec_of(client: &Client, id: &str) -> Result<Option<ChildSpec>, ClientError> {
+    match specs::read(client, id).await {
+        Err(error) if is_absent(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}

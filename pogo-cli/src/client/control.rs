@@ -1,0 +1,234 @@
+//! `pogo stop`, `restart`, `pause` and `resume`, and the options that wait for a change.
+
+use std::{collections::BTreeSet, num::NonZeroUsize, time::Duration};
+
+use clap::{ArgGroup, ArgMatches, Command, arg};
+use hyper::Method;
+use pogo::Status;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    Answered, Client, ClientError, Target,
+    apply::{DEFAULT_TIMEOUT, Verifier, batch_size, note},
+    children::{find, is_absent, path_of},
+    display, each, groups,
+    members::POLL_INTERVAL,
+    table::printable,
+};
+use crate::text::duration;
+
+/// The start of a 0.1.0 agent's error for an unknown route. An unknown child has the same code.
+const UNKNOWN_ROUTE: &str = "there is no such path";
+
+/// How a command waits for its change. The variants of the public `ClientCommand` cannot gain fields.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct WaitOptions {
+    pub(super) wait: Option<Duration>,
+    pub(super) rolling: Option<NonZeroUsize>,
+    pub(super) healthy_for: Option<Duration>,
+}
+
+impl WaitOptions {
+    /// Adds the options to the subcommands of `pogo`.
+    pub(crate) fn augment(pogo: Command) -> Command {
+        let wait = |state: &str| {
+            arg!(--wait[DURATION])
+                .help(format!("Wait up to this long for the children to {state} [default: 5m]"))
+                .value_parser(wait_time)
+                .default_missing_value("5m")
+        };
+        let until_healthy = |command: Command, default: &str| {
+            let healthy_for = arg!(--"healthy-for" <DURATION>)
+                .help(format!("How long the children must stay healthy [default: {default}]"))
+                .value_parser(duration)
+                .requires("waiting");
+            let waiting = ArgGroup::new("waiting").multiple(true);
+            command.group(waiting).arg(wait("become healthy").group("waiting")).arg(healthy_for)
+        };
+        let rolling = arg!(--rolling <N>)
+            .help("Restart N children at a time, and stop if one does not become healthy")
+            .value_parser(batch_size)
+            .group("waiting");
+        pogo.mut_subcommand("pause", |it| it.arg(wait("stop")))
+            .mut_subcommand("resume", |it| until_healthy(it, "2s"))
+            .mut_subcommand("replace", |it| until_healthy(it, "2s"))
+            .mut_subcommand("restart", |it| {
+                until_healthy(it, "2s, or at least 10s with --rolling").arg(rolling)
+            })
+    }
+
+    /// Reads the options that [`Self::augment`] has added.
+    pub(crate) fn of(pogo: &ArgMatches) -> Self {
+        let Some(("pause" | "resume" | "replace" | "restart", given)) = pogo.subcommand() else {
+            return Self::default();
+        };
+        let time = |name| given.try_get_one::<Duration>(name).ok().flatten().copied();
+        let rolling = given.try_get_one::<NonZeroUsize>("rolling").ok().flatten().copied();
+        let wait = time("wait").or_else(|| rolling.map(|_| DEFAULT_TIMEOUT));
+        Self { wait, rolling, healthy_for: time("healthy-for") }
+    }
+}
+
+/// Parses the optional value of `--wait`.
+pub(super) fn wait_time(text: &str) -> Result<Duration, String> {
+    duration(text).map_err(|error| format!("{error}; without a duration, put --wait last"))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Stop,
+    Restart,
+    Pause,
+    Resume,
+}
+
+impl Action {
+    /// Returns the command's name and the description of its result.
+    const fn words(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Stop => ("stop", "has stopped"),
+            Self::Restart => ("restart", "has restarted"),
+            Self::Pause => ("pause", "is paused"),
+            Self::Resume => ("resume", "has resumed"),
+        }
+    }
+}
+
+/// Applies `action` to the children and replica groups called `names`.
+pub(super) async fn run(
+    action: Action,
+    names: &[String],
+    target: &Target,
+    options: WaitOptions,
+) -> Result<Answered, ClientError> {
+    let client = &Client::about(names, target)?;
+    if matches!(action, Action::Stop | Action::Pause) {
+        // With `--wait`, the children stop in the order in which they are named.
+        return each(names, async |name| {
+            stop(client, action, &groups::resolve(client, name).await?, options.wait).await
+        })
+        .await;
+    }
+    let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+    for name in names {
+        let resolved = groups::resolve(client, name).await?;
+        ids.extend(resolved.into_iter().filter(|id| seen.insert(id.clone())));
+    }
+    let Some(mut verifier) = Verifier::new(client, options, &ids).await? else {
+        return Ok(send_all(client, action, &ids, false).await?.0);
+    };
+    let total = ids.len();
+    while !ids.is_empty() {
+        let batch = verifier.next_batch(&mut ids, action == Action::Resume).await?;
+        if options.rolling.is_some() {
+            note(format_args!(
+                "restarting {} ({} of {total})",
+                batch.join(", "),
+                total - ids.len()
+            ));
+        }
+        let result = start(client, action, &batch, &mut verifier).await;
+        if !matches!(result, Ok(Answered::Done)) {
+            if !ids.is_empty() {
+                note(format_args!(
+                    "the other {} of {total} children were not restarted",
+                    ids.len()
+                ));
+            }
+            return result;
+        }
+    }
+    Ok(Answered::Done)
+}
+
+/// Restarts or resumes children, and waits until they are healthy.
+async fn start(
+    client: &Client,
+    action: Action,
+    ids: &[String],
+    verifier: &mut Verifier<'_>,
+) -> Result<Answered, ClientError> {
+    let (answered, accepted) = send_all(client, action, ids, true).await?;
+    verifier.until_healthy(accepted.iter().map(|(id, _)| id.as_str())).await?;
+    for (id, outcome) in &accepted {
+        show_result(client, action, id, outcome)?;
+    }
+    Ok(answered)
+}
+
+/// Stops or pauses children, and optionally waits until none of them runs.
+async fn stop(
+    client: &Client,
+    action: Action,
+    ids: &[String],
+    wait: Option<Duration>,
+) -> Result<Answered, ClientError> {
+    let (answered, accepted) = send_all(client, action, ids, wait.is_some()).await?;
+    let Some(wait) = wait else { return Ok(answered) };
+    let until = Instant::now() + wait;
+    for (id, outcome) in &accepted {
+        loop {
+            let status = match find(client, id).await {
+                Err(error) if action == Action::Stop && is_absent(&error) => break,
+                result => result?.status,
+            };
+            if action == Action::Pause && status == Status::Paused {
+                break;
+            }
+            if Instant::now() >= until {
+                let status = printable(&display::status(&status));
+                let text = format!("{id} has not stopped after {wait:?}; status: {status}");
+                return Err(ClientError::TooLate(text));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        show_result(client, action, id, outcome)?;
+    }
+    Ok(answered)
+}
+
+fn show_result(
+    client: &Client,
+    action: Action,
+    id: &str,
+    outcome: &Value,
+) -> Result<(), ClientError> {
+    client.show(outcome, |_| format!("{} {}\n", printable(id), action.words().1))
+}
+
+/// Sends a request for each child, and returns the accepted ones. Prints them unless the caller waits.
+async fn send_all(
+    client: &Client,
+    action: Action,
+    ids: &[String],
+    will_wait: bool,
+) -> Result<(Answered, Vec<(String, Value)>), ClientError> {
+    let mut accepted = Vec::new();
+    let answered = each(ids, async |id| {
+        let outcome = send(client, action, id).await?;
+        if !will_wait {
+            client.show(&outcome, |_| format!("{} will {}\n", printable(id), action.words().0))?;
+        }
+        accepted.push((id.to_owned(), outcome));
+        Ok(Answered::Done)
+    })
+    .await?;
+    Ok((answered, accepted))
+}
+
+async fn send(client: &Client, action: Action, id: &str) -> Result<Value, ClientError> {
+    let (path, (name, _)) = (path_of(id)?, action.words());
+    if action == Action::Stop {
+        return client.agent.request(Method::DELETE, &path, None).await;
+    }
+    match client.agent.request(Method::POST, &format!("{path}/{name}"), None).await {
+        Err(ClientError::Refused { error, code })
+            if code == "not_found" && error.starts_with(UNKNOWN_ROUTE) =>
+        {
+            let error = format!("the agent does not support `{name}`: upgrade every member first");
+            Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })
+        }
+        result => result,
+    }
+}
