@@ -81,7 +81,7 @@ sh -c 'trap "echo interrupted >>record; exit" USR1 TERM; : >worker
        until test -e stopping; do sleep 0.05; done; echo finished >>record' &
 worker=$!
 sh -c 'trap "echo leftover >>record; exit" TERM; : >leftover; while :; do sleep 0.05; done' &
-until wait $worker; do :; done
+while kill -0 $worker; do wait $worker; done
 "#;
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());

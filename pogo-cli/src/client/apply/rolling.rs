@@ -357,7 +357,7 @@ impl Deploy<'_> {
             // The spec of a service that has exited is not listed.
             let is_applied = stored
                 .get(id)
-                .map_or(is_service && self.conflicts.is_applied(id), |it| *it == spec);
+                .map_or_else(|| is_service && self.conflicts.is_applied(id), |it| *it == spec);
             let is_temporary = previous.as_ref().unwrap_or(spec).restart == Restart::Temporary;
             // A job that has completed is listed as stopping until its completion is stored.
             let is_finished = spec.restart == Restart::Transient

@@ -394,11 +394,11 @@ mod tests {
     #[test]
     fn pause_does_not_hide_a_hang() {
         let paused = json!({"status": Status::Paused});
-        let passed = || Tracker { may_pause: true, ..Tracker::default() };
-        assert_eq!(observed_by(passed(), &json!([{}, paused])), Condition::Exempt);
+        let proven = || Tracker { may_pause: true, ..Tracker::default() };
+        assert_eq!(observed_by(proven(), &json!([{}, paused])), Condition::Exempt);
         for condition in [
             after(&json!([{"status": Status::Starting}, paused])),
-            observed_by(passed(), &json!([{"unhealthy": "timed out"}, paused])),
+            observed_by(proven(), &json!([{"unhealthy": "timed out"}, paused])),
         ] {
             assert!(matches!(condition, Condition::Failed(_)), "{condition:?}");
         }
