@@ -102,6 +102,11 @@ impl Version {
         if hash == u64::MAX { self.updating(base) } else { Self { hash, ..base } }
     }
 
+    /// Returns whether this is the version of a tombstone that carries nothing in its hash.
+    pub(crate) fn is_of_tombstone(self) -> bool {
+        self == Self::of(self.hlc, self.author, None)
+    }
+
     /// Returns whether a replace or restart wrote this version.
     pub const fn is_update(self) -> bool {
         self.author.bits() >= UPDATE_TAG

@@ -47,6 +47,8 @@ pub enum Observation {
     NotApplied,
     /// A request failed with an error that means "outcome unknown".
     OutcomeUnknown,
+    /// An operator let a child start without its missing checkpoint.
+    StartedEmpty(ChildId),
 }
 
 /// State that an instance passed to `keep`.

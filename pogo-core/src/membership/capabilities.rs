@@ -63,6 +63,9 @@ pub struct Capabilities {
     pub drain_timeout: Duration,
     /// Whether the backend implements [`SharedRecords::collect`](super::SharedRecords::collect).
     pub collects: bool,
+    /// Whether the backend implements [`put_to_quorum`](super::SharedRecords::put_to_quorum) and
+    /// [`get_from_quorum`](super::SharedRecords::get_from_quorum).
+    pub quorum_records: bool,
 }
 
 impl Capabilities {
@@ -80,6 +83,7 @@ impl Capabilities {
             request_timeout: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(10),
             collects: false,
+            quorum_records: false,
         }
     }
 }

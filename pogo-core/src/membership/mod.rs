@@ -14,7 +14,7 @@ mod requests;
 mod streams;
 mod view_diff;
 
-use std::{fmt::Debug, pin::Pin, sync::Arc, time::Duration};
+use std::{fmt::Debug, num::NonZeroU32, pin::Pin, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -269,6 +269,33 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     /// # Errors
     /// Returns [`MembershipError`] if the read fails.
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError>;
+
+    /// Like [`put`](Self::put), but succeeds only if at least `_size` members have the records, including this one.
+    ///
+    /// Implement this and set [`Capabilities::quorum_records`] if each member has its own replica. The default suits a
+    /// backend with a single copy.
+    ///
+    /// # Errors
+    /// Returns `Ambiguous` if too few members acknowledge the batch in time, or any error of `put`.
+    async fn put_to_quorum(
+        &self,
+        batch: Vec<Put>,
+        _size: NonZeroU32,
+    ) -> Result<Vec<PutOutcome>, MembershipError> {
+        self.put(batch).await
+    }
+
+    /// Like [`get`](Self::get), but succeeds only if at least `_size` members have responded, including this one.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if too few members respond, or any error of `get`.
+    async fn get_from_quorum(
+        &self,
+        keys: &[Key],
+        _size: NonZeroU32,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        self.get(keys).await
+    }
 
     /// Garbage-collects each record that still has the given stamp. Returns the record that
     /// remains at each key, in order. All members receive [`Event::SharedGone`] for removed keys.

@@ -1,7 +1,7 @@
 //! Session operations as request and response values, for backends that handle them all in one
 //! function.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, num::NonZeroU32};
 
 use async_trait::async_trait;
 
@@ -33,6 +33,10 @@ pub enum MembershipRequest {
     Collect(Vec<(Key, Stamp)>),
     /// [`Claims::epoch`].
     Epoch(u64),
+    /// [`SharedRecords::put_to_quorum`].
+    PutToQuorum(Vec<Put>, NonZeroU32),
+    /// [`SharedRecords::get_from_quorum`].
+    GetFromQuorum(Vec<Key>, NonZeroU32),
 }
 
 /// The response to a [`MembershipRequest`].
@@ -91,6 +95,24 @@ impl<T: Answers> SharedRecords for T {
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         let answer = self.answer(MembershipRequest::Get(keys.to_vec())).await;
+        if let Answer::Got(records) = answer { Ok(records) } else { Err(answer.into_error()) }
+    }
+
+    async fn put_to_quorum(
+        &self,
+        batch: Vec<Put>,
+        size: NonZeroU32,
+    ) -> Result<Vec<PutOutcome>, MembershipError> {
+        let answer = self.answer(MembershipRequest::PutToQuorum(batch, size)).await;
+        if let Answer::Put(outcomes) = answer { Ok(outcomes) } else { Err(answer.into_error()) }
+    }
+
+    async fn get_from_quorum(
+        &self,
+        keys: &[Key],
+        size: NonZeroU32,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        let answer = self.answer(MembershipRequest::GetFromQuorum(keys.to_vec(), size)).await;
         if let Answer::Got(records) = answer { Ok(records) } else { Err(answer.into_error()) }
     }
 

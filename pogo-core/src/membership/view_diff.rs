@@ -86,11 +86,6 @@ impl ViewDiff {
         }
     }
 
-    /// Returns whether the snapshot in progress follows a wipe or restore of the store.
-    pub(crate) fn is_rolled_back(&self) -> bool {
-        self.marks.as_ref().is_some_and(|marks| marks.rolled_back)
-    }
-
     /// Returns whether a snapshot is in progress and has not yet included this member.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))

@@ -56,6 +56,10 @@ impl Claims {
         }
     }
 
+    pub(super) fn is_held_by(&self, session: SessionId, key: &Key) -> bool {
+        self.held.get(key).is_some_and(|it| it.session == session)
+    }
+
     /// Frees those of `keys` that the session holds; returns them.
     pub(super) fn release(&mut self, session: SessionId, keys: &[Key]) -> BTreeSet<Key> {
         let Some(mine) = self.by_session.get_mut(&session) else { return BTreeSet::new() };

@@ -54,6 +54,7 @@ impl HubConfig {
             // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             collects: true,
+            quorum_records: true,
             ..Capabilities::least(self.detection, self.view_settle)
         }
     }

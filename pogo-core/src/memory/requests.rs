@@ -15,6 +15,7 @@ use crate::{
         Answer, ClaimOutcome, DownReason, Event, MemberStatus, MembershipError, MembershipRequest,
         OwnedUpdate, Put,
     },
+    node::claim_of_state,
     record::{Key, Record, Stamp},
     time::{Now, Timestamp},
 };
@@ -29,6 +30,14 @@ impl Hub {
             MembershipRequest::Publish(batch) => self.publish(at, session, batch),
             MembershipRequest::Put(puts) => self.put(at, session, puts),
             MembershipRequest::Get(keys) => self.read(session, keys),
+            MembershipRequest::PutToQuorum(puts, size) => {
+                self.check_quorum(session, *size)?;
+                self.put(at, session, puts)
+            }
+            MembershipRequest::GetFromQuorum(keys, size) => {
+                self.check_quorum(session, *size)?;
+                self.read(session, keys)
+            }
             MembershipRequest::Acquire(keys) => self.acquire(session, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),
             MembershipRequest::Collect(batch) => self.collect(at, session, batch),
@@ -83,6 +92,20 @@ impl Hub {
         self.sessions.get(&session).ok_or(MembershipError::SessionEnded)
     }
 
+    /// Fails during a partition if the session's side has fewer than `size` members.
+    fn check_quorum(
+        &self,
+        session: SessionId,
+        size: std::num::NonZeroU32,
+    ) -> Result<(), MembershipError> {
+        let side = self.open_session(session)?.side;
+        let members = self.sessions.values().filter(|it| it.side == side && !it.dead).count();
+        if self.sides.is_divided() && members < size.get() as usize {
+            return Err(unavailable("the quorum is on the other side of a partition"));
+        }
+        Ok(())
+    }
+
     fn check_size(&self, value: Option<&Bytes>) -> Result<(), MembershipError> {
         let (len, max) = (value.map_or(0, Bytes::len), self.config.max_value_bytes);
         if len > max { Err(MembershipError::TooLarge { len, max }) } else { Ok(()) }
@@ -134,6 +157,13 @@ impl Hub {
         puts.iter().try_for_each(|put| self.check_size(put.record.value.as_ref()))?;
         let writer = self.open_session(session)?;
         let (side, name) = (writer.side, writer.id.name.clone());
+        // As in a real store, a strict child cannot store state where it cannot renew its claim.
+        let is_claimed = |put: &Put| {
+            claim_of_state(&put.key).is_some_and(|it| self.claims.is_held_by(session, &it))
+        };
+        if side != self.sides.authority && puts.iter().any(is_claimed) {
+            return Err(unavailable("the claims are on the other side of a partition"));
+        }
         let cas = self.config.compare_and_set;
         let table = self.sides.table(side);
         let mut outcomes = Vec::with_capacity(puts.len());

@@ -47,6 +47,19 @@ pub struct Config {
     pub request_timeout: Duration,
     /// How long the records of a stopped or finished child are kept.
     pub retention: Duration,
+    /// The kinds that override what their children do if a checkpoint is missing (R9).
+    pub missing_state: BTreeMap<Kind, MissingState>,
+}
+
+/// What a child does if it has had a checkpoint and none can be found, for example after a store has lost data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MissingState {
+    /// The child waits until a snapshot is restored or an operator lets it start empty. This is the default for
+    /// strict and quorum children.
+    Wait,
+    /// The child starts without state. This is the default for available children.
+    StartEmpty,
 }
 
 impl Default for Config {
@@ -70,6 +83,7 @@ impl Default for Config {
             view_settle: None,
             request_timeout: Duration::from_secs(5),
             retention: Duration::from_secs(24 * 60 * 60),
+            missing_state: BTreeMap::new(),
         }
     }
 }

@@ -48,6 +48,8 @@ features! {
     ExtendedSchedules => "extended-schedules",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
+    /// State records name their life and ancestry, and losing state is retained.
+    StateHistory => "state-history",
 }
 
 impl std::fmt::Display for Feature {

@@ -11,6 +11,7 @@ use std::{
 use super::{
     Feature, MembershipRequest, Node,
     cluster::{Child, Desired},
+    history::Delivery,
     session::{Lookup, Open},
     wire::{SharedKey, crashes_key, spec_key, state_key},
 };
@@ -103,6 +104,9 @@ impl Node {
         let is_fallback = !is_oldest && self.session.has_compare_and_set();
         let retention = self.config.retention.saturating_mul(if is_fallback { 2 } else { 1 });
         let mut batch = Vec::new();
+        if may_collect && is_oldest && self.collector.unscanned == self.children.len() {
+            batch.extend(self.expired_forks().take(BATCH));
+        }
         for row in (0..self.collector.unscanned).rev().take(SCAN) {
             self.collector.unscanned = row;
             let Some((id, child)) = self.children.in_row(row) else { continue };
@@ -114,7 +118,7 @@ impl Node {
             let written_at = written_at.max().unwrap_or_default();
             let is_responsible = is_oldest || is_stopped || child.desired().is_none();
             // A restore writes a stopped child's state with an old stamp, shortly before its spec.
-            let age = if is_stopped && child.detail().state.available().is_none() {
+            let age = if is_stopped && !child.detail().state.has_state() {
                 self.age_of(written_at, child.desired().and_then(Desired::stopped_since))
             } else {
                 let seen = self.collector.sight(&id, written_at, self.now.mono);
@@ -152,13 +156,21 @@ impl Node {
         is_possible && self.now.mono.since(since) >= WARM_UP.min(self.config.retention)
     }
 
+    /// Iterates over the records of losing states that have been retained for the retention (R9).
+    fn expired_forks(&self) -> impl Iterator<Item = (Key, Stamp)> {
+        let expired = self.forks.records().filter(|(_, stamp, since)| {
+            self.age_of(Delivery::written_at(*stamp), Some(*since)) >= self.config.retention
+        });
+        expired.map(|(key, stamp, _)| (key, stamp))
+    }
+
     fn is_over(&self, child: &Child) -> bool {
         child.wanted().is_none() || self.has_ended(child)
     }
 
     /// Returns the age of a record, which is at least the time for which this member has known it.
     /// Its stamp can be far in the future, because each write advances the hybrid clock by 1 ms.
-    fn age_of(&self, written_at: u64, known_since: Option<Timestamp>) -> Duration {
+    pub(super) fn age_of(&self, written_at: u64, known_since: Option<Timestamp>) -> Duration {
         let by_stamp = Duration::from_millis(self.now.wall.as_millis().saturating_sub(written_at));
         by_stamp.max(known_since.map_or(Duration::ZERO, |since| self.now.mono.since(since)))
     }
@@ -231,7 +243,11 @@ impl Node {
 
     /// Forgets a record that the backend no longer has, unless a newer one has arrived since.
     pub(super) fn drop_if_unchanged(&mut self, key: &Key, stamp: Stamp) {
-        if self.child_record(key).is_some_and(|(_, known)| known == stamp) {
+        let known = match SharedKey::parse(key) {
+            Ok(SharedKey::Fork(id, branch)) => self.forks.stamp(&id, branch),
+            _ => self.child_record(key).map(|(_, known)| known),
+        };
+        if known == Some(stamp) {
             self.drop_shared(key);
         }
     }
@@ -242,7 +258,9 @@ impl Node {
             SharedKey::State(id) => (id, 0),
             SharedKey::Crashes(id) => (id, 1),
             SharedKey::Spec(id) => (id, 2),
-            SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Epoch => return None,
+            SharedKey::Fork(..) | SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Epoch => {
+                return None;
+            }
         };
         let child = self.children.get(&id)?;
         Some((child, (*stamps(child).get(index)?)?))

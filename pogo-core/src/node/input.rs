@@ -173,6 +173,12 @@ pub enum StateUsage {
     /// The run is about to fail after it could not decode state that it received. Any state in its
     /// [`RunEnd`] is that state, unchanged.
     Undecodable,
+    /// The run has read the oldest state that it received through [`super::Output::Absorb`].
+    Merged,
+    /// The run could not decode that state.
+    MergeFailed,
+    /// The run has received such a state, but has never asked for one.
+    DoesNotMerge,
 }
 
 /// The lease deadline and peer probe results, which decide whether strict and quorum children may

@@ -45,7 +45,7 @@ pub struct ChildInfo {
     /// The reason why the current run reports itself unhealthy, or `None` if it is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
-    /// The backend error that keeps a starting strict child from acquiring its claim (lock).
+    /// Why a starting child waits: the backend does not grant its claim (lock), or its checkpoint is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }
@@ -206,7 +206,8 @@ pub enum PendingReason {
         /// The member that holds the claim.
         by: MemberName,
     },
-    /// The child's member crashed, and `failover_delay` has not elapsed.
+    /// The child's member has crashed and `failover_delay` has not elapsed, or it has not rejoined since the store lost
+    /// data.
     FailoverDelay,
     /// This member's lease has expired, or expires too soon to start a child.
     LeaseLapsed,
@@ -257,7 +258,7 @@ impl fmt::Display for PendingReason {
             Self::OwnerStarting { owner } => write!(f, "waiting for {owner} to start it"),
             Self::ClaimHeld { by } => write!(f, "waiting for {by} to release the child's lock"),
             Self::FailoverDelay => {
-                f.write_str("its member crashed; waiting for the failover delay")
+                f.write_str("its member is gone; waiting for it to return")
             }
             Self::LeaseLapsed => f.write_str("this member cannot renew its lease with the backend"),
             Self::NoQuorum { size } => {

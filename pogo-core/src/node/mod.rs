@@ -20,6 +20,7 @@
 //! | `balance` | Load bound, groups and preferences |
 //! | `runs` | Life cycle of local instances |
 //! | `claim` | Locks for strict children |
+//! | `history` | Which of two states of a child wins |
 //! | `transfer` | Handovers and checkpoints |
 //! | `requests` | User requests |
 //! | `sets` | Declared sets and their revisions |
@@ -42,6 +43,7 @@ mod cluster;
 mod decision;
 mod feature;
 mod garbage_collection;
+mod history;
 mod invariants;
 mod requests;
 mod runs;
@@ -59,6 +61,7 @@ use std::{collections::VecDeque, time::Duration};
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::cluster::http_text;
+pub(crate) use self::wire::claim_of_state;
 use self::{
     balance::Balancer,
     cluster::{Children, MemberFailures, Members},
@@ -71,7 +74,7 @@ use self::{
 };
 pub use self::{
     cluster::{AllowListError, Only},
-    config::{Config, RestartPolicy},
+    config::{Config, MissingState, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     event::{Event, StopReason},
     feature::Feature,
@@ -89,7 +92,11 @@ pub use self::{
     signals::Signal,
 };
 #[doc(hidden)]
-pub use self::{requests::ListRequest, wire::Declaration};
+pub use self::{
+    history::after_state_merge,
+    requests::ListRequest,
+    wire::{Declaration, is_state_key},
+};
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{
@@ -111,6 +118,7 @@ pub struct Node {
     members: Members,
     failures: MemberFailures,
     children: Children,
+    forks: transfer::Forks,
     moves: Moves,
     rejections: OwnRejections,
     balancer: Balancer,
@@ -156,6 +164,7 @@ impl Node {
             members: Members::new(boot),
             failures: MemberFailures::default(),
             children: Children::default(),
+            forks: transfer::Forks::default(),
             moves: Moves::default(),
             rejections: OwnRejections::new(),
             balancer: Balancer::default(),
@@ -215,6 +224,7 @@ impl Node {
         self.update_failures();
         self.fill_window();
         self.reconcile();
+        self.confirm_stops();
         self.continue_departure();
         self.flush();
         self.note_gates();
@@ -266,6 +276,8 @@ impl Node {
                 Timer::Moves => self.on_moves_due(),
                 Timer::Recheck => self.on_recheck_due(),
                 Timer::Rebalance => self.on_rebalance_due(),
+                // `confirm_stops` runs after every input.
+                Timer::Stops => {}
                 Timer::Leaving => self.on_departure_due(),
             }
         }

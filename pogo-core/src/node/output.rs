@@ -61,9 +61,9 @@ pub enum Output {
         child: ChildId,
         /// The id of the run.
         run: RunId,
-        /// The checkpoint's sequence number. All earlier ones are stored or superseded.
+        /// The checkpoint's sequence number.
         number: u64,
-        /// The error, if the checkpoint was rejected.
+        /// The error, if the checkpoint was not stored.
         refusal: Option<String>,
     },
     /// Confirm that no planned move will stop a run until it sends [`super::Input::ChildIdle`].
@@ -84,6 +84,24 @@ pub enum Output {
     Event(Event),
     /// The member has left. This is the last output.
     Stopped,
+    /// Fail a run's checkpoint, which may nevertheless have been stored.
+    CheckpointUnknown {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The checkpoint's sequence number.
+        number: u64,
+        /// Why the checkpoint was not acknowledged.
+        reason: String,
+    },
+    /// The run of the next [`Output::StartChild`] lacks the latest state that was written before it.
+    StateLost {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
 }
 
 /// The parameters of a new run.

@@ -31,6 +31,8 @@ pub(super) enum Timer {
     Recheck,
     /// Checks the groups and the load bound (R21).
     Rebalance,
+    /// Ends the wait for the holder of a stopped child (R3).
+    Stops,
     /// Times out a drain, the final state writes or the leave request.
     Leaving,
 }

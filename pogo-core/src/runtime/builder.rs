@@ -451,6 +451,7 @@ impl<B: Backends> Builder<B> {
                 .map_err(|source| StartError::Child { id: child.id.clone(), source })?;
         }
         self.advertise(&kinds)?;
+        self.config.missing_state = kinds.missing_state();
         Ok(kinds)
     }
 

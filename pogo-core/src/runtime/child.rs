@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::context::ChildContext;
 use crate::{
     id::{ChildId, Kind},
-    node::Only,
+    node::{MissingState, Only},
     spec::{Args, ChildSpec, SpecError},
 };
 
@@ -66,6 +66,15 @@ pub trait Child: Send + Sync + 'static {
     /// members (R28). If it changes, call
     /// [`refresh_allow_lists`](super::Supervisor::refresh_allow_lists).
     fn only(&self) -> Option<Only> {
+        None
+    }
+
+    /// Returns what a child of this kind does if it has had a checkpoint and none can be found.
+    ///
+    /// With the default, `None`, a strict or quorum child waits until a snapshot is restored or an operator
+    /// [lets it start empty](super::Supervisor::choose_state). An available child starts, and
+    /// [`ChildContext::has_lost_state`] is true.
+    fn on_missing_state(&self) -> Option<MissingState> {
         None
     }
 

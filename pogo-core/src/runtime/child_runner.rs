@@ -24,7 +24,7 @@ use super::{
 use crate::{
     id::{IdError, Kind, MemberName, RunId},
     membership::Incoming,
-    node::{Input, StartChild, StopReason},
+    node::{Input, MissingState, StartChild, StopReason},
     spec::{ChildSpec, Shutdown},
     time::{Clock, Timestamp},
 };
@@ -56,6 +56,11 @@ impl ChildKinds {
     {
         self.0.add(Kind::new(kind)?, Closure::erase(code));
         Ok(self)
+    }
+
+    /// Returns the value of [`Config::missing_state`](crate::node::Config::missing_state) for these kinds.
+    pub fn missing_state(&self) -> std::collections::BTreeMap<Kind, MissingState> {
+        self.0.missing_state()
     }
 
     /// Returns the names of the registered kinds.
@@ -154,6 +159,16 @@ impl ChildRunner {
     /// Executes [`Output::Kept`](crate::node::Output::Kept).
     pub fn kept(&self, run: RunId, number: u64, refusal: Option<String>) {
         self.runs.kept(run, number, refusal);
+    }
+
+    /// Executes [`Output::CheckpointUnknown`](crate::node::Output::CheckpointUnknown).
+    pub fn checkpoint_unknown(&self, run: RunId, number: u64, reason: String) {
+        self.runs.checkpoint_unknown(run, number, reason);
+    }
+
+    /// Executes [`Output::StateLost`](crate::node::Output::StateLost).
+    pub const fn state_lost(&mut self, run: RunId) {
+        self.runs.state_lost(run);
     }
 
     /// Executes [`Output::BusyGranted`](crate::node::Output::BusyGranted).

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName, RunId},
-    node::{MemberView, StopReason},
+    node::{MemberView, StateUsage, StopReason},
     spec::{ChildSpec, Finding, FindingError, limits},
 };
 
@@ -49,14 +49,17 @@ pub enum HandOverError {
     /// The state cannot be serialized as JSON.
     #[error("state cannot be written as JSON")]
     NotJson(#[from] serde_json::Error),
+    /// The JSON cannot be deserialized again, for example because a NaN was written as `null`.
+    #[error("state could not be read back from its JSON, as happens with NaN and infinite numbers")]
+    Unreadable(#[source] serde_json::Error),
 }
 
-/// The error returned by [`ChildContext::keep`]. The previous checkpoint is unchanged.
+/// The error returned by [`ChildContext::keep`]. The checkpoint was not stored, unless the error is `Unknown`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 #[doc(alias = "CheckpointError")]
 pub enum KeepError {
-    /// The state is too large or cannot be serialized.
+    /// The state is too large, or cannot be serialized and read back.
     #[error(transparent)]
     State(#[from] HandOverError),
     /// The backend rejected the checkpoint, or this instance has been superseded.
@@ -65,6 +68,20 @@ pub enum KeepError {
         /// The reason for the rejection.
         reason: String,
     },
+    /// The checkpoint was not acknowledged, but a later start may inherit it. Do not tell a caller that its change has
+    /// failed: end the run, so that the call's outcome is unknown too.
+    #[error("the checkpoint may or may not have been stored: {reason}")]
+    Unknown {
+        /// Why it was not acknowledged.
+        reason: String,
+    },
+}
+
+impl KeepError {
+    /// Returns whether a later start may inherit the checkpoint despite this error.
+    pub const fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unknown { .. })
+    }
 }
 
 /// A running child's handle to its supervisor. It is cheap to clone.
@@ -148,6 +165,12 @@ impl<S> ChildContext<S> {
     /// Returns the attempt number, which is 1 for the first start of this spec on this member.
     pub fn attempt(&self) -> u32 {
         self.run.start.attempt
+    }
+
+    /// Returns whether this run lacks the latest state that the child stored, for example because a store has lost
+    /// data. [`inherited`](Self::inherited) then returns an older checkpoint or `None`, although the child is not new.
+    pub fn has_lost_state(&self) -> bool {
+        self.run.control().has_lost_state
     }
 
     /// Reports that the child is running. Handed-over state is deleted once the child is ready and
@@ -301,7 +324,7 @@ impl<S> ChildContext<S> {
     /// Waits for the next call or cast. Returns `None` once the child has been asked to stop and has
     /// finished its mailbox.
     ///
-    /// After a stop request, this method closes the mailbox and returns the requests that are already
+    /// After a stop request, the mailbox is closed, and this method returns the requests that are already
     /// in it. New requests wait for the child's next run, including those that the child sends to itself.
     ///
     /// It returns `None` early in two cases, and the remaining casts are logged and counted as dropped:
@@ -364,8 +387,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// Handed-over state is offered to every attempt until one has decoded it and is ready.
     ///
     /// # Errors
-    /// Returns [`StateError`] if the state is not a valid `S`, contained a NaN, or is nested more than
-    /// 127 levels deep. The stored state is unchanged. If the run then fails, the child moves
+    /// Returns [`StateError`] if the state is not a valid `S`. The stored state is unchanged. If the run then fails, the child moves
     /// to another eligible member with that state.
     #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
@@ -378,11 +400,12 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
 
     /// Waits for state handed over by an instance that this one superseded, for example after a
     /// partition heals or during a start-first handover. Each call returns one state, in order of
-    /// arrival.
+    /// arrival. State that the child does not read is reported as lost, and retained as a
+    /// [fork](Supervisor::child_state).
     ///
     /// # Errors
-    /// Returns [`StateError`] if the state cannot be deserialized as `S`. That state is discarded,
-    /// unless it came from a start-first move and the run then fails. The move is undone in that case.
+    /// Returns [`StateError`] if the state cannot be deserialized as `S`. If it came from a start-first
+    /// move and the run then fails, the move is undone.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -390,7 +413,9 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn absorbed(&self) -> Result<S, StateError> {
         self.run.record_merging();
         let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
-        decode(&state).inspect_err(|_| self.run.record_unmerged(state))
+        let merged = decode(&state).inspect_err(|_| self.run.record_unmerged(state))?;
+        self.run.report_usage(StateUsage::Merged);
+        Ok(merged)
     }
 
     /// Sets the state that the next instance inherits after a requested stop. A later call to this
@@ -400,44 +425,47 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// lost ownership, the state is dropped and [`HandoverLost`](crate::node::Event::HandoverLost) is emitted.
     ///
     /// # Errors
-    /// Returns [`HandOverError`] if the state is too large or cannot be serialized. Earlier state is
+    /// Returns [`HandOverError`] if the state is too large, or cannot be serialized and read back. Earlier state is
     /// unchanged. Returning this error after a stop request does not count as a failure of the child.
     #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         let Some(state) = encode(state).transpose() else { return Ok(()) };
         let mut control = self.run.control();
         control.states().handover_failed = state.is_err();
-        control.states().handed_over = Some(state?);
+        control.states().checkpoints.hand_over(state?);
         Ok(())
     }
 
     /// Stores a checkpoint, replacing any earlier checkpoint or handover. Every later start
     /// [inherits](Self::inherited) it, even after a member crash.
     ///
-    /// Resolves once the checkpoint is as durable as an accepted start, which takes a round trip.
-    /// Waits while the backend is unavailable.
+    /// Resolves once the checkpoint is as durable as an accepted start, which takes a round trip. For a quorum child on
+    /// gossip or libp2p, a quorum must have it, and the first checkpoint after a start takes three round trips.
+    /// Waits while the backend is unavailable. Terminating the child deletes its checkpoints, including those that it
+    /// writes while it stops.
     ///
     /// If another instance has stored a newer checkpoint, for example while this member was paused,
     /// this run is stopped with [`StopReason::Superseded`] and the child continues from that checkpoint.
-    /// Two kinds of children keep running instead, and the survivor's state wins: start-first children,
+    /// Two kinds of children keep running instead, and their next checkpoint replaces it: start-first children,
     /// and children that call [`absorbed`](Self::absorbed) in available mode on gossip or libp2p.
     ///
     /// # Errors
-    /// Returns [`KeepError`] if the state cannot be stored or this instance has been superseded.
+    /// Returns [`KeepError::Unknown`] if the checkpoint may have been stored. After any other error, the previous
+    /// checkpoint is unchanged.
     ///
     /// # Cancel safety
     /// If the future is dropped, the checkpoint may or may not be stored.
     #[doc(alias("checkpoint", "persist", "save"))]
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
-        let number = self.run.keep(state);
-        let outcome = self.run.until(|control| control.states().checkpoints.outcome(number)).await;
-        outcome.map_err(|reason| KeepError::Refused { reason })
+        self.run.keep(state).result().await
     }
 }
 
-/// Serializes a state. Returns `None` if `S` is `()`.
-fn encode<S: Serialize + 'static>(state: &S) -> Result<Option<Bytes>, HandOverError> {
+/// Serializes a state, and checks that a successor could read it. Returns `None` if `S` is `()`.
+fn encode<S: Serialize + DeserializeOwned + 'static>(
+    state: &S,
+) -> Result<Option<Bytes>, HandOverError> {
     if TypeId::of::<S>() == TypeId::of::<()>() {
         return Ok(None);
     }
@@ -445,6 +473,7 @@ fn encode<S: Serialize + 'static>(state: &S) -> Result<Option<Bytes>, HandOverEr
     if state.len() > limits::STATE_BYTES {
         return Err(HandOverError::TooLarge { len: state.len(), max: limits::STATE_BYTES });
     }
+    serde_json::from_slice::<S>(&state).map_err(HandOverError::Unreadable)?;
     Ok(Some(state.into()))
 }
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     id::Kind,
-    node::{Only, StartChildError},
+    node::{MissingState, Only, StartChildError},
     spec::{Args, ChildSpec},
 };
 
@@ -35,6 +35,11 @@ pub(super) trait Runnable: Send + Sync {
 
     /// Returns the allow-list of children that this member runs, or `None` if it runs all.
     fn only(&self) -> Option<Only>;
+
+    /// Returns what a child does if its checkpoint is missing, or `None` for the default of its mode.
+    fn on_missing_state(&self) -> Option<MissingState> {
+        None
+    }
 
     /// Creates the future for one run. The outer `Err` means that the run could not be started.
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>>;
@@ -61,6 +66,14 @@ impl Kinds {
     /// Returns the allow-lists of the kinds that have one (R28).
     pub(super) fn allow_lists(&self) -> BTreeMap<Kind, Only> {
         self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.only()?))).collect()
+    }
+
+    /// Returns the settings of the kinds that override what happens if a checkpoint is missing (R9).
+    pub(super) fn missing_state(&self) -> BTreeMap<Kind, MissingState> {
+        self.0
+            .iter()
+            .filter_map(|(kind, code)| Some((kind.clone(), code.on_missing_state()?)))
+            .collect()
     }
 
     /// Validates a spec locally, including its arguments if the kind is registered here (R26).
@@ -98,6 +111,10 @@ impl<C: Child> Runnable for Typed<C> {
 
     fn only(&self) -> Option<Only> {
         self.0.only()
+    }
+
+    fn on_missing_state(&self) -> Option<MissingState> {
+        self.0.on_missing_state()
     }
 
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {

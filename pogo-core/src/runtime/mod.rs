@@ -18,6 +18,7 @@ mod batch;
 mod builder;
 mod busy;
 mod calls;
+mod checkpoints;
 mod child;
 mod child_runner;
 mod clock;
@@ -76,11 +77,13 @@ pub use self::{
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,
     metrics::Metrics,
-    snapshot::{RestoreOptions, RestoreReport, SnapshotError},
+    snapshot::{ChildStateError, RestoreOptions, RestoreReport, SnapshotError},
     stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };
-pub use crate::node::snapshot::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
+pub use crate::node::snapshot::{
+    ChildState, ClusterSnapshot, SnapshotFormatError, SnapshotSummary, StateChoice, StateVersion,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `PendingStream`")]

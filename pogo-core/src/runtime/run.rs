@@ -30,6 +30,7 @@ use tracing::{Instrument, Span};
 use super::{
     busy::Guards,
     calls::Mailbox,
+    checkpoints::{self, Checkpoints},
     fence::{Fence, Fenced},
     kind::Runnable,
     problem_log::{Problem, Topic},
@@ -104,6 +105,8 @@ pub(super) struct Control {
     /// The waker of the run's task, woken on every change.
     task: Option<Waker>,
     pub(super) finished: bool,
+    /// Whether the run lacks the latest state that was written before it.
+    pub(super) has_lost_state: bool,
     /// Allocated lazily, because most children are stateless.
     states: Option<Box<States>>,
     /// Allocated lazily, because most children never take a busy guard.
@@ -132,10 +135,11 @@ impl Control {
         if has_failed
             && let Some(states) = &mut self.states
             && states.is_undecodable
-            && states.handed_over.is_none()
-            && states.checkpoints.last == 0
+            && !states.checkpoints.has_written()
         {
-            states.handed_over = states.to_return.take();
+            if let Some(state) = states.to_return.take() {
+                states.checkpoints.hand_over(state);
+            }
             return Some(StateUsage::Undecodable);
         }
         let is_stateful = self.reading != Reading::NotRequested || self.states.is_some();
@@ -162,8 +166,6 @@ impl Control {
 pub(super) struct States {
     /// States received from superseded instances.
     pub(super) absorbed: VecDeque<Bytes>,
-    /// The state to pass to the next instance.
-    pub(super) handed_over: Option<Bytes>,
     /// Whether the latest call to `hand_over` returned an error.
     pub(super) handover_failed: bool,
     /// Whether the child has called `absorbed`.
@@ -173,35 +175,6 @@ pub(super) struct States {
     /// The only copy of such state, which is handed back if the run fails.
     to_return: Option<Bytes>,
     pub(super) checkpoints: Checkpoints,
-}
-
-/// Tracks the results of a run's checkpoint requests.
-#[derive(Debug, Default)]
-pub(super) struct Checkpoints {
-    /// The sequence number of the latest request.
-    last: u64,
-    /// The highest sequence number that was stored.
-    kept: u64,
-    /// The latest sequence number that was rejected, and the reason.
-    refused: Option<(u64, String)>,
-}
-
-impl Checkpoints {
-    /// Returns the result of checkpoint `number`, or `None` while it is pending.
-    pub(super) fn outcome(&self, number: u64) -> Option<Result<(), String>> {
-        if self.kept >= number {
-            return Some(Ok(()));
-        }
-        let refused = self.refused.as_ref().filter(|(last, _)| *last >= number);
-        refused.map(|(_, why)| Err(why.clone()))
-    }
-
-    pub(super) fn answer(&mut self, number: u64, refusal: Option<String>) {
-        match refusal {
-            None => self.kept = self.kept.max(number),
-            Some(why) => self.refused = Some((number, why)),
-        }
-    }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -321,6 +294,7 @@ impl Run {
     /// Records that the child could not decode the state of an instance that it superseded. After a
     /// start-first move, that is the state of its predecessor.
     pub(super) fn record_unmerged(&self, state: Bytes) {
+        self.report_usage(StateUsage::MergeFailed);
         if self.start.spec.handover == Handover::StartFirst {
             self.control().states().to_return = Some(state);
             self.record_undecodable();
@@ -334,7 +308,17 @@ impl Run {
         }
     }
 
-    fn report_usage(&self, usage: StateUsage) {
+    /// Queues the state of a superseded instance for `absorbed`.
+    pub(super) fn absorb(&self, state: Bytes) {
+        self.update(|control| {
+            control.states().absorbed.push_back(state);
+            if !control.states().merges {
+                self.report_usage(StateUsage::DoesNotMerge);
+            }
+        });
+    }
+
+    pub(super) fn report_usage(&self, usage: StateUsage) {
         self.notify(Notice::UsesState(self.start.run, usage));
     }
 
@@ -346,19 +330,13 @@ impl Run {
         self.notify(Notice::Health(self.start.run, unhealthy.map(shorten)));
     }
 
-    /// Requests a checkpoint and returns its sequence number.
-    pub(super) fn keep(&self, state: Bytes) -> u64 {
+    /// Requests a checkpoint.
+    pub(super) fn keep(&self, state: Bytes) -> checkpoints::Request<'_> {
         let mut control = self.control();
-        // An earlier handover is written at exit, and would otherwise undo this checkpoint.
-        if let Some(handed_over) = &mut control.states().handed_over {
-            handed_over.clone_from(&state);
-        }
-        let checkpoints = &mut control.states().checkpoints;
-        checkpoints.last += 1;
-        let number = checkpoints.last;
+        let number = control.states().checkpoints.begin();
         // Send while holding the lock, so that sequence numbers arrive in order.
         self.notify(Notice::Checkpoint(self.start.run, number, state));
-        number
+        checkpoints::Request { run: self, number }
     }
 
     /// Creates the span for the child's future or one of its tasks.
@@ -484,7 +462,10 @@ impl Drop for ExitNotice {
             if let Some(usage) = control.usage_at_exit(&self.reason) {
                 self.run.report_usage(usage);
             }
-            (control.finished, control.states.as_mut().and_then(|it| it.handed_over.take()))
+            (
+                control.finished,
+                control.states.as_mut().and_then(|it| it.checkpoints.take_handover()),
+            )
         };
         self.run.mailbox.close(&self.run);
         let reason = self.reason.clone();

@@ -15,6 +15,7 @@ use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 
 use super::{
     calls::LocalRuns,
+    context::KeepError,
     deadline::{KILL, enforce, outlive_driver},
     fence::Fence,
     kind::Kinds,
@@ -52,6 +53,8 @@ pub(super) struct Runs {
     live: BTreeMap<RunId, Live>,
     prepared: Vec<Prepared>,
     alarms: BTreeSet<(Timestamp, RunId)>,
+    /// The latest run that starts without its state.
+    without_state: Option<RunId>,
 }
 
 #[derive(Debug)]
@@ -83,6 +86,7 @@ impl Runs {
             live: BTreeMap::new(),
             prepared: Vec::new(),
             alarms: BTreeSet::new(),
+            without_state: None,
         }
     }
 
@@ -118,6 +122,9 @@ impl Runs {
         let line = (self.notices.clone(), self.supervisor.clone());
         let guards = (fence, Arc::clone(&self.gate));
         let run = Run::new(start, member, guards, self.runtime.clone(), line);
+        if self.without_state == Some(id) {
+            run.control().has_lost_state = true;
+        }
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
         self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });
@@ -154,12 +161,13 @@ impl Runs {
             Shutdown::Unbounded if !is_replaced => Duration::MAX,
             Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
         };
+        let is_terminated = reason == StopReason::Terminated;
         // Both change under one lock, so a child that sees the stop in one place also sees it in the other.
         live.run.update(|control| {
             control.stop.get_or_insert(reason);
             // The mailbox measures time on the clock of the child's runtime, which a test may have paused.
             let _runtime = self.runtime.enter();
-            live.run.mailbox.begin_stop(grace);
+            live.run.mailbox.begin_stop(grace, is_terminated);
         });
         match shutdown {
             Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
@@ -182,15 +190,33 @@ impl Runs {
     /// Delivers the state of a superseded instance to a run.
     pub(super) fn absorb(&self, id: RunId, state: Bytes) {
         if let Some(live) = self.live.get(&id) {
-            live.run.update(|control| control.states().absorbed.push_back(state));
+            live.run.absorb(state);
         }
     }
 
     /// Delivers the result of a checkpoint request to a run.
     pub(super) fn kept(&self, id: RunId, number: u64, refusal: Option<String>) {
+        self.finish_checkpoint(
+            id,
+            number,
+            refusal.map_or(Ok(()), |reason| Err(KeepError::Refused { reason })),
+        );
+    }
+
+    /// Fails a checkpoint request that may nevertheless have been stored.
+    pub(super) fn checkpoint_unknown(&self, id: RunId, number: u64, reason: String) {
+        self.finish_checkpoint(id, number, Err(KeepError::Unknown { reason }));
+    }
+
+    fn finish_checkpoint(&self, id: RunId, number: u64, result: Result<(), KeepError>) {
         if let Some(live) = self.live.get(&id) {
-            live.run.update(|control| control.states().checkpoints.answer(number, refusal));
+            live.run.update(|control| control.states().checkpoints.finish(number, result));
         }
+    }
+
+    /// Records that the run `id`, which is started next, lacks its latest state.
+    pub(super) const fn state_lost(&mut self, id: RunId) {
+        self.without_state = Some(id);
     }
 
     /// Completes a run's request for a busy guard.

@@ -320,6 +320,8 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         | MembershipRequest::Leave => true,
         MembershipRequest::Put(_)
         | MembershipRequest::Get(_)
+        | MembershipRequest::PutToQuorum(..)
+        | MembershipRequest::GetFromQuorum(..)
         | MembershipRequest::Collect(_)
         | MembershipRequest::Epoch(_)
         | MembershipRequest::Acquire(_)
@@ -347,6 +349,12 @@ fn execute(
             (MembershipRequest::Leave, _) => presence.leave().await.map(|()| Answer::Done),
             (MembershipRequest::Put(batch), _) => records.put(batch).await.map(Answer::Put),
             (MembershipRequest::Get(keys), _) => records.get(&keys).await.map(Answer::Got),
+            (MembershipRequest::PutToQuorum(batch, size), _) => {
+                records.put_to_quorum(batch, size).await.map(Answer::Put)
+            }
+            (MembershipRequest::GetFromQuorum(keys, size), _) => {
+                records.get_from_quorum(&keys, size).await.map(Answer::Got)
+            }
             (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
             (MembershipRequest::Epoch(at_least), Some(claims)) => {
                 claims.epoch(at_least).await.map(Answer::Epoch)

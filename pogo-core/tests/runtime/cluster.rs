@@ -12,7 +12,7 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, Kind},
-    memory::MemoryBackend,
+    memory::{Faults, HubConfig, MemoryBackend},
     runtime::MemoryOnly,
     spec::{Args, ChildSpec},
 };
@@ -31,9 +31,17 @@ pub(crate) struct Cluster(Arc<MemoryBackend>);
 
 impl Cluster {
     pub(crate) fn new() -> Self {
+        Self::with(HubConfig::default())
+    }
+
+    pub(crate) fn with(config: HubConfig) -> Self {
         // `tracing` can cache a call site as disabled if it is first used while a subscriber is being installed.
         crate::logging::listen();
-        Self(Arc::new(MemoryBackend::isolated()))
+        Self(Arc::new(MemoryBackend::with_config(config)))
+    }
+
+    pub(crate) fn faults(&self) -> Faults {
+        self.0.faults(&"pogo".parse().unwrap(), &"test".parse().unwrap())
     }
 
     pub(crate) fn member(&self, name: &str) -> Builder {

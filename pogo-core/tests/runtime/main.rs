@@ -7,6 +7,7 @@ mod calls;
 mod casts;
 mod cluster;
 mod failures;
+mod forks;
 mod handles;
 mod harmless_moves;
 mod health;

@@ -397,7 +397,11 @@ impl<N: Network> Driver<N> {
 
     /// Passes an input to the engine and executes the resulting outputs.
     fn feed(&mut self, input: Input<N::Address>) {
-        let write = if let Input::Request { call, request: MembershipRequest::Put(_), .. } = &input
+        let write = if let Input::Request {
+            call,
+            request: MembershipRequest::Put(_) | MembershipRequest::PutToQuorum(..),
+            ..
+        } = &input
         {
             Some(*call)
         } else {

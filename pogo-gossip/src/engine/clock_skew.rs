@@ -12,7 +12,7 @@ use std::{
 };
 
 use pogo_core::{
-    membership::{MembershipError, Put},
+    membership::MembershipError,
     node::MembershipRequest,
     time::{Now, Timestamp, WallTime},
 };
@@ -39,7 +39,7 @@ pub(super) struct Skew<A> {
     /// Dials made only to read a peer's clock.
     dialled: BTreeSet<Target<A>>,
     /// Writes deferred until sampling finishes.
-    waiting: Vec<(SessionId, CallId, Vec<Put>)>,
+    waiting: Vec<(SessionId, CallId, MembershipRequest)>,
     /// Time and local offset of the last sampling. `None` once the local clock has been validated.
     last_sample: Option<(Timestamp, i128)>,
 }
@@ -116,9 +116,9 @@ impl<A: Address> Engine<A> {
         &mut self,
         session: SessionId,
         call: CallId,
-        puts: Vec<Put>,
+        write: MembershipRequest,
     ) {
-        self.skew.waiting.push((session, call, puts));
+        self.skew.waiting.push((session, call, write));
         if !self.skew.missing.is_empty() {
             return;
         }
@@ -192,8 +192,8 @@ impl<A: Address> Engine<A> {
         self.timers.disarm(Timer::Clocks);
         self.skew.missing.clear();
         self.skew.last_sample = Some((self.now.mono, offset(self.now.mono, self.now.wall)));
-        for (session, call, puts) in mem::take(&mut self.skew.waiting) {
-            self.on_request(session, call, MembershipRequest::Put(puts));
+        for (session, call, write) in mem::take(&mut self.skew.waiting) {
+            self.on_request(session, call, write);
         }
     }
 }

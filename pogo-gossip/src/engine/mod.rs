@@ -16,6 +16,7 @@ mod links;
 mod naming;
 mod outputs;
 mod persistence;
+mod quorum;
 mod quorum_probes;
 mod reads;
 mod records;
@@ -167,6 +168,7 @@ impl<A: Address> Engine<A> {
             Input::Drop(session) => self.on_drop(session),
         }
         self.settle();
+        self.review_replaced_states();
     }
 
     /// Returns the next output. Drain all outputs after each input.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{id::Scope, membership::MembershipError, node::Answer, record::Key};
 
-use super::{CallId, Engine, LinkId, Output, records::parts, timers::Timer};
+use super::{CallId, Engine, LinkId, Output, quorum::Quorum, records::parts, timers::Timer};
 use crate::{
     message::Message,
     peer::{Address, PeerId},
@@ -17,6 +17,8 @@ struct PendingRead {
     call: CallId,
     keys: Vec<ScopedKey>,
     missing: BTreeSet<PeerId>,
+    responded: BTreeSet<PeerId>,
+    quorum: Option<Quorum>,
 }
 
 /// Reads that are waiting for peer responses.
@@ -28,7 +30,13 @@ pub(super) struct PendingReads {
 
 impl<A: Address> Engine<A> {
     /// Requests `keys` from every live peer. The response contains the newest version of each.
-    pub(super) fn ask(&mut self, scope: &Scope, keys: Vec<Key>, call: CallId) {
+    pub(super) fn ask(
+        &mut self,
+        scope: &Scope,
+        keys: Vec<Key>,
+        quorum: Option<Quorum>,
+        call: CallId,
+    ) {
         let scoped = |key| ScopedKey { scope: scope.clone(), key };
         let keys: Vec<ScopedKey> = keys.into_iter().map(scoped).collect();
         let missing = self.expected_responders();
@@ -39,7 +47,9 @@ impl<A: Address> Engine<A> {
                 self.send(link, Message::Get { question: id, keys: keys.clone() });
             }
         }
-        self.reads.open.insert(id, PendingRead { call, keys, missing });
+        self.reads
+            .open
+            .insert(id, PendingRead { call, keys, missing, responded: BTreeSet::new(), quorum });
         self.timers.arm(Timer::PendingRead(id), self.detected_by(self.now.mono));
         self.check_read(id);
     }
@@ -67,6 +77,7 @@ impl<A: Address> Engine<A> {
     pub(super) fn on_read_response(&mut self, peer: PeerId, id: u64) {
         if let Some(question) = self.reads.open.get_mut(&id) {
             question.missing.remove(&peer);
+            question.responded.insert(peer);
             self.check_read(id);
         }
     }
@@ -86,6 +97,13 @@ impl<A: Address> Engine<A> {
         }
         self.timers.disarm(Timer::PendingRead(id));
         let Some(question) = self.reads.open.remove(&id) else { return };
+        if !self.has_quorum(question.quorum.as_ref(), &question.responded) {
+            let (backend, reason) = (
+                self.config.backend,
+                "too few members for a quorum responded to the read".to_owned(),
+            );
+            return self.refuse(question.call, MembershipError::Unavailable { backend, reason });
+        }
         let records = question.keys.iter().map(|key| self.shared.get(key).cloned()).collect();
         self.emit(Output::Answer { call: question.call, answer: Answer::Got(records) });
     }

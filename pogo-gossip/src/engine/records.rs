@@ -5,6 +5,7 @@ use std::time::Duration;
 use pogo_core::{
     id::Scope,
     membership::{Answer, Event},
+    node::after_state_merge,
     record::{Key, Record, Stamp},
 };
 
@@ -175,6 +176,23 @@ impl<A: Address> Engine<A> {
             self.on_copied(link);
         } else if is_listing {
             self.await_end_of_round(link);
+        }
+    }
+
+    /// Applies the order of histories to the state records that merges have replaced (R9). Every replica that held one
+    /// does this itself, and anti-entropy brings the result to the others.
+    pub(super) fn review_replaced_states(&mut self) {
+        while let Some((ScopedKey { scope, key }, replaced, stored)) =
+            self.shared.next_replaced_state()
+        {
+            let Some((key, record)) = after_state_merge(&key, &replaced, &stored, self.now.wall)
+            else {
+                continue;
+            };
+            let key = ScopedKey { scope, key };
+            if self.shared.merge_copy(&key, &record) == Merged::Applied {
+                self.notify_shared(vec![(key, record)], None);
+            }
         }
     }
 

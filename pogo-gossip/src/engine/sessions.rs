@@ -213,11 +213,19 @@ impl<A: Address> Engine<A> {
                     None => self.publish(owned_updates(&scope, boot, batch), waiter),
                 }
             }
-            MembershipRequest::Put(puts) if self.needs_clock_sample() => {
-                self.defer_for_clock_sample(id, call, puts);
+            MembershipRequest::Put(_) | MembershipRequest::PutToQuorum(..)
+                if self.needs_clock_sample() =>
+            {
+                self.defer_for_clock_sample(id, call, request);
             }
-            MembershipRequest::Put(puts) => self.on_put(&scope, boot, puts, call),
-            MembershipRequest::Get(keys) => self.ask(&scope, keys, call),
+            MembershipRequest::Put(puts) => self.on_put(&scope, boot, puts, None, call),
+            MembershipRequest::PutToQuorum(puts, size) => {
+                self.on_put(&scope, boot, puts, Some(self.quorum(&scope, size)), call);
+            }
+            MembershipRequest::Get(keys) => self.ask(&scope, keys, None, call),
+            MembershipRequest::GetFromQuorum(keys, size) => {
+                self.ask(&scope, keys, Some(self.quorum(&scope, size)), call);
+            }
             MembershipRequest::Collect(batch) => self.on_collect(&scope, batch, call),
             MembershipRequest::Leave => self.on_leave(id, call),
             MembershipRequest::Acquire(_)

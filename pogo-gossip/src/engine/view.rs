@@ -109,6 +109,12 @@ impl<A> View<A> {
         self.members.values().any(|it| it.peer == peer && is_settled(it))
     }
 
+    /// Returns the peer of each member of `scope` that has finished joining.
+    pub(super) fn joined_hosts(&self, scope: &Scope) -> impl Iterator<Item = PeerId> {
+        let members = self.members.iter().filter(move |((of, _), _)| of == scope);
+        members.filter(|(_, it)| it.info.status != MemberStatus::Joining).map(|(_, it)| it.peer)
+    }
+
     /// Returns the names of the members on `peer`, in all scopes.
     pub(super) fn names_at(&self, peer: PeerId) -> BTreeSet<&str> {
         let members = self.members.values().filter(|it| it.peer == peer);

@@ -5,6 +5,8 @@
 //! silent for two detection windows, the outcome is reported as ambiguous. A successful shared
 //! write is still tracked, so that a leaving member can wait for it to replicate fully.
 //!
+//! A write to a quorum also needs that many members, even if fewer are alive (R9).
+//!
 //! The at-most-once start marker of a temporary child waits a full detection window for all peers.
 //! A peer that lacks the marker would start the child again if the writer died (R5).
 
@@ -24,8 +26,8 @@ use pogo_core::{
 };
 
 use super::{
-    CallId, Engine, LinkId, SessionId, records::parts, sessions::too_large, timers::Timer,
-    view::View,
+    CallId, Engine, LinkId, SessionId, quorum::Quorum, records::parts, sessions::too_large,
+    timers::Timer, view::View,
 };
 use crate::{
     message::Message,
@@ -63,6 +65,7 @@ struct Write {
     missing: BTreeSet<PeerId>,
     /// Live peers that have acknowledged the write.
     acked: BTreeSet<PeerId>,
+    quorum: Option<Quorum>,
 }
 
 #[derive(Debug)]
@@ -172,10 +175,17 @@ impl<A: Address> Engine<A> {
                 self.send_to_all(self.broadcast_links(|_, _| true), Message::Owned(delta));
             }
         }
-        self.await_acks(waiter, Payload::Owned(at));
+        self.await_acks(waiter, Payload::Owned(at), None);
     }
 
-    pub(super) fn on_put(&mut self, scope: &Scope, author: BootId, puts: Vec<Put>, call: CallId) {
+    pub(super) fn on_put(
+        &mut self,
+        scope: &Scope,
+        author: BootId,
+        puts: Vec<Put>,
+        quorum: Option<Quorum>,
+        call: CallId,
+    ) {
         let size = too_large(puts.iter().map(|put| (&put.key, &put.record.value)));
         if let Some(error) = size.or_else(|| self.skew.check_jump(self.now).err()) {
             return self.refuse(call, error);
@@ -194,8 +204,9 @@ impl<A: Address> Engine<A> {
         if self.has_listener(scope, Some(author)) {
             self.notify_shared(written.clone(), Some(author));
         }
+        let quorum = quorum.filter(|_| !written.is_empty());
         let payload = Payload::Shared { records: written.clone(), outcomes };
-        let write = self.await_acks(Waiter::Call(call), payload);
+        let write = self.await_acks(Waiter::Call(call), payload, quorum);
         if let Some(write) = write {
             self.send_batch(&self.broadcast_links(|_, _| true), write, written);
         }
@@ -239,7 +250,12 @@ impl<A: Address> Engine<A> {
 
     /// Registers a pending write and returns its id. If no acknowledgement is needed, responds
     /// immediately and returns `None`.
-    fn await_acks(&mut self, waiter: Waiter, payload: Payload) -> Option<u64> {
+    fn await_acks(
+        &mut self,
+        waiter: Waiter,
+        payload: Payload,
+        quorum: Option<Quorum>,
+    ) -> Option<u64> {
         let mut missing = self.expected_responders();
         if pogo_core::mutant::is_mutated("write accepted in one's own hands") {
             missing.clear();
@@ -258,8 +274,8 @@ impl<A: Address> Engine<A> {
         let began = self.now.mono;
         let for_all = began
             + if payload.has_start_marker() { self.config.timing.detection } else { WAIT_FOR_ALL };
-        let write = Write { waiter, payload, began, for_all, missing, acked };
-        if write.missing.is_empty() {
+        let write = Write { waiter, payload, began, for_all, missing, acked, quorum };
+        if write.missing.is_empty() && self.has_quorum(write.quorum.as_ref(), &write.acked) {
             self.finish(write);
             return None;
         }
@@ -335,7 +351,10 @@ impl<A: Address> Engine<A> {
 
     /// Sends a write to newly joined peers if none of its original recipients still holds it.
     fn ask_newcomers(&mut self, id: u64) {
-        let is_lost = |it: &Write| it.missing.is_empty() && !it.is_replicated(&self.view);
+        let is_lost = |it: &Write| {
+            it.missing.is_empty()
+                && !(it.is_replicated(&self.view) && self.has_quorum(it.quorum.as_ref(), &it.acked))
+        };
         if !self.writes.open.get(&id).is_some_and(is_lost) {
             return;
         }
@@ -363,9 +382,10 @@ impl<A: Address> Engine<A> {
         let (began, is_shared) = (write.began, write.is_shared());
         let waited = self.now.mono.since(began);
         let timeout = self.config.timing.detection * 2;
-        let is_everywhere = write.missing.is_empty();
-        let is_accepted =
-            is_everywhere || (self.now.mono >= write.for_all && write.is_replicated(&self.view));
+        let has_quorum = self.has_quorum(write.quorum.as_ref(), &write.acked);
+        let is_everywhere = has_quorum && write.missing.is_empty();
+        let is_replicated = has_quorum && write.is_replicated(&self.view);
+        let is_accepted = is_everywhere || (self.now.mono >= write.for_all && is_replicated);
         if is_accepted {
             self.accept(id);
         }
@@ -387,7 +407,8 @@ impl<A: Address> Engine<A> {
             Waiter::Call(call) => {
                 self.notify_writer(&write.payload);
                 let backend = self.config.backend;
-                let reason = "no other member acknowledged the write in time".to_owned();
+                let reason = if write.quorum.is_some() { "no quorum" } else { "no other member" };
+                let reason = format!("{reason} acknowledged the write in time");
                 self.refuse(call, MembershipError::Ambiguous { backend, reason });
             }
             Waiter::Name(..) | Waiter::Nobody => self.finish(write),
@@ -409,6 +430,7 @@ impl<A: Address> Engine<A> {
     fn accept(&mut self, id: u64) {
         let Some(write) = self.writes.open.get_mut(&id) else { return };
         let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
+        write.quorum = None;
         let answer = write.payload.answer(&self.shared);
         self.answer(waiter, answer);
     }

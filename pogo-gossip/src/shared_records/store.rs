@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     ops::Bound,
     sync::{Arc, OnceLock},
 };
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use pogo_core::{
     capacity,
     id::Scope,
+    node::is_state_key,
     record::{Key, Record, Stamp},
 };
 use slab::Slab;
@@ -82,6 +83,8 @@ pub struct SharedStore {
     pub(super) markers: DeletionMarkers,
     /// Changes since the last `take_changes`, or `None` if tracking is disabled.
     pub(super) changes: Option<Vec<Change>>,
+    /// The state records that merges have replaced, each with its replacement, or `None` if tracking is disabled.
+    replaced_states: Option<VecDeque<(ScopedKey, Record, Record)>>,
 }
 
 impl SharedStore {
@@ -102,10 +105,19 @@ impl SharedStore {
         let old = std::mem::replace(&mut entry.record, record);
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
         self.tree.add(place.leaf(), difference, self.tree.first(place.leaf()));
+        if let Some(replaced) = self.replaced_states.as_mut().filter(|_| is_state_key(&key.key)) {
+            replaced.push_back((key.clone(), old, entry.record.clone()));
+        }
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Merged(key, entry.record.clone()));
         }
         Merged::Applied
+    }
+
+    /// Returns the oldest state record that a merge has replaced, with its replacement. The first call enables that
+    /// tracking, so that replaying a data directory reviews nothing twice.
+    pub(crate) fn next_replaced_state(&mut self) -> Option<(ScopedKey, Record, Record)> {
+        self.replaced_states.get_or_insert_default().pop_front()
     }
 
     /// Like `merge`, but borrows the record. Short values are copied, because sharing `Bytes`

@@ -4,11 +4,13 @@
 //! * An instance of a strict or quorum child cannot overwrite its successor's checkpoint.
 //! * On a store, no instance overwrites a checkpoint that it has not inherited, unless the child
 //!   is start-first.
+//! * Even after the backend has lost data, a strict or quorum child does not start empty on a process that has had
+//!   a checkpoint acknowledged, unless an operator allows that.
 //!
 //! Two instances of an available child may run at once. Their states are unordered if both had
 //! checkpoints acknowledged. Checkpoints are deleted with the child, and lost if the backend loses data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
@@ -62,6 +64,10 @@ struct History {
     stops: Vec<(BootId, Timestamp)>,
     /// Whether the child may complete, which deletes its state at an unknown time.
     may_complete: bool,
+    /// The processes that have had a checkpoint acknowledged since the last stop request.
+    witnesses: BTreeSet<BootId>,
+    /// Whether an operator has let the child start empty.
+    is_reset: bool,
 }
 
 impl History {
@@ -121,6 +127,12 @@ impl Checkpoints {
     ) -> Result<(), Violation> {
         let Some(history) = self.histories.get(&started.child) else { return Ok(()) };
         let Started { host, boot, inherited, .. } = started;
+        let must_wait = started.exclusivity != Exclusivity::Available && !history.is_reset;
+        if must_wait && inherited.is_none() && history.witnesses.contains(boot) {
+            let what =
+                format_args!("{host} started the child empty, although it has had a checkpoint");
+            return self.broken(Some(&started.child), what);
+        }
         let source = history.source_of(*inherited);
         let decided = now.earlier_by(started.decided);
         for writer in history.writers.iter().rev().filter(|it| !it.acked.is_empty()) {
@@ -197,6 +209,7 @@ impl Checkpoints {
         let is_stored = writer.states.get(state).is_some_and(|at| *at > self.last_loss);
         if is_stored && !history.may_complete && history.stops.iter().all(is_over) {
             writer.acked.push((*state, AckedWrite::new(*boot, now, picture)));
+            history.witnesses.insert(*boot);
         }
     }
 
@@ -210,6 +223,7 @@ impl Checkpoints {
                 Some(_) => continue,
             }
             history.writers.iter_mut().for_each(|it| it.acked.clear());
+            history.witnesses.clear();
         }
     }
 
@@ -275,6 +289,9 @@ impl Law for Checkpoints {
             Observation::CheckpointAcked(checkpoint) => {
                 self.check_ack(checkpoint, picture)?;
                 self.record_ack(now, checkpoint, picture);
+            }
+            Observation::StartedEmpty(child) => {
+                self.histories.entry(child.clone()).or_default().is_reset = true;
             }
             Observation::WritesLost => {
                 self.last_loss = now;
@@ -371,6 +388,15 @@ mod tests {
         assert!(world.see(&start("c", 1)).is_err());
         keep(&mut world, "a", 3).unwrap();
         world.see(&start("c", 3)).unwrap();
+    }
+
+    #[test]
+    fn strict_child_starts_empty_after_data_loss_only_if_an_operator_allows_it() {
+        let mut world = world(BackendKind::Store);
+        world.observe(&Observation::WritesLost).unwrap();
+        assert!(start(&mut world, "a", None).is_err());
+        world.observe(&Observation::StartedEmpty(child())).unwrap();
+        start(&mut world, "a", None).unwrap();
     }
 
     #[test]

@@ -145,6 +145,7 @@ impl SimCluster {
             .build()
             .map_err(KitError::Runtime)?;
         let offered: BTreeSet<_> = kinds()?.names().cloned().collect();
+        let missing_state = kinds()?.missing_state();
         let handle = runtime.handle().clone();
         let metadata = MemberMetadata { kinds: offered, ..MemberMetadata::default() };
         let net = Net::new(handle.clone(), plan.options.delay);
@@ -159,7 +160,7 @@ impl SimCluster {
             Box::new(TaskExecutor(runner, endpoint)) as Box<dyn Executor>
         });
         let mut world = World::new(&plan);
-        world.set_executor_factory(ExecutorFactory { metadata, make });
+        world.set_executor_factory(ExecutorFactory { metadata, missing_state, make });
         world.begin(&plan);
         let mut cluster = Self { world, runtime, net, began, wanted: BTreeSet::new(), seed };
         cluster.settle()?;
@@ -466,6 +467,12 @@ impl Executor for TaskExecutor {
     }
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>) {
         self.0.kept(run, number, refusal);
+    }
+    fn checkpoint_unknown(&mut self, run: RunId, number: u64, reason: String) {
+        self.0.checkpoint_unknown(run, number, reason);
+    }
+    fn state_lost(&mut self, run: RunId) {
+        self.0.state_lost(run);
     }
     fn grant_busy(&mut self, run: RunId, number: u64) {
         self.0.grant_busy(run, number);

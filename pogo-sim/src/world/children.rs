@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName, RunId},
-    node::{ExitReason, Input, RunEnd, StartChild, StopReason},
+    node::{ExitReason, Input, RunEnd, StartChild, StateUsage, StopReason},
     spec::{Exclusivity, Shutdown, limits},
 };
 
@@ -194,6 +194,14 @@ impl World {
             | ChildStep::Busy(_)
             | ChildStep::Unfit(_)
                 if is_blocked => {}
+            ChildStep::Merged => {
+                let (child, usage) = (child.clone(), StateUsage::Merged);
+                self.handle(
+                    &process.host,
+                    "uses state",
+                    Input::ChildUsesState { child, run, usage },
+                );
+            }
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
             ChildStep::Unfit(defect) => self.fail_start(process, child, run, defect),

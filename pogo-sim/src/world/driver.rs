@@ -46,6 +46,9 @@ impl World {
         let boot = boot_id(self.draws, name, start);
         let seed = self.draws.bits("node", name.as_str(), start);
         let mut config = node_config(&self.options, metadata);
+        if let Some(factory) = &self.executor_factory {
+            config.missing_state.clone_from(&factory.missing_state);
+        }
         config.check_moves = self.has_defects || self.executor_factory.is_some();
         let node = Node::new(config, boot, seed, clock.read(self.now));
         let real =
@@ -272,6 +275,16 @@ impl World {
             Output::Kept { child, run, number, refusal } => {
                 self.kept(name, child, run, number, refusal);
             }
+            Output::CheckpointUnknown { run, number, reason, .. } => {
+                if let Some(real) = self.real(name) {
+                    real.checkpoint_unknown(run, number, reason);
+                }
+            }
+            Output::StateLost { run, .. } => {
+                if let Some(real) = self.real(name) {
+                    real.state_lost(run);
+                }
+            }
             Output::BusyGranted { run, number, .. } => self.grant_busy(name, run, number),
             Output::CheckChild(spec) => self.begin_check(name, spec),
             Output::Reply(id, reply) => self.replied(name, id, &reply),
@@ -338,6 +351,11 @@ impl World {
                     self.record(Fact::Cordon(host));
                 }
             }
+            node::Event::Child(child)
+                if child.waits_for.is_some() && self.executor_factory.is_none() =>
+            {
+                self.alert_operator(name, &child.id);
+            }
             node::Event::HandoverLost { id, .. } => {
                 self.record(Fact::HandoverLost { host, child: id.clone() });
             }
@@ -351,7 +369,7 @@ impl World {
         }
     }
 
-    fn send(&mut self, name: &MemberName, id: RequestId, request: MembershipRequest) {
+    pub(super) fn send(&mut self, name: &MemberName, id: RequestId, request: MembershipRequest) {
         let Some((process, up)) = self.process(name) else { return };
         let Some(session) = up.session else {
             let answer = Answer::Failed(MembershipError::SessionEnded);
@@ -387,7 +405,7 @@ impl World {
 
     pub(super) fn answer(&mut self, process: &Process, id: RequestId, answer: Answer) {
         if self.current(process).is_some() {
-            self.handle(&process.host, "answer", Input::Answer(id, answer));
+            self.handle(&process.host, "answer", self.route_answer(id, answer));
         }
     }
 

@@ -44,6 +44,8 @@ pub(super) enum SimEvent {
     Child(Process, ChildId, RunId, ChildStep),
     /// A process finishes checking whether it can run a child.
     Check(Process, Arc<ChildSpec>),
+    /// An operator lets a child start empty, through this process.
+    StartEmpty(Process, ChildId),
     /// A child's write reaches the external resource with its fencing token.
     Write(ChildId, FencingToken),
     /// A process tries to call a child, and waits this long before its next attempt.
@@ -76,6 +78,7 @@ impl SimEvent {
             | Self::Answer(process, ..)
             | Self::Child(process, ..)
             | Self::Check(process, _)
+            | Self::StartEmpty(process, _)
             | Self::Request(process, ..)
             | Self::Leave(process, _)
             | Self::Delivery(process, _)
@@ -115,6 +118,8 @@ pub(super) enum ChildStep {
     Writes,
     /// The instance calls `keep`.
     Checkpoints,
+    /// The instance has merged the state of a superseded one.
+    Merged,
     /// The instance requests (`true`) or drops (`false`) a busy guard.
     Busy(bool),
     /// The instance fails because its member cannot run it.

@@ -20,6 +20,7 @@ mod fenced_writes;
 mod gossip;
 mod healing;
 mod host;
+mod operator;
 mod phases;
 mod plan_execution;
 mod real_children;
@@ -175,6 +176,7 @@ pub(crate) struct World {
     is_healing: bool,
     /// The factory for executors of real children, if the test kit is in use.
     executor_factory: Option<ExecutorFactory>,
+    operator_writes: operator::OperatorWrites,
 }
 
 impl World {
@@ -226,6 +228,7 @@ impl World {
             missing: None,
             is_healing: false,
             executor_factory: None,
+            operator_writes: operator::OperatorWrites::default(),
             options,
         }
     }
@@ -292,6 +295,7 @@ impl World {
                 self.child_step(&process, &child, run, step);
             }
             SimEvent::Check(process, spec) => self.finish_check(&process, spec),
+            SimEvent::StartEmpty(process, child) => self.start_empty(&process, &child),
             SimEvent::Write(child, token) => self.record(Fact::Wrote { child, token }),
             SimEvent::Call(process, child, backoff) => self.route_call(process, child, backoff),
             SimEvent::Attempt(via, ask) => self.ask_again(via, ask),

@@ -1,6 +1,7 @@
 //! Runs real child tasks in place of simulated ones, for the test kit.
 
 use std::{
+    collections::BTreeMap,
     fmt::{self, Debug},
     sync::Arc,
     task::{Context, Poll},
@@ -9,14 +10,18 @@ use std::{
 
 use bytes::Bytes;
 use pogo_core::{
-    id::{ChildId, MemberName, RunId},
+    id::{ChildId, Kind, MemberName, RunId},
     membership::MemberMetadata,
-    node::{ChildInfo, Event, Input, StartChild, StopReason},
+    node::{ChildInfo, Event, Input, MissingState, StartChild, StopReason},
     spec::{ChildSpec, Shutdown},
     time::Timestamp,
 };
 
-use super::{World, children::read_state};
+use super::{
+    World,
+    children::read_state,
+    events::{ChildStep, SimEvent},
+};
 use crate::{invariant::Violation, observed_state::Picture, plan::Plan, trace_event::Fact};
 
 /// Runs the children of one process.
@@ -26,6 +31,10 @@ pub(crate) trait Executor: Debug {
     fn absorb(&mut self, run: RunId, state: Bytes);
     /// Reports the result of a checkpoint to the instance that requested it.
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>);
+    /// Fails a checkpoint that may nevertheless have been stored.
+    fn checkpoint_unknown(&mut self, run: RunId, number: u64, reason: String);
+    /// Tells the run that starts next that it lacks its latest state.
+    fn state_lost(&mut self, run: RunId);
     fn grant_busy(&mut self, run: RunId, number: u64);
     /// Checks whether the member can run a child, without starting it.
     fn check(&mut self, spec: Arc<ChildSpec>);
@@ -48,6 +57,7 @@ type Make = Box<dyn FnMut(&MemberName) -> Box<dyn Executor>>;
 /// A factory for child executors, with the metadata that their members advertise.
 pub(crate) struct ExecutorFactory {
     pub(crate) metadata: MemberMetadata,
+    pub(crate) missing_state: BTreeMap<Kind, MissingState>,
     pub(crate) make: Make,
 }
 
@@ -89,10 +99,13 @@ impl World {
             return real.absorb(run, state);
         }
         let state = read_state(&state);
-        self.record(Fact::Absorbed { host: host.clone(), child, run, state });
+        self.record(Fact::Absorbed { host: host.clone(), child: child.clone(), run, state });
+        if let Some((process, _)) = self.process(host) {
+            self.queue.add(self.now, SimEvent::Child(process, child, run, ChildStep::Merged));
+        }
     }
 
-    fn real(&mut self, host: &MemberName) -> Option<&mut Box<dyn Executor>> {
+    pub(super) fn real(&mut self, host: &MemberName) -> Option<&mut Box<dyn Executor>> {
         self.up(host)?.real.as_mut()
     }
 

@@ -153,7 +153,8 @@ impl Node {
         let now = self.now.mono;
         let (mut is_blamed, mut is_behind) = (false, false);
         let crashed = reason != DownReason::Left;
-        let delay = self.config.failover_delay;
+        // After a store has lost data, a member that is late to rejoin still has its children's state (R15).
+        let delay = self.config.failover_delay.max(self.session.recovers_until.since(now));
         if let Some(child) = self.children.edit(id) {
             let report = child.report_by(boot).map(Cow::into_owned);
             match &report {
@@ -169,11 +170,12 @@ impl Node {
                 }
                 _ => {}
             }
-            if let Some(ReportPhase::Released { lineage: Some(lineage), .. }) =
-                report.map(|seen| seen.report.phase)
-            {
+            if report.as_ref().is_some_and(|seen| seen.report.released_to().is_some()) {
                 // The state is stored, even if the feed has not delivered it yet.
-                child.detail_mut().state.announce(Some(lineage));
+                let released = child.released_state();
+                child.detail_mut().state.announce(released);
+            } else if let Some(detail) = child.detail_if_any().filter(|_| crashed) {
+                detail.state.holder_crashed();
             }
             if crashed && !delay.is_zero() {
                 child.change_rare(|it| it.not_before = Some(now + delay));

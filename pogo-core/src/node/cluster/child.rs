@@ -164,7 +164,7 @@ impl Child {
             && !self.is_reported()
             && local.is_none()
             && claim.is_idle()
-            && state.available().is_none()
+            && !state.has_state()
             && crashes.is_empty()
             // Garbage collection finds a child's remaining tombstones through its entry (R19).
             && state.stamp().is_none()

@@ -8,7 +8,10 @@ use bytes::Bytes;
 
 use crate::{
     id::{BootId, Generation, MemberName, SetName},
-    node::wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
+    node::{
+        history::SpecPosition,
+        wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
+    },
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
     time::Timestamp,
@@ -130,6 +133,11 @@ impl Desired {
         Some(self.whole().filter(|it| it.stage != Stage::Done)?.value.as_ref()?.0.activation)
     }
 
+    /// Returns the stop or completion that ended the child's previous life, if the record names one (R9).
+    pub(in crate::node) fn previous_end(&self) -> Option<SpecPosition> {
+        self.whole()?.value.as_ref()?.0.last_end()
+    }
+
     /// Returns the list that declared the child, even if the child has completed.
     pub(in crate::node) fn declaration(&self) -> Option<&Declaration> {
         self.whole()?.value.as_ref()?.0.declaration.as_deref()
@@ -171,7 +179,9 @@ impl Desired {
         let Activation { suspension, state, .. } = new.activation;
         let activation = Activation { suspension, state, ..old.activation };
         let (declaration, failure) = (old.declaration.clone(), old.failure.clone());
-        old == SpecRecord { over, activation, declaration, failure, ..new }
+        // An older release omits the end of the previous life.
+        let previous_end = old.previous_end.max(new.previous_end);
+        old == SpecRecord { over, activation, declaration, failure, previous_end, ..new }
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).
@@ -183,6 +193,7 @@ impl Desired {
         let is_relabelled =
             new.spec.labels != old.spec.labels || new.generation > old.generation.next();
         is_same_child
+            && next.previous_end() <= self.previous_end()
             && is_relabelled
             && self.spec().is_some()
             && new.restarts_asked == old.restarts_asked

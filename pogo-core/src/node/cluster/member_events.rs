@@ -5,7 +5,7 @@ use crate::{
     id::{BootId, MemberId},
     membership::{DownReason, MemberInfo, MemberStatus},
     mutant::is_mutated,
-    node::{Event, Node, wire::ViewRecord},
+    node::{Event, Feature, Node, wire::ViewRecord},
 };
 
 impl Node {
@@ -120,6 +120,12 @@ impl Node {
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
         self.delay_filling();
+        if reason == DownReason::Failed
+            && member.has_known_features()
+            && !member.supports(Feature::StateHistory)
+        {
+            self.session.older_member_until = self.now.mono + self.config.retention;
+        }
         if reason == DownReason::Left {
             self.failures.history.clear(&member.info.id.name);
         } else if member.info.status != MemberStatus::Joining {

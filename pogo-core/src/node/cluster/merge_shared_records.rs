@@ -27,6 +27,7 @@ impl Node {
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
+            Ok(SharedKey::Fork(id, branch)) => self.merge_fork(&id, branch, &record),
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
             Ok(SharedKey::Set(name)) => self.merge_set(name, record),
@@ -97,11 +98,9 @@ impl Node {
         Ok(())
     }
 
-    /// Stores a newer spec record. If the child has ended, deletes its state, so that a later child
-    /// with the same id does not inherit it (R9).
+    /// Stores a newer spec record, and deletes the state of a life that it ends (R9).
     fn set_desired(&mut self, id: &ChildId, desired: Desired) {
         let ended = desired.spec().is_none();
-        let keeps_state = !ended || desired.is_pruned();
         if let Some(spec) = desired.spec() {
             self.note_quorum(spec);
         }
@@ -109,6 +108,7 @@ impl Node {
         // The record's writer deletes the state too, because the owner may have crashed.
         let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
+        let life = child.map(Child::life).unwrap_or_default();
         let former = child.filter(|child| ended && child.is_reported());
         let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
@@ -120,13 +120,7 @@ impl Node {
             // The wait for a suspended child to start again is not downtime.
             child.has_run &= !ended && child.suspension().is_none();
         }
-        if keeps_state {
-            return;
-        }
-        let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
-        if detail.state.discard() && (was_owner || detail.state.is_written_by(self.boot)) {
-            self.put_in_background(state_key(id), None);
-        }
+        self.end_life(id, life, was_owner);
     }
 
     /// Emits `Overwritten` if this member's write lost to a concurrent one (R3).
@@ -193,6 +187,7 @@ impl Node {
             Ok(SharedKey::State(id)) => {
                 self.children.clear_detail(&id, |detail| detail.state.forget());
             }
+            Ok(SharedKey::Fork(id, branch)) => self.forks.forget(id, branch),
             Ok(SharedKey::Crashes(id)) => {
                 self.children.clear_detail(&id, |detail| detail.crashes = Crashes::NONE);
             }
@@ -211,26 +206,24 @@ impl Node {
         let restored = self.outbox.facts();
         for id in self.children.ids() {
             let spec = spec_key(&id);
-            if gone.shared(&spec) {
-                if gone.rolled_back() {
-                    self.restore_spec(&id);
-                } else if !restored.contains(&spec) {
-                    self.drop_shared(&spec);
-                }
-            } else if gone.rolled_back() {
-                // A restored backup may have an older version of the record.
-                self.restore_spec(&id);
+            if !gone.rolled_back() && gone.shared(&spec) && !restored.contains(&spec) {
+                self.drop_shared(&spec);
             }
-            let is_restored = gone.rolled_back() && self.restore_suspended_state(&id);
-            let state = (!is_restored).then(|| state_key(&id));
-            for key in state.into_iter().chain([crashes_key(&id)]) {
-                if gone.shared(&key) {
-                    self.drop_shared(&key);
-                }
+            // The state is written back before the spec, with which a member that has just joined starts the child.
+            if gone.shared(&state_key(&id)) {
+                self.on_state_absent(&id, gone.rolled_back());
             }
             if gone.rolled_back() {
-                self.rewrite_checkpoint(&id);
+                // Even if the store has the record, a restored backup may have an older version.
+                self.restore_spec(&id);
             }
+            if gone.shared(&crashes_key(&id)) {
+                self.drop_shared(&crashes_key(&id));
+            }
+        }
+        let forks = self.forks.records().map(|(key, ..)| key).filter(|it| gone.shared(it));
+        for key in forks.collect::<Vec<_>>() {
+            self.drop_shared(&key);
         }
         if gone.rolled_back() {
             self.restore_members();

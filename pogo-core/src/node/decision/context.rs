@@ -10,7 +10,7 @@ use crate::{
     id::BootId,
     membership::MemberStatus,
     node::{
-        Config, Node, PendingReason,
+        Config, MissingState, Node, PendingReason,
         balance::Balancer,
         cluster::{Child, Members, RemoteReport},
         runs::{Local, Phase},
@@ -41,6 +41,8 @@ pub(in crate::node) struct PlanContext<'a> {
     /// Whether another process took this member's name and no snapshot has been read since (R13).
     pub(super) name_taken: bool,
     pub(super) cordoned: bool,
+    /// Until when members may still write back state after the store last lost data (R15).
+    pub(super) recovers_until: Timestamp,
 }
 
 impl PlanContext<'_> {
@@ -51,6 +53,14 @@ impl PlanContext<'_> {
 
     pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
         spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Strict
+    }
+
+    /// Returns what a child does if its checkpoint is missing (R9).
+    pub(super) fn on_missing_state(&self, spec: &ChildSpec) -> MissingState {
+        let is_available =
+            spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Available;
+        let default = if is_available { MissingState::StartEmpty } else { MissingState::Wait };
+        self.config.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
 
     /// Returns whether a member meets the requirements of the child's spec, ignoring cordons.
@@ -200,6 +210,7 @@ impl Node {
             leaving: self.departure.leaving(),
             name_taken: self.session.is_displaced,
             cordoned: self.session.is_cordoned(),
+            recovers_until: self.session.recovers_until,
         }
     }
 }

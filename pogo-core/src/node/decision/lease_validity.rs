@@ -244,6 +244,13 @@ impl Node {
         }
     }
 
+    /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
+    /// results that were read last (R17).
+    pub(in crate::node) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
+        let until = self.requirement_of(spec).map(|it| self.validity.until(it, &self.members));
+        until.unwrap_or(Timestamp::MAX) + grace(spec.shutdown)
+    }
+
     /// Resets tracking for a new session, to which the previous session's lease does not apply.
     pub(in crate::node) fn reset_validity(&mut self, capabilities: &Capabilities) {
         self.validity.ttl = capabilities.lease_ttl;

@@ -14,7 +14,7 @@ use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
     node::{
-        PendingReason,
+        MissingState, PendingReason,
         cluster::{Child, Desired, Member, RemoteReport},
         runs::{Activity, Check, Local, Phase, StopCause},
         wire::{ReportPhase, Suspension},
@@ -41,6 +41,8 @@ pub(super) enum Step {
     Prepare,
     /// Start the run of the prepared instance.
     Launch,
+    /// Publish that the start waits for its missing checkpoint (R9).
+    AwaitOperator,
     /// Prepare another attempt.
     Retry,
     /// Request a handover from the current holder (R7).
@@ -93,6 +95,10 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
+        // The feed has skipped a stop.
+        (Some(_), Some(local)) if local.run.is_some() && child.has_outlived(local) => {
+            plan_unwanted(local, context)
+        }
         (Some((_, version)), Some(local)) if local.version != version => {
             plan_other_version(child, local, context)
         }
@@ -373,13 +379,21 @@ fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     is_temporary || stays
 }
 
-/// Launches a prepared run. A child that has been idle first waits for state that is still being
-/// replicated, because its stored predecessor would roll the child back (R32).
+/// Launches a prepared run, unless it would start behind state that may still arrive (R9).
 fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
-    if local.state.missing().is_some() && child.activation().state.is_some() {
-        let until = local.taken + context.config.handover_timeout;
+    let inheritance = child.inheritance(local);
+    // A release follows the acknowledgement of its state, but the mark of an idle child can overtake it (R32).
+    if inheritance.is_behind && (inheritance.is_lost || child.activation().state.is_some()) {
+        let recovery =
+            Some(context.recovers_until).filter(|it| inheritance.is_lost && *it > Timestamp::ZERO);
+        let until = recovery.unwrap_or(local.taken + context.config.handover_timeout);
         if until > context.now {
             return Step::WaitUntil(until);
+        }
+        if inheritance.state.is_none()
+            && context.on_missing_state(&local.spec) == MissingState::Wait
+        {
+            return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }
     }
     context.validity_gate(&local.spec).map_or(Step::Launch, Step::Blocked)

@@ -34,7 +34,7 @@ impl Node {
 
     /// Returns how long a membership change may take to reach every member, or `None` if that is
     /// not known yet.
-    pub(super) fn view_settle(&self) -> Option<Duration> {
+    pub(in crate::node) fn view_settle(&self) -> Option<Duration> {
         let from_backend = self.session.capabilities.as_ref().map(|it| it.view_settle);
         self.config.view_settle.or(from_backend)
     }

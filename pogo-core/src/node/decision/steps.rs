@@ -55,6 +55,7 @@ impl Node {
             Step::Blocked(_)
             | Step::Prepare
             | Step::Launch
+            | Step::AwaitOperator
             | Step::Retry
             | Step::Want
             | Step::Check
@@ -98,6 +99,7 @@ impl Node {
             Step::Blocked(reason) => self.wait_for_gate(id, &reason),
             Step::Prepare => self.prepare_or_forward(id),
             Step::Launch => self.launch(id),
+            Step::AwaitOperator => self.await_operator(id),
             Step::Retry => self.prepare_again(id),
             Step::MarkDone => self.complete(id),
             Step::Conclude => self.conclude(id),
@@ -169,15 +171,13 @@ impl Node {
     /// Removes the local instance. Reconciliation then decides whether to create a new one.
     pub(in crate::node) fn drop_local(&mut self, id: &ChildId, note: &'static str) {
         self.raise_view_barrier(id);
+        self.report_unused_announcement(id);
+        self.abandon_state_write(id);
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
             child.detail_mut().note(wall, note);
-            if let Some(mut local) = child.detail_mut().local.take() {
-                let is_lost = local.state.take_unreported_loss();
+            if let Some(local) = child.detail_mut().local.take() {
                 child.change_rare(|it| it.former = FailureHistory::of(*local));
-                if is_lost {
-                    self.report_state_missing(id);
-                }
             }
         }
         self.children.index_local(id);
@@ -241,6 +241,7 @@ impl Node {
             self.record_overlap(id);
             self.emit_event(Event::Superseded { id: id.clone(), by });
         }
+        self.limit_checkpoints(id);
         self.set_phase(id, Phase::Stopping { cause }, "stop requested");
         self.emit_event(Event::RunStopping { id: id.clone(), run, reason: reason.clone() });
         self.emit(Output::StopChild { child: id.clone(), run, reason, shutdown });

@@ -13,6 +13,7 @@ use crate::{
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         cluster::{Child, Desired},
+        history::SpecPosition,
         session::{Lookup, Purpose},
         wire::{Activation, Encoding, SpecRecord, spec_key},
     },
@@ -274,6 +275,7 @@ impl Node {
             activation: Activation::NONE,
             declaration: None,
             failure: None,
+            previous_end: self.children.get(child).and_then(|it| self.previous_end(it)),
             spec,
         });
         let value = value.map(|it| self.with_declaration(child, self.with_activation(child, it)));
@@ -300,6 +302,12 @@ impl Node {
         let put = Put { key: spec_key(child), record, expect };
         self.outbox.put(put, Purpose::Change(id.clone()));
         None
+    }
+
+    /// Returns the end of the life before the one that a new spec record of `child` belongs to (R9).
+    fn previous_end(&self, child: &Child) -> Option<SpecPosition> {
+        let life = child.life();
+        if self.has_ended(child) { Some(life.at) } else { life.after }
     }
 
     /// Returns the value of this member's pending write of `version`, to avoid decoding it again.
@@ -417,7 +425,7 @@ impl Node {
 
 /// Returns whether a pruned child still has state, which a termination deletes (R34).
 fn is_pruned_with_state(child: &Child) -> bool {
-    child.desired().is_some_and(Desired::is_pruned) && child.detail().state.available().is_some()
+    child.desired().is_some_and(Desired::is_pruned) && child.detail().state.has_state()
 }
 
 /// Returns whether a reply without a write tells the client that the requested state already holds.

@@ -8,7 +8,7 @@ use std::{
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 
-use super::{activation::Transition, backpressure::Window};
+use super::{activation::Transition, backpressure::Window, stops::UnconfirmedStops};
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,
@@ -33,6 +33,7 @@ pub(in crate::node) struct Requests {
     pub(super) members: BTreeMap<RequestId, MemberChange>,
     /// The number of internal rollback requests. Their ids count down from `u64::MAX`.
     pub(super) rollbacks: u64,
+    pub(super) stops: UnconfirmedStops,
     /// The ids of this member's initial children.
     pub(in crate::node) initial: BTreeSet<ChildId>,
 }

@@ -13,6 +13,7 @@ mod member_changes;
 mod outcome;
 mod replies;
 mod spec_order;
+mod stops;
 
 pub use self::{declared::ListRequest, listing::Inspect};
 pub(in crate::node) use self::{

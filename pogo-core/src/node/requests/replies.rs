@@ -158,7 +158,11 @@ impl Node {
         if is_mutated("answers twice") {
             self.emit(Output::Reply(request, Reply::Started(Vec::new())));
         }
-        self.emit(Output::Reply(request, reply));
+        if matches!(reply, Reply::Terminated(Ok(_)) | Reply::TerminatedMany(_)) {
+            self.reply_when_stopped(request, reply, open.children);
+        } else {
+            self.emit(Output::Reply(request, reply));
+        }
     }
 
     /// Rolls back a partly failed all-or-nothing request by terminating the children that it wrote.
@@ -208,6 +212,7 @@ impl Node {
             let reply = self.unknown_if_written(&open, open.change.failed(RequestError::Stopping));
             self.finish(open.id.request, open.id.slot, reply);
         }
+        self.confirm_all_stops();
     }
 }
 

@@ -40,8 +40,6 @@ impl Node {
         }
         (local.run, local.activity) = (None, Activity::Idle);
         local.end_probation_if_stable(self.now.mono);
-        // An unsent checkpoint could otherwise be written after those of the next run.
-        self.outbox.cancel_checkpoints(id);
         let restart = local.spec.restart;
         let spec = std::sync::Arc::clone(&local.spec);
         let asked = match &local.phase {

@@ -9,7 +9,7 @@ use crate::{
     id::{BootId, FencingToken, MemberName, RunId, StateSequence},
     node::{
         RestartPolicy, StopReason,
-        transfer::InstanceState,
+        transfer::{InstanceState, STATE_IS_MISSING},
         wire::{More, Offer, Report, ReportPhase, Suspension},
     },
     record::Version,
@@ -76,7 +76,6 @@ pub(in crate::node) enum Phase {
     /// The run has exited and its state is being written.
     Exporting {
         then: AfterExport,
-        lineage: StateSequence,
     },
     /// The run has exited and its claim is being released.
     Unclaiming {
@@ -337,7 +336,9 @@ impl Local {
         let unhealthy = unhealthy.as_ref().filter(|_| is_active).cloned();
         let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
-            waits_for.clone()
+            waits_for
+                .clone()
+                .or_else(|| self.state.awaits_operator().then(|| STATE_IS_MISSING.to_owned()))
         } else if is_charged {
             Some(self.failures.last())
         } else {
@@ -362,11 +363,6 @@ impl Local {
         }
     }
 
-    /// Returns whether the instance has no attempt, reserved start or announced state to lose.
-    pub(super) fn is_only_decided(&self) -> bool {
-        self.is_unstarted() && self.state.missing().is_none()
-    }
-
     /// Returns whether the first attempt is still being prepared and another member could make it
     /// instead.
     pub(in crate::node) fn is_unstarted(&self) -> bool {
@@ -384,7 +380,7 @@ impl Local {
     pub(in crate::node) const fn moving_to(&self) -> Option<BootId> {
         match &self.phase {
             Phase::Stopping { cause: StopCause::Moving { to } }
-            | Phase::Exporting { then: AfterExport::Release { to }, .. }
+            | Phase::Exporting { then: AfterExport::Release { to } }
             | Phase::Unclaiming { to, .. } => Some(*to),
             Phase::Preparing(_)
             | Phase::Starting { .. }

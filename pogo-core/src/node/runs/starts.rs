@@ -16,12 +16,21 @@ use crate::{
     node::{
         Event, Node, Output, StartChild,
         cluster::Child,
-        session::{Lookup, Purpose},
-        transfer::InstanceState,
-        wire::{Report, ReportPhase, spec_key, state_key},
+        session::Purpose,
+        wire::{Report, ReportPhase, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
 };
+
+impl Child {
+    /// Returns whether the local instance has no attempt, reserved start or announced state to lose.
+    fn is_start_only_decided(&self) -> bool {
+        self.local().is_some_and(|it| {
+            let inheritance = self.inheritance(it);
+            it.is_unstarted() && (inheritance.is_lost || !inheritance.is_behind)
+        })
+    }
+}
 
 impl Node {
     /// Creates a local instance and requests the prerequisites of its run.
@@ -42,12 +51,12 @@ impl Node {
             // Resume the local backoff only if the child also failed on the previous holder.
             waits = waits.filter(|_| report.failures > 0);
         }
-        local.state = InstanceState::expecting(child.released_state());
+        let may_have_state = self.may_have_state(child) || self.state_quorum(spec).is_some();
         let needs = Needs {
             report: !is_mutated("start before its report is told"),
             spent: child.is_temporary() && !is_mutated("temporary start is not marked first"),
             claim: self.is_strict(spec) && !child.detail().claim.is_confirmed(),
-            state: self.may_have_state(child) && !is_mutated("handed-over state is not read"),
+            state: may_have_state && !is_mutated("handed-over state is not read"),
             crashes: child.detail().crashes.against(version) > 0
                 && !child.detail().crashes.is_recorded(),
         };
@@ -102,10 +111,7 @@ impl Node {
     /// Cancels prepared starts after an eviction. Other members may run those children before this
     /// one rejoins (R22).
     pub(in crate::node) fn undo_decided_starts(&mut self) {
-        let decided = self
-            .children
-            .local()
-            .filter(|(_, child)| child.local().is_some_and(Local::is_only_decided));
+        let decided = self.children.local().filter(|(_, child)| child.is_start_only_decided());
         let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
         for id in decided {
             self.drop_local(&id, "start cancelled: this member was evicted");
@@ -137,7 +143,7 @@ impl Node {
             // without waiting.
             report: self.session.is_live() && self.session.health == Health::Healthy,
             claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
-            state: child.has_newer_state(),
+            state: child.must_read_again(),
             crashes: false,
         };
         self.set_phase(id, Phase::Preparing(needs), "retrying");
@@ -146,7 +152,7 @@ impl Node {
 
     fn ask_for_needs(&mut self, id: &ChildId, needs: Needs) {
         if needs.state {
-            self.outbox.get(state_key(id), Lookup::State(id.clone()));
+            self.read_state(id);
         }
         if needs.claim {
             self.acquire_claim(id);
@@ -264,7 +270,6 @@ impl Node {
         let child = if is_first { self.children.get_mut(id) } else { self.children.edit(id) };
         let Some(child) = child else { return };
         child.detail_mut().note(wall, "started");
-        child.detail_mut().state.holder_known();
         // A claim granted after the child stopped being strict is about to be released.
         let token = child
             .detail()
@@ -273,25 +278,14 @@ impl Node {
             .filter(|_| is_strict && !is_mutated("start bears no token"));
         let Some(local) = child.local_mut() else { return };
         local.run = Some(run);
-        local.state.launch(self.hlc.last().max(wall.as_millis()));
         local.attempt = local.attempt.saturating_add(1);
         local.clear_published_status();
         local.phase = Phase::Starting { since };
         let attempt = local.attempt;
-        let is_lost = local.state.take_unreported_loss();
-        let start = StartChild {
-            child: id.clone(),
-            run,
-            spec: Arc::clone(&local.spec),
-            attempt,
-            inherited: local.state.latest().map(|(_, state)| state.clone()),
-            token,
-        };
-        let spec = Arc::clone(&start.spec);
+        let spec = Arc::clone(&local.spec);
         self.track_run_validity(&spec);
-        if is_lost {
-            self.report_state_missing(id);
-        }
+        let inherited = self.inherit(id, run);
+        let start = StartChild { child: id.clone(), run, spec, attempt, inherited, token };
         self.emit(Output::StartChild(start));
         self.emit_event(Event::RunStarted { id: id.clone(), run, attempt });
     }

@@ -35,6 +35,10 @@ pub(in crate::node) struct Session {
     pub(in crate::node) is_cordon_requested: bool,
     /// Whether views have agreed once since the first join.
     pub(in crate::node) settled_once: bool,
+    /// Until when the members that were present before the store lost data may still rejoin (R15).
+    pub(in crate::node) recovers_until: Timestamp,
+    /// Until when a failed member of a release before 0.3.0 may return with instances that write state (R9).
+    pub(in crate::node) older_member_until: Timestamp,
     /// The latest cordon and drain record for each member name.
     pub(in crate::node) member_records: BTreeMap<MemberName, (Stamp, MemberRecord)>,
 }
@@ -70,6 +74,8 @@ impl Default for Session {
             cordons: 0,
             is_cordon_requested: false,
             settled_once: false,
+            recovers_until: Timestamp::ZERO,
+            older_member_until: Timestamp::ZERO,
             member_records: BTreeMap::new(),
         }
     }
@@ -125,6 +131,7 @@ impl Node {
         }
         let gone = self.session.diff.observe(&event);
         match event {
+            membership::Event::Reset { rolled_back: true } => self.roll_back_states(),
             membership::Event::Reset { .. } => {}
             membership::Event::Synced => {
                 if let Some(gone) = gone {
@@ -154,6 +161,11 @@ impl Node {
     }
 
     fn on_synced(&mut self, gone: &Gone) {
+        if let Some(capabilities) =
+            self.session.capabilities.as_ref().filter(|_| gone.rolled_back())
+        {
+            self.session.recovers_until = self.now.mono + capabilities.detection;
+        }
         let mut reports = self.children.by_reporter();
         for boot in self.members.boots() {
             if boot != self.boot && gone.member(boot) {
@@ -167,6 +179,9 @@ impl Node {
         self.note_loss();
         self.outbox.resume();
         self.sweep_shared(gone);
+        if !self.session.is_live() {
+            self.report_recent_forks();
+        }
         // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
         self.session.state = State::Live;

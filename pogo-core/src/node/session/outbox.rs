@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     time::Duration,
 };
 
 use crate::{
-    id::{ChildId, RequestId, RunId},
+    id::{ChildId, RequestId, StateSequence},
     membership::{Backoff, Expect, MemberStatus, MembershipError, Put, PutOutcome},
     mutant::is_mutated,
     node::{
@@ -35,16 +36,17 @@ pub(in crate::node) enum Purpose {
     Spent(ChildId),
     /// The marker that a child has completed (R4).
     Done(ChildId),
-    /// The state that an exiting instance hands over (R7).
-    Export(ChildId),
-    /// The deletion of handed-over state that a successor has consumed (R9).
-    Used(ChildId),
-    /// A superseded instance's state, forwarded because the survivor has moved (R9).
+    /// A checkpoint or the final state of the local instance (R9).
+    State {
+        id: ChildId,
+        sequence: StateSequence,
+        /// The number of members that must acknowledge the write.
+        quorum: Option<NonZeroU32>,
+    },
+    /// A superseded instance's state, for the surviving instance (R8).
     Forward(ChildId),
-    /// A checkpoint of a running child, with its sequence number (R9).
-    Checkpoint(ChildId, RunId, u64),
-    /// Rewrites a checkpoint that the store lost or that older state replaced.
-    Restore(ChildId),
+    /// A state entry that must replace the stored record (R9).
+    Repair(ChildId),
     /// The member crashes attributed to a starting child (R11).
     Crashes(ChildId),
     /// A client's cordon, uncordon or drain request.
@@ -59,13 +61,12 @@ impl Purpose {
     const fn is_mark(&self) -> bool {
         matches!(
             self,
-            Self::Spent(_)
-                | Self::Done(_)
-                | Self::Used(_)
-                | Self::Restore(_)
-                | Self::Crashes(_)
-                | Self::Fact
+            Self::Spent(_) | Self::Done(_) | Self::Repair(_) | Self::Crashes(_) | Self::Fact
         )
+    }
+
+    const fn quorum(&self) -> Option<NonZeroU32> {
+        if let Self::State { quorum, .. } = self { *quorum } else { None }
     }
 
     /// Returns the client request that waits for this write.
@@ -74,11 +75,9 @@ impl Purpose {
             Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
             Self::Spent(_)
             | Self::Done(_)
-            | Self::Export(_)
-            | Self::Used(_)
-            | Self::Restore(_)
+            | Self::State { .. }
+            | Self::Repair(_)
             | Self::Forward(_)
-            | Self::Checkpoint(..)
             | Self::Crashes(_)
             | Self::Fact => None,
         }
@@ -91,17 +90,27 @@ pub(in crate::node) enum Lookup {
     /// A change of a child that needs a fresh read.
     Change(ChangeId),
     /// The state of a child that is about to start.
-    State(ChildId),
+    State {
+        id: ChildId,
+        /// Distinguishes this read from those of earlier instances.
+        read: u64,
+        /// The number of members that must respond.
+        quorum: Option<NonZeroU32>,
+    },
     /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
     Gone(Stamp),
 }
 
 impl Lookup {
+    const fn quorum(&self) -> Option<NonZeroU32> {
+        if let Self::State { quorum, .. } = self { *quorum } else { None }
+    }
+
     /// Returns the client request that waits for this read.
     const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
-            Self::State(_) | Self::Gone(_) => None,
+            Self::State { .. } | Self::Gone(_) => None,
         }
     }
 }
@@ -129,6 +138,7 @@ pub(in crate::node) struct Outbox {
     /// Writes in flight whose client has already received "outcome unknown".
     given_up: BTreeSet<RequestId>,
     last: RequestId,
+    last_read: u64,
     backoff: Backoff,
 }
 
@@ -157,6 +167,7 @@ impl Default for Outbox {
             open: BTreeMap::new(),
             given_up: BTreeSet::new(),
             last: RequestId::default(),
+            last_read: 0,
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
         }
     }
@@ -174,6 +185,12 @@ impl Outbox {
 
     pub(in crate::node) fn get(&mut self, key: Key, lookup: Lookup) {
         self.ready.gets.push((key, lookup));
+    }
+
+    /// Returns a new number for [`Lookup::State`].
+    pub(in crate::node) const fn next_read(&mut self) -> u64 {
+        self.last_read += 1;
+        self.last_read
     }
 
     pub(in crate::node) fn acquire(&mut self, id: ChildId) {
@@ -237,11 +254,10 @@ impl Outbox {
         !self.given_up.is_empty()
     }
 
-    /// Drops a child's unsent checkpoints in favour of a newer one, so that they do not pile up
-    /// during an outage.
-    pub(in crate::node) fn cancel_checkpoints(&mut self, child: &ChildId) {
+    /// Drops the unsent state writes of a child's instance.
+    pub(in crate::node) fn cancel_state_writes(&mut self, child: &ChildId) {
         let is_old =
-            |purpose: &Purpose| matches!(purpose, Purpose::Checkpoint(id, ..) if id == child);
+            |purpose: &Purpose| matches!(purpose, Purpose::State { id, .. } if id == child);
         for batch in [&mut self.ready, &mut self.failed] {
             batch.puts.retain(|(_, purpose)| !is_old(purpose));
         }
@@ -295,6 +311,20 @@ fn take_batches<T>(items: &mut Vec<T>, size: usize) -> impl Iterator<Item = Vec<
     std::iter::from_fn(move || (items.len() > 0).then(|| items.by_ref().take(size).collect()))
 }
 
+/// Removes the operations that need a quorum, and returns them in batches with the quorum's size.
+fn take_quorum_batches<T, P>(
+    items: &mut Vec<(T, P)>,
+    quorum: impl Fn(&P) -> Option<NonZeroU32>,
+    size: usize,
+) -> Vec<(NonZeroU32, Vec<(T, P)>)> {
+    let mut batches = Vec::new();
+    while let Some(first) = items.iter().find_map(|(_, it)| quorum(it)) {
+        let mut same = items.extract_if(.., |(_, it)| quorum(it) == Some(first)).collect();
+        batches.extend(take_batches(&mut same, size).map(|batch| (first, batch)));
+    }
+    batches
+}
+
 impl Node {
     pub(in crate::node) fn send_request(&mut self, open: Open, request: MembershipRequest) {
         self.outbox.last = self.outbox.last.next();
@@ -314,6 +344,18 @@ impl Node {
             return;
         }
         let size = self.batch_size();
+        for (quorum, batch) in
+            take_quorum_batches(&mut self.outbox.ready.puts, Purpose::quorum, size)
+        {
+            let puts = batch.iter().map(|(put, _)| put.clone()).collect();
+            self.send_request(Open::Put(batch), MembershipRequest::PutToQuorum(puts, quorum));
+        }
+        for (quorum, batch) in
+            take_quorum_batches(&mut self.outbox.ready.gets, Lookup::quorum, size)
+        {
+            let keys = batch.iter().map(|(key, _)| key.clone()).collect();
+            self.send_request(Open::Get(batch), MembershipRequest::GetFromQuorum(keys, quorum));
+        }
         // Without compare-and-set, a temporary child's start marker waits for every member. Send it
         // separately so that it delays no other write (R5).
         let is_separate = !self.session.has_compare_and_set();
@@ -389,8 +431,7 @@ impl Node {
 
     fn on_put_outcome(&mut self, put: Put, purpose: Purpose, outcome: PutOutcome) {
         match outcome {
-            PutOutcome::Ambiguous
-                if !self.is_awaited(purpose.request()) || self.is_void(&purpose) => {}
+            PutOutcome::Ambiguous if !self.note_put_failure(&purpose, true) => {}
             PutOutcome::Ambiguous => {
                 self.note_change_failure(&purpose, None);
                 self.outbox.failed.puts.push((put, purpose));
@@ -420,9 +461,17 @@ impl Node {
                 if let Some(current) = current {
                     self.merge_answered(&put.key, current);
                 }
-                self.on_stale(purpose, put, found);
+                self.on_stale(purpose, &put, found);
             }
         }
+    }
+
+    /// Records that a write has failed. Returns whether its result is still awaited.
+    fn note_put_failure(&mut self, purpose: &Purpose, may_have_applied: bool) -> bool {
+        if let Purpose::State { id, sequence, .. } = purpose {
+            return self.on_state_write_failed(id, *sequence, may_have_applied);
+        }
+        self.is_awaited(purpose.request())
     }
 
     /// Merges a record from a response, and keeps it even if a snapshot in progress lacks it (R15).
@@ -436,31 +485,29 @@ impl Node {
             Purpose::Change(id) => self.on_change_written(&id, record.stamp),
             Purpose::Spent(id) => self.on_spent(&id, record),
             Purpose::Done(id) => self.on_completion_stored(&id),
-            Purpose::Export(id) => self.on_exported(&id),
-            Purpose::Restore(id) => self.delete_state_if_ended(&id),
-            Purpose::Checkpoint(id, run, number) => self.on_checkpoint_stored(&id, run, number),
+            Purpose::State { id, sequence, .. } => self.on_state_written(&id, sequence, record),
+            Purpose::Repair(id) => self.on_repaired(&id),
             Purpose::Crashes(id) => self.on_crashes_stored(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
-            Purpose::Used(_) | Purpose::Forward(_) | Purpose::Fact => {}
+            Purpose::Forward(id) => self.on_fork_sent(&id, record),
+            Purpose::Fact => {}
         }
     }
 
     /// Handles a write that lost to the stored record, which has already been merged.
-    fn on_stale(&mut self, purpose: Purpose, put: Put, found: Option<Stamp>) {
+    fn on_stale(&mut self, purpose: Purpose, put: &Put, found: Option<Stamp>) {
         match purpose {
             Purpose::Change(id) => self.on_change_read(&id, found),
             // The completed version was deleted or replaced, so it needs no marker.
             Purpose::Done(id) => self.on_completion_stored(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
-            Purpose::Export(id) => self.export_again(&id, put, found),
-            Purpose::Restore(id) => self.on_restore_stale(&id, &put, found),
-            Purpose::Forward(id) => self.on_forward_conflict(&id, put, found),
-            Purpose::Checkpoint(id, run, number) => {
-                self.on_checkpoint_conflict(&id, run, number, found);
+            Purpose::State { id, sequence, .. } => {
+                self.on_state_conflict(&id, sequence, put, found)
             }
+            Purpose::Repair(id) => self.on_repair_conflict(&id, put, found),
             Purpose::Crashes(id) => self.put_crashes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
-            Purpose::Used(_) | Purpose::Fact => {}
+            Purpose::Forward(_) | Purpose::Fact => {}
         }
     }
 
@@ -471,11 +518,13 @@ impl Node {
             Open::Status(status) => self.on_publish_failed(Vec::new(), Some(status)),
             Open::Put(batch) => {
                 for (put, purpose) in batch {
-                    if !self.is_awaited(purpose.request()) || self.is_void(&purpose) {
+                    let is_ambiguous =
+                        retryable && !matches!(error, MembershipError::Unavailable { .. });
+                    if !self.note_put_failure(&purpose, is_ambiguous) {
                         continue;
                     }
-                    if !retryable && let Purpose::Used(id) = &purpose {
-                        self.on_state_delete_refused(id);
+                    if !retryable && let Purpose::Repair(id) = &purpose {
+                        self.on_repair_refused(id);
                     }
                     // Markers are retried because an operator may fix the cause. A client's change
                     // is retried if an earlier attempt may have been applied, because it cannot be
@@ -494,7 +543,7 @@ impl Node {
                 batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
                 batch.retain(|(_, lookup)| match lookup {
                     Lookup::Change(id) => !self.on_change_unreadable(id),
-                    Lookup::State(_) | Lookup::Gone(_) => true,
+                    Lookup::State { .. } | Lookup::Gone(_) => true,
                 });
                 for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
                     self.note_request_failure(request, error);
@@ -520,16 +569,12 @@ impl Node {
     fn on_put_refused(&mut self, purpose: Purpose, error: &MembershipError) {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
-            Purpose::Export(id) => self.on_export_lost(&id, &error.to_string()),
+            Purpose::State { id, sequence, .. } => self.on_state_refused(&id, sequence, error),
             Purpose::Forward(id) => self.report_state_lost(&id, error.to_string()),
-            Purpose::Checkpoint(id, run, number) => {
-                self.respond_to_checkpoint(&id, run, number, Some(error.to_string()));
-            }
             Purpose::MemberChange(request) => self.on_member_change_refused(request, error),
             Purpose::Spent(_)
             | Purpose::Done(_)
-            | Purpose::Used(_)
-            | Purpose::Restore(_)
+            | Purpose::Repair(_)
             | Purpose::Crashes(_)
             | Purpose::Fact => {
                 self.emit_event(Event::Bug {
@@ -555,7 +600,7 @@ impl Node {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
             Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
             Lookup::Gone(_) => {}
-            Lookup::State(id) => self.on_state_read(&id, record),
+            Lookup::State { id, read, .. } => self.on_state_read(&id, read, record.as_ref()),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::{
         Node,
         wire::{crashes_key, member_key, spec_key, to_json},
     },
-    record::{Key, Record, Stage, Stamp, Version},
+    record::{Record, Stage, Stamp, Version},
 };
 
 impl Node {
@@ -26,12 +26,6 @@ impl Node {
     pub(in crate::node) fn staged_record(&self, id: &ChildId, stage: Stage) -> Option<Record> {
         let Record { stamp, value } = self.known_record(id)?;
         Some(Record { stamp: Stamp { stage, ..stamp }, value })
-    }
-
-    /// Writes `value` in the background. It has no effect if a newer record is stored.
-    pub(in crate::node) fn put_in_background(&mut self, key: Key, value: Option<Bytes>) {
-        let record = self.new_record(value);
-        self.outbox.put_in_background(key, record);
     }
 
     /// Writes the member crashes that are attributed to a child (R11).

@@ -4,14 +4,18 @@
 
 mod format;
 mod restore_plan;
+mod state_choice;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
 pub(crate) use self::restore_plan::{RestorePlan, Stored};
+pub(crate) use self::state_choice::FoundStates;
+pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 use super::{
     Inspect, StartChildError,
-    wire::{EPOCH_KEY, SpecRecord, StateRecord, member_key, spec_key, state_key},
+    history::{Entry, Life, SpecPosition},
+    wire::{EPOCH_KEY, SpecRecord, member_key, spec_key, state_key},
 };
 use crate::{
     id::{BootId, ChildId, MemberName},
@@ -42,7 +46,7 @@ impl SavedChild {
     /// Returns `None` if the child has no spec record. Omits state that no run can inherit.
     pub(crate) fn new(id: ChildId, stored: Stored) -> Option<Self> {
         let spec = stored.spec?;
-        let state = stored.state.filter(|it| it.value.is_some() && is_runnable(&spec));
+        let state = stored.state.filter(|it| is_runnable(&spec) && is_inheritable(it, &spec));
         Some(Self { id, spec, state })
     }
 
@@ -63,9 +67,19 @@ fn is_runnable(spec: &Record) -> bool {
     spec.value.is_some() && spec.stamp.stage == Stage::Live
 }
 
-/// Returns the JSON in a state record, or `None` for a tombstone.
+/// Returns the life of the child with this spec record.
+fn life_of(spec: &Record) -> Life {
+    let value = spec.value.as_ref().and_then(|it| SpecRecord::read(it).ok());
+    Life { after: value.and_then(|it| it.last_end()), at: SpecPosition::of(spec.stamp.version) }
+}
+
+fn is_inheritable(state: &Record, spec: &Record) -> bool {
+    Entry::read(state).is_some_and(|it| it.has_state() && !life_of(spec).excludes(it.history.life))
+}
+
+/// Returns the JSON in a state record, if it has any.
 pub(crate) fn state_json(record: &Record) -> Option<bytes::Bytes> {
-    Some(StateRecord::unpack(record.value.as_ref()?).ok()?.state)
+    Entry::read(record)?.state()
 }
 
 /// Returns the key of a member's cordon record.
@@ -100,7 +114,7 @@ impl Inspect<'_> {
     /// Lists the known ids in arbitrary order. The flag is `true` if the child has stored state.
     pub(crate) fn recorded_children(self) -> Vec<(ChildId, bool)> {
         let children = self.node().children.iter();
-        children.map(|(id, it)| (id.clone(), it.detail().state.available().is_some())).collect()
+        children.map(|(id, it)| (id.clone(), it.detail().state.has_state())).collect()
     }
 
     /// Returns the number of children that should run and have an instance.

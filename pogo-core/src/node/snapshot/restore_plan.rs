@@ -5,11 +5,15 @@
 
 use std::sync::Arc;
 
-use super::{SavedChild, is_runnable};
+use super::{SavedChild, is_runnable, life_of};
 use crate::{
     membership::{Expect, Put},
-    node::wire::{Encoding, SpecRecord},
+    node::{
+        history::{self, Content, Delivery, Entry, Restore},
+        wire::{Encoding, SpecRecord, fork_key, spec_key, state_key},
+    },
     record::{Key, Record},
+    time::WallTime,
 };
 
 /// The records that a backend has for one child.
@@ -19,20 +23,30 @@ pub(crate) struct Stored {
     pub(crate) spec: Option<Record>,
 }
 
-/// The action for one saved child.
-#[derive(Debug)]
-pub(crate) enum RestorePlan {
-    /// The cluster has this version of the child, and nothing older than the snapshot.
-    Unchanged,
-    /// The cluster's own child takes precedence.
-    Skip,
-    /// Write the state and then the spec.
-    Write { state: Option<Box<Put>>, spec: Option<Box<Put>> },
+/// The writes for one saved child, in order.
+#[derive(Debug, Default)]
+pub(crate) struct RestorePlan {
+    /// Retains the state that loses, which is the saved one or the cluster's.
+    pub(crate) fork: Option<Put>,
+    pub(crate) state: Option<Put>,
+    pub(crate) spec: Option<Put>,
+    /// Whether the cluster's own child takes precedence. Otherwise no writes mean that it equals the snapshot or is newer.
+    pub(crate) is_skipped: bool,
+}
+
+impl RestorePlan {
+    const SKIP: Self = Self { fork: None, state: None, spec: None, is_skipped: true };
 }
 
 impl SavedChild {
     /// Plans the restore of this child. `is_held` means that the target has an instance of it.
-    pub(crate) fn plan(&self, stored: &Stored, is_held: bool, revive: bool) -> RestorePlan {
+    pub(crate) fn plan(
+        &self,
+        stored: &Stored,
+        is_held: bool,
+        revive: bool,
+        now: WallTime,
+    ) -> RestorePlan {
         let mut spec = self.spec.clone();
         let current = stored.spec.as_ref();
         if current.is_none_or(|it| it.stamp.version != spec.stamp.version) {
@@ -40,37 +54,89 @@ impl SavedChild {
         }
         let is_same =
             current.is_some_and(|it| it.stamp.version.pinned() == spec.stamp.version.pinned());
-        let mut state = self.state.clone();
-        match current {
-            Some(current) if current.value.is_some() => {
-                let is_finished = !is_runnable(current);
-                if !is_same && (is_finished || current.supersedes(&spec)) {
-                    return RestorePlan::Skip;
-                }
-                state.take_if(|_| is_finished);
+        let is_changed = current.is_some_and(|it| !is_same && it.supersedes(&spec));
+        let mut plan = match current {
+            Some(current) if is_runnable(current) => {
+                self.merge_state(stored, current, is_held, now)
             }
-            Some(tombstone)
-                if !is_same && tombstone.supersedes(&spec) && !(revive && is_runnable(&spec)) =>
-            {
-                return RestorePlan::Skip;
-            }
+            Some(finished) if finished.value.is_some() && !is_same => return RestorePlan::SKIP,
+            Some(_) if is_changed && !(revive && is_runnable(&spec)) => return RestorePlan::SKIP,
+            Some(_) if is_same => RestorePlan::default(),
             // The target has no such child, so any state under its id is left over.
-            Some(_) | None if !is_same => {
-                if current.is_some_and(|it| it.supersedes(&spec)) {
+            Some(_) | None => {
+                if is_changed {
                     spec.value = without_revision(&spec).or(spec.value);
                 }
                 spec = above(spec, current);
-                state = state.map(|it| above(it, stored.state.as_ref()));
+                let left = stored.state.as_ref();
+                let state = self
+                    .state
+                    .as_ref()
+                    .and_then(|it| history::restore_new(it, left, life_of(&spec)));
+                let state = state.and_then(|it| write_if_newer(state_key(&self.id), it, left));
+                RestorePlan { state, ..RestorePlan::default() }
             }
-            Some(_) | None => {}
+        };
+        plan.spec = write_if_newer(spec_key(&self.id), spec, current);
+        if is_held && plan.spec.is_some() {
+            return RestorePlan::SKIP;
         }
-        let [state_key, spec_key] = Self::keys(&self.id);
-        let state = state.and_then(|it| write_if_newer(state_key, it, stored.state.as_ref()));
-        match (state, write_if_newer(spec_key, spec, current)) {
-            (None, None) => RestorePlan::Unchanged,
-            _ if is_held => RestorePlan::Skip,
-            (state, spec) => RestorePlan::Write { state, spec },
+        plan.is_skipped |= is_changed && plan.spec.is_none() && plan.state.is_none();
+        plan
+    }
+
+    /// Merges the saved state into that of the child with the spec record `current`.
+    fn merge_state(
+        &self,
+        stored: &Stored,
+        current: &Record,
+        is_held: bool,
+        now: WallTime,
+    ) -> RestorePlan {
+        let Some(saved) = self.state.as_ref().and_then(Entry::read) else {
+            return RestorePlan::default();
+        };
+        let kind = current.value.as_ref().and_then(|it| SpecRecord::read(it).ok());
+        let is_newer = current.stamp.version.pinned() > self.spec.stamp.version.restored().pinned();
+        if is_newer && kind.is_none_or(|it| it.spec.kind != saved.kind) {
+            return RestorePlan::SKIP;
         }
+        let plan = self.plan_state(stored, current, now);
+        let has_entry = stored.state.as_ref().is_some_and(|it| it.value.is_some());
+        // A later start may be an unrelated child with the same id, whose state a restore must not take away.
+        let is_unrelated = current.stamp.version.hlc > self.spec.stamp.version.hlc
+            && (plan.fork.is_some() || !has_entry);
+        // A running instance would not read a handover.
+        let is_unread = is_held && saved.content == Content::Handover && !has_entry;
+        if plan.state.is_some() && (is_unrelated || is_unread) {
+            self.retain(&saved, now)
+        } else {
+            plan
+        }
+    }
+
+    fn plan_state(&self, stored: &Stored, current: &Record, now: WallTime) -> RestorePlan {
+        let Some(saved) = &self.state else { return RestorePlan::default() };
+        match history::restore(saved, stored.state.as_ref(), life_of(current)) {
+            Restore::Unchanged => RestorePlan::default(),
+            Restore::Retain(saved) => self.retain(&saved, now),
+            Restore::Replace { record, loser } => RestorePlan {
+                // The member that wrote the losing state reports the loss.
+                fork: loser.and_then(|it| self.fork(&it, Delivery::UNREPORTED, now)),
+                state: write_if_newer(state_key(&self.id), record, stored.state.as_ref()),
+                ..RestorePlan::default()
+            },
+        }
+    }
+
+    /// Skips the child, but retains its saved state so that an operator can choose it.
+    fn retain(&self, saved: &Entry, now: WallTime) -> RestorePlan {
+        RestorePlan { fork: self.fork(saved, Delivery::REPORTED, now), ..RestorePlan::SKIP }
+    }
+
+    fn fork(&self, loser: &Entry, delivery: Delivery, now: WallTime) -> Option<Put> {
+        let key = fork_key(&self.id, loser.history.branch);
+        Some(Put { key, record: delivery.record(loser, None, now)?, expect: Expect::Newer })
     }
 }
 
@@ -89,7 +155,7 @@ fn above(mut record: Record, stored: Option<&Record>) -> Record {
     record
 }
 
-fn write_if_newer(key: Key, record: Record, stored: Option<&Record>) -> Option<Box<Put>> {
+fn write_if_newer(key: Key, record: Record, stored: Option<&Record>) -> Option<Put> {
     let expect = stored.map_or(Expect::Absent, |it| Expect::Exactly(it.stamp));
-    stored.is_none_or(|it| record.supersedes(it)).then(|| Box::new(Put { key, record, expect }))
+    stored.is_none_or(|it| record.supersedes(it)).then_some(Put { key, record, expect })
 }

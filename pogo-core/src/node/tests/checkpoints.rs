@@ -12,6 +12,18 @@ pub(super) fn inherited_after(left: &TestNode, child: &str) -> Option<bytes::Byt
     started.unwrap_or_else(|| panic!("{child} is not started")).inherited.clone()
 }
 
+/// Returns the state in the child's stored record.
+pub(super) fn stored_state(solo: &TestNode, child: &str) -> Option<bytes::Bytes> {
+    history::Entry::read(&solo.store[&state_key(&id(child))])?.state()
+}
+
+/// Returns the retained states in the store, each with the member that should merge it.
+pub(super) fn forks(solo: &TestNode) -> Vec<(bytes::Bytes, Option<BootId>)> {
+    let forks = solo.store.iter().filter(|(key, _)| key.as_str().starts_with("fork/"));
+    let forks = forks.filter_map(|(_, it)| StateRecord::unpack(it.value.as_ref()?).ok());
+    forks.map(|it| (it.state, it.absorb_by)).collect()
+}
+
 #[test]
 fn next_start_inherits_the_latest_checkpoint() {
     let mut solo = TestNode::new();
@@ -105,23 +117,22 @@ fn checkpoint_is_rewritten_after_a_store_rollback() {
     assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"1"[..]));
 }
 
-/// Moves a child to `b`, then delivers a superseded instance's state to this node. Returns the
-/// stored record.
-fn left_after_a_move(solo: &mut TestNode, b_runs_it: bool) -> StateRecord {
+/// Moves a child to `b`, which runs it if `b_runs_it`. Returns the event with which the member `c` of an older release
+/// then addresses a superseded instance's state to this node.
+fn left_after_a_move(solo: &mut TestNode, b_runs_it: bool) -> membership::Event {
     let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
+    solo.upgrade("b");
     solo.want("b", &child);
     solo.exit(&child, ExitReason::Normal);
     if b_runs_it {
         solo.report("b", &child, ReportPhase::Running);
     }
     let (key, mut theirs) = (state_key(&id(&child)), left_elsewhere(solo, Some(boot("a"))));
-    let hlc = theirs.stamp.version.hlc;
-    theirs.stamp.version = Version::of(hlc, boot("c"), theirs.value.as_deref());
+    theirs.stamp.version.author = boot("c");
     solo.store.insert(key.clone(), theirs.clone());
-    solo.event(membership::Event::Shared(vec![(key.clone(), theirs)]));
-    wire::from_packed(solo.store[&key].value.as_ref().unwrap()).unwrap()
+    membership::Event::Shared(vec![(key, theirs)])
 }
 
 pub(super) fn losses(solo: &TestNode) -> usize {
@@ -132,56 +143,20 @@ pub(super) fn losses(solo: &TestNode) -> usize {
 #[test]
 fn state_is_forwarded_to_a_survivor_that_moved() {
     let mut solo = TestNode::new();
-    let passed_on = left_after_a_move(&mut solo, true);
-    assert_eq!((passed_on.absorb_by, &passed_on.state[..]), (Some(boot("b")), &b"other"[..]));
+    let event = left_after_a_move(&mut solo, true);
+    solo.event(event);
+    assert_eq!(forks(&solo), [("other".into(), Some(boot("b")))]);
     assert_eq!(losses(&solo), 0);
-}
-
-/// With a lagging feed, forwarding could overwrite the state that the next start needs.
-#[test]
-fn forwarded_state_does_not_replace_a_later_handover() {
-    let mut solo = TestNode::new();
-    left_after_a_move(&mut solo, true);
-    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
-    theirs.stamp.version.author = boot("c");
-    let mut later = left_elsewhere(&solo, None);
-    later.stamp.version.hlc += 2;
-    solo.advance(Duration::from_secs(3));
-    solo.puts.clear();
-    let key = state_key(&id(&TestNode::child_of("b")));
-    solo.event(membership::Event::Shared(vec![(key.clone(), theirs.clone())]));
-    assert!(theirs.stamp < solo.puts[0].record.stamp && solo.puts[0].record.stamp < later.stamp);
-    assert_eq!(losses(&solo), 0);
-    theirs.stamp.version.hlc += 2;
-    later.stamp.version.hlc += 5;
-    solo.overtaken = Some(later);
-    solo.event(membership::Event::Shared(vec![(key, theirs)]));
-    assert_eq!(losses(&solo), 1, "it is not written, and that is told");
-}
-
-#[test]
-fn forwarded_state_replaces_a_tombstone() {
-    let mut solo = TestNode::new();
-    let mut mark = solo.node.new_record(None);
-    mark.stamp.version = Version::of(mark.stamp.version.hlc + 100, boot("b"), None);
-    left_after_a_move(&mut solo, true);
-    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
-    theirs.stamp.version.author = boot("c");
-    let key = state_key(&id(&TestNode::child_of("b")));
-    solo.overtaken = Some(mark.clone());
-    solo.event(membership::Event::Shared(vec![(key.clone(), theirs)]));
-    assert!(solo.store[&key].stamp > mark.stamp && solo.store[&key].value.is_some());
-    assert_eq!(losses(&solo), 0);
+    // With a lagging feed, a write of the state record could replace what the next start needs.
+    assert!(solo.puts.iter().all(|it| !is_state_key(&it.key)));
 }
 
 #[test]
 fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
     let mut solo = TestNode::new();
-    left_after_a_move(&mut solo, true);
-    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
-    theirs.stamp.version.author = boot("c");
+    let event = left_after_a_move(&mut solo, true);
     solo.answers_put = false;
-    solo.event(membership::Event::Shared(vec![(state_key(&id(&TestNode::child_of("b"))), theirs)]));
+    solo.event(event);
     solo.input(Input::Shutdown);
     assert_eq!((solo.stops, losses(&solo)), (0, 0), "it waits for the write");
     solo.advance(Config::default().handover_timeout);
@@ -191,8 +166,9 @@ fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
 #[test]
 fn state_for_a_child_that_is_not_running_is_reported_lost() {
     let mut solo = TestNode::new();
-    left_after_a_move(&mut solo, false);
-    assert_eq!(losses(&solo), 1);
+    let event = left_after_a_move(&mut solo, false);
+    solo.event(event);
+    assert_eq!((losses(&solo), forks(&solo).len()), (1, 1));
 }
 
 /// One record overwrites the other before any instance has received it.
@@ -209,7 +185,7 @@ fn concurrent_handovers_report_one_loss() {
     solo.overtaken = Some(theirs);
     solo.leaves(&child, b"mine");
     let record = solo.store[&state_key(&id(&child))].clone();
-    let stands: StateRecord = wire::from_packed(&record.value.unwrap()).unwrap();
+    let stands = StateRecord::unpack(&record.value.unwrap()).unwrap();
     assert_eq!(&stands.state[..], b"mine");
     assert_eq!(losses(&solo), 1);
 }

@@ -12,10 +12,12 @@ mod exits_during_leave;
 mod failed_moves;
 mod failing;
 mod fencing;
+mod forks;
 mod garbage_collection;
 mod incomplete_drains;
 mod lease_validity;
 mod lifecycle;
+mod lives;
 mod memory_use;
 mod metadata;
 mod move_limits;
@@ -28,6 +30,7 @@ mod requests;
 mod sets;
 mod signals;
 mod starting;
+mod state_loss;
 mod stopping;
 mod suspension;
 
@@ -84,6 +87,11 @@ struct TestNode {
     shutdown: Option<Shutdown>,
     /// The result of each checkpoint.
     kept: Vec<(u64, Option<String>)>,
+    /// The checkpoints whose outcome is unknown.
+    unknown: Vec<u64>,
+    /// The children whose run was told that it lacks its state.
+    without_state: Vec<ChildId>,
+    absorbed: Vec<bytes::Bytes>,
     replies: Vec<(RequestId, Reply)>,
     events: Vec<Event>,
     puts: Vec<membership::Put>,
@@ -174,6 +182,9 @@ impl TestNode {
             stopped: Vec::new(),
             shutdown: None,
             kept: Vec::new(),
+            unknown: Vec::new(),
+            without_state: Vec::new(),
+            absorbed: Vec::new(),
             replies: Vec::new(),
             events: Vec::new(),
             puts: Vec::new(),
@@ -235,6 +246,9 @@ impl TestNode {
                     self.shutdown = Some(shutdown);
                 }
                 Output::Kept { number, refusal, .. } => self.kept.push((number, refusal)),
+                Output::CheckpointUnknown { number, .. } => self.unknown.push(number),
+                Output::StateLost { child, .. } => self.without_state.push(child),
+                Output::Absorb { state, .. } => self.absorbed.push(state),
                 Output::Reply(request, reply) => self.replies.push((request, reply)),
                 Output::Event(event) => self.events.push(event),
                 Output::BusyGranted { .. } => self.grants += 1,
@@ -244,10 +258,7 @@ impl TestNode {
                     self.contact_reads += 1;
                     self.node.handle(self.now, Input::Contact(self.contact.clone()));
                 }
-                Output::Rejoin
-                | Output::SignalsChanged
-                | Output::ProbeAll(_)
-                | Output::Absorb { .. } => {}
+                Output::Rejoin | Output::SignalsChanged | Output::ProbeAll(_) => {}
             }
         }
     }
@@ -262,6 +273,12 @@ impl TestNode {
                     return None;
                 }
                 Answer::Done
+            }
+            MembershipRequest::PutToQuorum(batch, _) => {
+                return self.answer(MembershipRequest::Put(batch));
+            }
+            MembershipRequest::GetFromQuorum(keys, _) => {
+                return self.answer(MembershipRequest::Get(keys));
             }
             MembershipRequest::Put(_) if !self.answers_put => return None,
             MembershipRequest::Put(batch) => {
@@ -332,7 +349,11 @@ impl TestNode {
     }
 
     fn terminate(&mut self, child: &str) -> Terminated {
-        self.request(Request::Terminate(id(child)));
+        let request = self.request(Request::Terminate(id(child)));
+        if self.replies.iter().all(|(it, _)| *it != request) {
+            // The reply waits for a holder on another member.
+            self.advance(capabilities().view_settle);
+        }
         match self.replies.pop() {
             Some((_, Reply::Terminated(result))) => result.unwrap(),
             other => panic!("{other:?}"),

@@ -82,7 +82,7 @@ fn state_is_written_before_the_child_is_released() {
     let lineage = Some(StateSequence::new(1));
     assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
     let record = solo.store.get(&state_key(&id(&child))).unwrap();
-    let state: StateRecord = wire::from_packed(record.value.as_ref().unwrap()).unwrap();
+    let state = StateRecord::unpack(record.value.as_ref().unwrap()).unwrap();
     assert_eq!(&state.state[..], b"41");
 }
 
@@ -143,7 +143,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
     assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"7"[..]));
     assert!(!solo.wants(&child), "it has been taken up");
     solo.ready(&child);
-    assert_eq!(solo.store.get(&state_key(&id(&child))).unwrap().value, None, "used up");
+    assert_eq!(checkpoints::stored_state(&solo, &child), None, "the handover is consumed");
 }
 
 #[test]
@@ -409,10 +409,10 @@ fn used_state_that_an_older_copy_of_the_store_shows_is_removed_again() {
     solo.start(spec("x")).unwrap();
     solo.ready("x");
     let used = solo.store.get(&key).cloned().unwrap();
-    assert_eq!(used.value, None);
+    assert_eq!(checkpoints::stored_state(&solo, "x"), None);
     solo.event(membership::Event::Shared(vec![(key.clone(), used.clone())]));
     solo.store.insert(key.clone(), state_of(1, "old"));
-    solo.event(membership::Event::Shared(vec![(key.clone(), state_of(1, "old"))]));
+    state_loss::roll_back(&mut solo);
     assert_eq!(solo.store.get(&key), Some(&used));
 }
 
@@ -505,7 +505,7 @@ fn restarted_beside_a_late_read(
     solo.exit("x", ExitReason::Failed("no".into()));
     solo.advance(Duration::from_secs(1));
     let begun = solo.started.len();
-    solo.node.on_state_read(&id("x"), found);
+    solo.node.on_state_read(&id("x"), 1, found.as_ref());
     solo.answers_publish = true;
     let publish = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(publish, Answer::Done));

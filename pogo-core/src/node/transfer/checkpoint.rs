@@ -2,19 +2,29 @@
 
 use bytes::Bytes;
 
+use super::instance_state::{Waiters, Write};
 use crate::{
     id::{ChildId, RunId},
-    membership::Put,
     node::{
         Node, Output,
         cluster::Child,
+        history::{Entry, Step},
         runs::{Local, Phase, StopCause},
-        session::Purpose,
-        wire::{StateRecord, state_key},
     },
-    record::Stamp,
-    spec::limits::STATE_BYTES,
 };
+
+pub(super) const OUTDATED: &str = "another instance has stored newer state";
+const NOT_OWNER: &str = "this member no longer owns the child";
+
+/// The response to a checkpoint request.
+#[derive(Debug, Clone, Copy)]
+enum Outcome<'a> {
+    Stored,
+    /// The checkpoint was not stored, and never will be.
+    Refused(&'a str),
+    /// A later start may or may not inherit the checkpoint.
+    Unknown(&'a str),
+}
 
 impl Node {
     pub(in crate::node) fn on_checkpoint(
@@ -24,34 +34,37 @@ impl Node {
         number: u64,
         state: Bytes,
     ) {
-        let Some(local) = self.instance_running(id, run) else { return };
-        let refusal =
-            self.size_error(&state).or_else(|| self.checkpoint_refusal(local).map(str::to_owned));
-        if refusal.is_some() {
-            return self.respond_to_checkpoint(id, run, number, refusal);
+        let mut waiters = Waiters { run, numbers: vec![number] };
+        if let Some(error) = self.size_error(&state) {
+            return self.respond(id, &waiters, Outcome::Refused(&error));
         }
-        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
-            local.state.request(number);
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
+        let Some(local) = local.filter(|local| local.run == Some(run)) else { return };
+        let progress = local.state.progress_mut();
+        if progress.write.is_none() || progress.is_outdated {
+            return self.begin_checkpoint(id, state, waiters);
         }
-        self.outbox.cancel_checkpoints(id);
-        self.write_checkpoint(
-            id,
-            state,
-            self.state_stamp(id),
-            Purpose::Checkpoint(id.clone(), run, number),
-        );
+        // This checkpoint replaces a queued one, so checkpoints do not pile up during an outage.
+        if let Some((_, earlier)) = progress.queued.take().filter(|(_, it)| it.run == run) {
+            waiters = earlier;
+            waiters.numbers.push(number);
+        }
+        progress.queued = Some((state, waiters));
     }
 
-    /// Returns an error message if `state` is too large to store.
-    pub(super) fn size_error(&self, state: &Bytes) -> Option<String> {
-        let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        let (len, limit) = (state.len(), limit.min(STATE_BYTES));
-        (len > limit)
-            .then(|| format!("the state has {len} bytes, but the backend allows at most {limit}"))
-    }
-
-    fn instance_running(&self, id: &ChildId, run: RunId) -> Option<&Local> {
-        self.children.get(id)?.local().filter(|local| local.run == Some(run))
+    fn begin_checkpoint(&mut self, id: &ChildId, state: Bytes, waiters: Waiters) {
+        let Some(child) = self.children.get(id) else { return };
+        let Some(local) = child.local() else { return };
+        if child.has_outlived(local) {
+            // The run has only received requests from before the stop, which deletes their effects anyway.
+            self.respond(id, &waiters, Outcome::Stored);
+        } else if let Some(reason) = self.checkpoint_refusal(local) {
+            self.respond(id, &waiters, Outcome::Refused(reason));
+        } else {
+            let needs_quorum = self.state_quorum(&local.spec).is_some();
+            let step = if needs_quorum { Step::QuorumCheckpoint } else { Step::Checkpoint };
+            self.write_state(id, Write { waiters: Some(waiters), ..Write::new(state, step) });
+        }
     }
 
     /// Returns why the instance may not write a new checkpoint, if there is a reason.
@@ -60,121 +73,119 @@ impl Node {
         let is_loser =
             matches!(local.phase, Phase::Stopping { cause: StopCause::Superseded { .. } })
                 && !self.allows_concurrent_writers(local);
-        self.fenced_reason(local)
-            .or_else(|| is_loser.then_some("another instance has superseded this one"))
-    }
-
-    /// Writes `state` over the record `current`. The next local attempt inherits it even if the write fails.
-    fn write_checkpoint(
-        &mut self,
-        id: &ChildId,
-        state: Bytes,
-        current: Option<Stamp>,
-        purpose: Purpose,
-    ) {
-        let Some(child) = self.children.get_mut(id) else { return };
-        let lineage = child.detail_mut().state.next_lineage();
-        let Some(local) = child.local_mut() else { return };
-        local.state.checkpoint(lineage, state.clone());
-        let kind = local.spec.kind.clone();
-        let value = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
-        let Ok(bytes) = value.pack() else { return self.bug("cannot serialize a checkpoint") };
-        let record = self.instance_record(id, Some(bytes));
-        self.outbox
-            .put(Put { key: state_key(id), record, expect: self.replacing(current) }, purpose);
-    }
-
-    /// Returns whether a write is a checkpoint that must not be retried: its run has ended or is outdated.
-    pub(in crate::node) fn is_void(&self, purpose: &Purpose) -> bool {
-        let Purpose::Checkpoint(id, run, _) = purpose else { return false };
-        self.instance_running(id, *run).is_none_or(|local| local.state.is_outdated())
-    }
-
-    pub(in crate::node) fn on_checkpoint_stored(&mut self, id: &ChildId, run: RunId, number: u64) {
-        self.delete_state_if_ended(id);
-        let local = self.instance_running(id, run);
-        // An outdated run has already received its rejection.
-        if local.is_none_or(|local| !local.state.is_outdated()) {
-            let refusal = local.and_then(|local| self.fenced_reason(local)).map(str::to_owned);
-            self.respond_to_checkpoint(id, run, number, refusal);
+        if local.state.is_outdated() {
+            Some(OUTDATED)
+        } else if self.has_lost_ownership(local) {
+            Some(NOT_OWNER)
+        } else {
+            is_loser.then_some("another instance has superseded this one")
         }
     }
 
-    /// Deletes state that was written after the child ended, so that a new child with its id starts empty.
-    pub(in crate::node) fn delete_state_if_ended(&mut self, id: &ChildId) {
-        let desired = self.children.get(id).and_then(Child::desired);
-        if desired.is_none_or(|it| it.spec().is_none() && !it.is_pruned()) {
-            self.put_in_background(state_key(id), None);
+    /// Returns whether a write of `local` might reach only this side of a partition, and never the successor.
+    fn has_lost_ownership(&self, local: &Local) -> bool {
+        let has_lost = matches!(
+            local.phase,
+            Phase::Stopping { cause: StopCause::OwnershipLost | StopCause::NameTaken }
+        );
+        has_lost && !self.session.has_compare_and_set()
+    }
+
+    /// Returns whether no successor can have read the state yet, so that it will find a checkpoint that is stored now.
+    fn precedes_successor(&self, local: &Local, step: Step) -> bool {
+        if step != Step::QuorumCheckpoint {
+            return !self.has_lost_ownership(local);
+        }
+        let deadline = local.state.progress().and_then(|it| it.quorum_deadline);
+        let is_displaced = matches!(local.phase, Phase::Stopping { cause: StopCause::NameTaken });
+        !is_displaced && self.now.mono < deadline.unwrap_or_else(|| self.takeover_time(&local.spec))
+    }
+
+    /// Fixes the time until which the checkpoints of a stopping quorum child can be acknowledged. Other members do not
+    /// wait for a quorum that its member regains.
+    pub(in crate::node) fn limit_checkpoints(&mut self, id: &ChildId) {
+        let local = self.children.get(id).and_then(Child::local);
+        let Some(local) = local.filter(|it| self.state_quorum(&it.spec).is_some()) else { return };
+        let deadline = self.takeover_time(&local.spec);
+        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
+            local.state.progress_mut().quorum_deadline = Some(deadline);
         }
     }
 
-    /// Retries a checkpoint that conflicted with `found`, unless that record made the run outdated.
-    pub(in crate::node) fn on_checkpoint_conflict(
-        &mut self,
-        id: &ChildId,
-        run: RunId,
-        number: u64,
-        found: Option<Stamp>,
-    ) {
-        // The response to a later checkpoint covers this one too.
-        let local =
-            self.instance_running(id, run).filter(|it| it.state.pending_request() == Some(number));
-        let Some(local) = local else { return };
-        if let Some(refusal) = self.checkpoint_refusal(local) {
-            self.respond_to_checkpoint(id, run, number, Some(refusal.to_owned()));
-        } else if let Some((_, state)) = local.state.latest().cloned() {
-            self.write_checkpoint(id, state, found, Purpose::Checkpoint(id.clone(), run, number));
+    pub(super) fn on_checkpoint_stored(&mut self, id: &ChildId, mut write: Write, entry: Entry) {
+        write.may_have_applied = true;
+        let local = self.children.get(id).and_then(Child::local);
+        if !local.is_some_and(|it| self.precedes_successor(it, write.step)) {
+            return self.fail_checkpoint(id, write, NOT_OWNER);
+        }
+        let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
+        let progress = local.state.progress_mut();
+        let is_complete = progress.writer.acknowledge(&entry);
+        progress.checkpoint = entry.state();
+        let (is_outdated, history) = (progress.is_outdated, entry.history.clone());
+        self.observe_own(id, entry, is_complete && !is_outdated);
+        let head = self.children.get(id).and_then(Child::state_head);
+        let is_inherited = is_complete && head.is_some_and(|it| it.history.descends_from(&history));
+        if is_outdated && !is_inherited {
+            self.fail_checkpoint(id, write, OUTDATED);
+        } else if is_complete {
+            self.finish_checkpoint(id, write, Outcome::Stored);
+        } else {
+            self.write_state(id, write);
         }
     }
 
-    /// Rewrites the latest checkpoint after the store lost it or older state replaced it.
-    pub(in crate::node) fn rewrite_checkpoint(&mut self, id: &ChildId) {
-        self.restore_checkpoint(id, self.state_stamp(id));
-    }
-
-    /// Rewrites the latest checkpoint over the record `current`.
-    fn restore_checkpoint(&mut self, id: &ChildId, current: Option<Stamp>) {
-        if let Some(state) = self.rewritable_checkpoint(id).cloned() {
-            self.write_checkpoint(id, state, current, Purpose::Restore(id.clone()));
+    /// Handles a checkpoint that conflicted with a record after the instance became outdated or the child was stopped.
+    pub(super) fn on_checkpoint_overtaken(&mut self, id: &ChildId, write: Write) {
+        let child = self.children.get(id);
+        if child.is_some_and(|it| it.local().is_some_and(|local| it.has_outlived(local))) {
+            self.finish_checkpoint(id, write, Outcome::Stored);
+        } else {
+            self.fail_checkpoint(id, write, OUTDATED);
         }
     }
 
-    /// Returns the local instance's latest checkpoint, if the instance may write it again.
-    pub(super) fn rewritable_checkpoint(&self, id: &ChildId) -> Option<&Bytes> {
-        let local = self.children.get(id).filter(|child| child.wanted().is_some())?.local()?;
-        // What the instance has handed over is newer than its checkpoint.
-        let has_exported = !local.is_instance()
-            || matches!(local.phase, Phase::Exporting { .. } | Phase::Unclaiming { .. });
-        let may_write = !has_exported
-            && local.state.has_checkpoint()
-            && self.checkpoint_refusal(local).is_none();
-        local.state.latest().filter(|_| may_write).map(|(_, state)| state)
+    pub(super) fn fail_checkpoint(&mut self, id: &ChildId, write: Write, reason: &str) {
+        let failure = if write.may_have_applied { Outcome::Unknown } else { Outcome::Refused };
+        self.finish_checkpoint(id, write, failure(reason));
     }
 
-    /// Retries a rewrite that conflicted with `found`, unless that is a later write by this member.
-    pub(in crate::node) fn on_restore_stale(
-        &mut self,
-        id: &ChildId,
-        put: &Put,
-        found: Option<Stamp>,
-    ) {
-        if !found.is_some_and(|it| it.version.author == self.boot && it > put.record.stamp) {
-            self.restore_checkpoint(id, found);
+    /// Responds to the requests of a write, and begins the queued checkpoint.
+    fn finish_checkpoint(&mut self, id: &ChildId, write: Write, outcome: Outcome<'_>) {
+        if let Some(waiters) = write.waiters {
+            self.respond(id, &waiters, outcome);
+        }
+        if let Some((state, waiters)) = self.take_queued_checkpoint(id) {
+            self.begin_checkpoint(id, state, waiters);
         }
     }
 
-    /// Responds to a run's checkpoint requests up to `number`.
-    pub(in crate::node) fn respond_to_checkpoint(
-        &mut self,
-        id: &ChildId,
-        run: RunId,
-        number: u64,
-        refusal: Option<String>,
-    ) {
-        let local = self.children.get_mut(id).and_then(Child::local_mut);
-        if let Some(local) = local.filter(|local| local.run == Some(run)) {
-            local.state.respond(number);
+    pub(super) fn refuse_queued_checkpoint(&mut self, id: &ChildId) {
+        if let Some((_, waiters)) = self.take_queued_checkpoint(id) {
+            self.respond(id, &waiters, Outcome::Refused(OUTDATED));
         }
-        self.emit(Output::Kept { child: id.clone(), run, number, refusal });
+    }
+
+    fn take_queued_checkpoint(&mut self, id: &ChildId) -> Option<(Bytes, Waiters)> {
+        self.children.get_mut(id)?.local_mut()?.state.progress_if_any()?.queued.take()
+    }
+
+    fn respond(&mut self, id: &ChildId, waiters: &Waiters, outcome: Outcome<'_>) {
+        let run = waiters.run;
+        if self.children.get(id).and_then(Child::local).is_none_or(|it| it.run != Some(run)) {
+            return;
+        }
+        for &number in &waiters.numbers {
+            let child = id.clone();
+            self.emit(match outcome {
+                Outcome::Stored => Output::Kept { child, run, number, refusal: None },
+                Outcome::Refused(reason) => {
+                    Output::Kept { child, run, number, refusal: Some(reason.to_owned()) }
+                }
+                Outcome::Unknown(reason) => {
+                    Output::CheckpointUnknown { child, run, number, reason: reason.to_owned() }
+                }
+            });
+        }
     }
 }

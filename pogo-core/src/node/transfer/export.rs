@@ -2,18 +2,25 @@
 
 use bytes::Bytes;
 
+use super::{checkpoint::OUTDATED, instance_state::Write};
 use crate::{
     id::{BootId, ChildId, StateSequence},
-    membership::Put,
     node::{
-        Event, ExitReason, Node, RunEnd, StateUsage,
+        Event, ExitReason, Feature, Node, RunEnd, StateUsage,
         cluster::Child,
-        runs::{AfterExport, Phase, StopCause},
-        session::Purpose,
-        wire::{StateRecord, state_key},
+        history::{Content, Delivery, Step},
+        runs::{AfterExport, Local, Phase, StopCause},
     },
-    record::Stamp,
 };
+
+impl Child {
+    /// Returns the state that `local` has last checkpointed or inherited, unless it was consumed or replaced.
+    fn latest_state(&self, local: &Local) -> Option<Bytes> {
+        let writer = &local.state.progress()?.writer;
+        let stored = || self.state_head().filter(|it| writer.knows(it))?.state();
+        local.state.unacknowledged().cloned().or_else(stored)
+    }
+}
 
 impl Node {
     /// Writes the final state, if there is any, and then performs `then`.
@@ -23,93 +30,94 @@ impl Node {
         state: Option<Bytes>,
         then: AfterExport,
     ) {
-        let local = self.children.get(id).and_then(Child::local);
-        // A checkpoint that is still in flight could otherwise arrive after the successor's read.
-        let has_successor = !matches!(then, AfterExport::Absorb { .. });
-        let state = state.or_else(|| local.filter(|_| has_successor)?.state.unacknowledged());
-        self.export_over(id, state, then, self.state_stamp(id));
-    }
-
-    /// Like [`Self::export`], given the record that the write replaces.
-    fn export_over(
-        &mut self,
-        id: &ChildId,
-        mut state: Option<Bytes>,
-        then: AfterExport,
-        current: Option<Stamp>,
-    ) {
-        let local = self.children.get(id).and_then(Child::local);
-        let refusal = |state| {
-            local
-                .and_then(|it| self.fenced_reason(it))
-                .map(str::to_owned)
-                .or_else(|| self.size_error(state))
-        };
-        if let Some(reason) = state.as_ref().and_then(refusal) {
+        let too_large = state.as_ref().and_then(|it| self.size_error(it));
+        let state = state.filter(|_| too_large.is_none());
+        if let Some(reason) = too_large {
             self.report_state_lost(id, reason);
-            state = None;
         }
-        let Some(child) = self.children.get_mut(id) else { return };
+        let Some((child, local)) = self.children.get(id).and_then(|it| Some((it, it.local()?)))
+        else {
+            return;
+        };
+        let recipient = if let AfterExport::Absorb { by } = then { Some(by) } else { None };
+        // A checkpoint that is still in flight could otherwise arrive after the successor's read.
+        let pending = local
+            .state
+            .unacknowledged()
+            .filter(|_| recipient.is_none() && !local.state.is_outdated());
+        let state = state.or_else(|| pending.cloned());
+        // A losing instance has nothing to lose if it hands over its last checkpoint.
+        let is_loser = local.state.is_outdated() || (recipient.is_some() && !local.state.merges());
+        let stored = local.state.progress().and_then(|it| it.checkpoint.as_ref());
+        let state = state.filter(|it| !is_loser || Some(it) != stored);
         // A terminated child has no successor to inherit the state.
-        let state = state.filter(|_| child.wanted().is_some());
-        let Some(state) = state else {
-            if then == AfterExport::Idle || child.suspension().is_some() {
-                child.retain_inherited_checkpoint();
-            }
+        let Some(state) = state.filter(|_| child.wanted().is_some() && !child.has_outlived(local))
+        else {
             // Announce the state that no attempt consumed, even if it is missing, so that the
             // successor accepts nothing older.
-            let unused = child.unused_state();
-            return self.after_export(id, then, unused);
+            return self.after_export(id, then, child.unused_state());
         };
-        let lineage = child.detail_mut().state.next_lineage();
-        let absorb_by = match then {
-            AfterExport::Absorb { by } => Some(by),
-            AfterExport::Release { .. }
-            | AfterExport::Drop
-            | AfterExport::Idle
-            | AfterExport::Restart => None,
-        };
-        let Some(local) = child.local() else { return };
         // As a checkpoint, idle state also survives a crash after the child has woken up.
-        let is_kept = local.state.has_checkpoint() || then == AfterExport::Idle;
-        let kind = local.spec.kind.clone();
-        let value = StateRecord { kind, lineage, absorb_by, state, is_kept };
-        match value.pack() {
-            Ok(bytes) => {
-                self.set_phase(id, Phase::Exporting { then, lineage }, "stopped, handing over");
-                let record = if is_kept {
-                    self.instance_record(id, Some(bytes))
-                } else {
-                    self.new_record(Some(bytes))
-                };
-                let put = Put { key: state_key(id), record, expect: self.replacing(current) };
-                self.outbox.put(put, Purpose::Export(id.clone()));
-            }
-            Err(garbage) => {
-                let reason = garbage.to_string();
-                self.report_state_lost(id, reason);
-                self.after_export(id, then, None);
-            }
+        let is_checkpoint = local.state.has_checkpoint() || then == AfterExport::Idle;
+        let content = if is_checkpoint { Content::Checkpoint } else { Content::Handover };
+        if local.state.is_outdated() {
+            self.export_outdated(id, Write::new(state, Step::Fork(content)), then);
+        } else if let Some(to) = recipient.filter(|_| !self.has_winning_history(child, local)) {
+            self.export_superseded(id, state, content, to);
+        } else {
+            self.begin_export(id, Write::new(state, Step::Final(content)), then);
         }
     }
 
-    pub(in crate::node) fn on_exported(&mut self, id: &ChildId) {
-        let Some((then, lineage)) = self.exporting(id) else { return };
-        if matches!(then, AfterExport::Absorb { by } if !self.members.is_live(by)) {
-            self.report_state_lost(id, "the member that should have received the state is gone");
+    /// Returns whether the stored checkpoint comes from `local`, so that even a duplicate that survives `local` will
+    /// continue from its state.
+    fn has_winning_history(&self, child: &Child, local: &Local) -> bool {
+        let writer = local.state.progress().map(|it| &it.writer).filter(|it| it.has_checkpointed());
+        !self.allows_concurrent_writers(local)
+            && writer.zip(child.state_head()).is_some_and(|(writer, head)| writer.knows(head))
+    }
+
+    fn begin_export(&mut self, id: &ChildId, write: Write, then: AfterExport) {
+        self.set_phase(id, Phase::Exporting { then }, "stopped, handing over");
+        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
+            local.state.progress_mut().queued = None;
         }
-        let Some(child) = self.children.get(id) else { return };
-        if matches!(then, AfterExport::Absorb { .. })
-            || child.detail().state.is_written_by(self.boot)
-        {
-            return self.after_export(id, then, Some(lineage));
+        self.write_state(id, write);
+    }
+
+    /// Retains the final state of an instance that must not replace the stored state.
+    fn export_outdated(&mut self, id: &ChildId, write: Write, then: AfterExport) {
+        if let Some(entry) = self.append(id, &write, None) {
+            self.store_fork(id, &entry);
         }
-        // A concurrent handover has replaced this one.
-        let (stored, has_next) = (child.detail().state.available(), child.wanted().is_some());
-        if has_next {
-            self.report_state_overwritten(id);
+        self.report_state_lost(id, OUTDATED);
+        self.after_export(id, then, self.children.get(id).and_then(Child::unused_state));
+    }
+
+    /// Passes the final state of a superseded instance to the surviving one on the member `to`.
+    fn export_superseded(&mut self, id: &ChildId, state: Bytes, content: Content, to: BootId) {
+        let then = AfterExport::Absorb { by: to };
+        if self.members.get(to).is_some_and(|it| !it.supports(Feature::StateHistory)) {
+            // The recipient rewrites its own checkpoint, and this member's copy must not compete with that.
+            if let Some(child) = self.children.get_mut(id) {
+                child.detail_mut().state.replica_mut().discard_copy();
+            }
+            let write =
+                Write { legacy_recipient: Some(to), ..Write::new(state, Step::Final(content)) };
+            return self.begin_export(id, write, then);
         }
-        self.after_export(id, then, stored);
+        if let Some(entry) = self.append(id, &Write::new(state, Step::Fork(content)), None) {
+            self.send_fork(id, &entry, to, Delivery::ADDRESSED);
+        }
+        self.after_export(id, then, None);
+    }
+
+    /// Continues after the backend has acknowledged the final state as the entry `sequence`.
+    pub(super) fn on_exported(&mut self, id: &ChildId, sequence: StateSequence) {
+        let Some(then) = self.exporting(id) else { return };
+        // A concurrent handover may have replaced this one.
+        let child = self.children.get(id).filter(|it| it.state_head().is_some());
+        self.after_export(id, then, child.map_or(Some(sequence), Child::unused_state));
     }
 
     /// Emits [`Event::HandoverLost`] and records the loss for the result of a drain.
@@ -118,24 +126,21 @@ impl Node {
         self.emit_event(Event::HandoverLost { id: id.clone(), reason: reason.into() });
     }
 
-    pub(super) fn report_state_overwritten(&mut self, id: &ChildId) {
-        self.report_state_lost(id, "another instance handed over its state at the same time");
-    }
-
-    pub(in crate::node) fn on_export_lost(&mut self, id: &ChildId, reason: &str) {
-        let Some((then, lineage)) = self.exporting(id) else { return };
+    pub(super) fn on_export_lost(&mut self, id: &ChildId, sequence: StateSequence, reason: &str) {
+        let Some(then) = self.exporting(id) else { return };
         self.report_state_lost(id, reason);
         // The backend may also have refused to delete the consumed state, for example because this
         // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
         let local = self.children.get(id).and_then(Child::local);
         let has_used = local.is_some_and(|local| local.state.is_volatile());
-        self.after_export(id, then, has_used.then_some(lineage));
+        self.after_export(id, then, has_used.then_some(sequence));
     }
 
     /// Reports all unacknowledged state writes as lost, because this member is about to leave.
     pub(in crate::node) fn report_unfinished_exports(&mut self) {
         let own = self.children.local_ids().into_iter().filter(|id| self.exporting(id).is_some());
-        let open: Vec<ChildId> = own.chain(self.outbox.forwarded().cloned()).collect();
+        let open: std::collections::BTreeSet<ChildId> =
+            own.chain(self.outbox.forwarded().cloned()).collect();
         for id in open {
             let reason =
                 "the member shut down before the backend acknowledged the state".to_owned();
@@ -143,30 +148,11 @@ impl Node {
         }
     }
 
-    /// Retries a handover that conflicted with the record `found`, unless that made the instance
-    /// outdated.
-    pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put, found: Option<Stamp>) {
-        let Some((then, _)) = self.exporting(id) else { return };
-        let is_lost = |child: &Child| {
-            found.is_some()
-                && child
-                    .local()
-                    .is_some_and(|it| !it.state.is_outdated() && !it.state.has_checkpoint())
-                && child.detail().state.available().is_some()
-                && !child.detail().state.is_written_by(self.boot)
-                && child.wanted().is_some()
-        };
-        if self.children.get(id).is_some_and(is_lost) {
-            // The other author will assume that this write builds on its state, so report the loss
-            // here.
-            self.report_state_overwritten(id);
+    /// Decides again what to do with a final state, after a conflict has made its instance outdated.
+    pub(super) fn export_again(&mut self, id: &ChildId, state: Bytes) {
+        if let Some(then) = self.exporting(id) {
+            self.export(id, Some(state), then);
         }
-        let state = put
-            .record
-            .value
-            .and_then(|bytes| StateRecord::unpack(&bytes).ok())
-            .map(|value| value.state);
-        self.export_over(id, state, then, found);
     }
 
     /// Reports a loss if a run ended with state that its successor will not receive.
@@ -177,7 +163,11 @@ impl Node {
         cause: Option<&StopCause>,
         end: &RunEnd,
     ) {
-        let Some(local) = self.children.get(id).and_then(Child::local) else { return };
+        if cause != Some(&StopCause::Terminated) {
+            self.report_unmerged_forks(id);
+        }
+        let Some(child) = self.children.get(id) else { return };
+        let Some(local) = child.local() else { return };
         let state = &local.state;
         let discarded_because = match cause {
             Some(StopCause::Terminated) => return,
@@ -205,7 +195,7 @@ impl Node {
             ) => None,
         };
         let reason = if let Some(handed_over) = &end.state {
-            discarded_because.filter(|_| state.latest().is_none_or(|(_, it)| it != handed_over))
+            discarded_because.filter(|_| child.latest_state(local).as_ref() != Some(handed_over))
         } else if discarded_because.is_some() || state.has_checkpoint() || state.is_outdated() {
             None
         } else {
@@ -228,9 +218,9 @@ impl Node {
         }
     }
 
-    fn exporting(&self, id: &ChildId) -> Option<(AfterExport, StateSequence)> {
+    fn exporting(&self, id: &ChildId) -> Option<AfterExport> {
         match &self.children.get(id)?.local()?.phase {
-            Phase::Exporting { then, lineage } => Some((*then, *lineage)),
+            Phase::Exporting { then } => Some(*then),
             Phase::Preparing(_)
             | Phase::Starting { .. }
             | Phase::Running { .. }
@@ -269,8 +259,7 @@ impl Node {
     /// publishes a release instead, because the report could vanish before the state arrives.
     fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<StateSequence>) {
         let child = self.children.get(id);
-        let lineage =
-            lineage.or_else(|| child.and_then(|child| child.detail().state.above_consumed()));
+        let lineage = lineage.or_else(|| child.and_then(Child::unstored_consumption));
         let owner = child.and_then(Child::owner);
         match owner.filter(|owner| *owner != self.boot && lineage.is_some() && self.is_leaving()) {
             Some(to) => self.begin_release(id, to, lineage),
@@ -286,7 +275,7 @@ impl Node {
         lineage: Option<StateSequence>,
     ) {
         let Some(child) = self.children.get(id) else { return };
-        let lineage = lineage.or_else(|| child.detail().state.above_consumed());
+        let lineage = lineage.or_else(|| child.unstored_consumption());
         if child.detail().claim.token().is_none() {
             return self.release(id, to, lineage);
         }

@@ -1,15 +1,12 @@
 //! Stops an idle child: its run exits, its state is stored, and then its spec record is marked (R32).
-//! The last holder of an idle or paused child keeps a copy of the state, in case the store loses it.
 
 use crate::{
     id::{ChildId, RunId, StateSequence},
-    membership::{Expect, Put},
     node::{
         Node,
         cluster::{Child, Desired},
         runs::{Phase, StopCause},
-        session::Purpose,
-        wire::{Activation, Encoding, SpecRecord, StateRecord, Suspension, spec_key, state_key},
+        wire::{Activation, Encoding, SpecRecord, Suspension, spec_key},
     },
     spec::Restart,
 };
@@ -35,7 +32,7 @@ impl Node {
         {
             return self.begin_release(id, to, state);
         }
-        let state = state.or_else(|| child.detail().state.above_consumed());
+        let state = state.or_else(|| child.unstored_consumption());
         let ran = child.local().filter(|it| !it.state.is_outdated()).map(|it| it.version);
         let is_only_instance = child.suspension().is_none() && !child.is_held_elsewhere();
         let current = child
@@ -61,35 +58,5 @@ impl Node {
         record.stamp.version = record.stamp.version.succeeding(current.version);
         self.merge_shared(&spec_key(id), record.clone());
         self.outbox.put_in_background(spec_key(id), record);
-    }
-
-    /// Writes back the state of a suspended or just woken child after the store has lost data (R15).
-    /// The record keeps its stamp, so it cannot replace newer state. Returns whether this member had a copy.
-    pub(in crate::node) fn restore_suspended_state(&mut self, id: &ChildId) -> bool {
-        if let Some(child) = self.children.get(id).filter(|it| !it.activation().is_none())
-            && self.rewritable_checkpoint(id).is_none()
-            && let Some((_, version)) = child.wanted()
-            && let Some(record) = child.detail().state.copy(version.hlc)
-        {
-            let put = Put { key: state_key(id), record, expect: Expect::Newer };
-            self.outbox.put(put, Purpose::Restore(id.clone()));
-            return true;
-        }
-        false
-    }
-}
-
-impl Child {
-    /// Keeps a copy of the checkpoint with which the local instance is suspended, if another member wrote it.
-    pub(super) fn retain_inherited_checkpoint(&mut self) {
-        if let Some(local) =
-            self.local().filter(|it| it.state.has_checkpoint() && !it.state.has_written())
-            && let Some((lineage, state)) = local.state.latest().cloned()
-            && self.detail().state.available() == Some(lineage)
-        {
-            let (kind, created) = (local.spec.kind.clone(), local.version.hlc);
-            let value = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
-            self.detail_mut().state.replace_own_checkpoint(created, Some(&value));
-        }
     }
 }

@@ -1,201 +1,227 @@
-//! Receives state records and passes their state to an instance that is starting.
+//! Reads a child's state before a start, and passes it to the run.
 
+use bytes::Bytes;
+
+use super::instance_state::Write;
 use crate::{
-    id::{ChildId, RunId, StateSequence},
+    id::{ChildId, RunId},
     membership::{Expect, Put},
     mutant::is_mutated,
     node::{
-        Node, StateUsage,
+        Inspect, Node, Output, StateUsage,
         cluster::Child,
-        runs::Phase,
-        session::{Lookup, Purpose},
-        wire::{RecordError, ReportPhase, StateRecord, state_key},
+        history::{Content, Step, Writer, decide},
+        runs::{Local, Phase},
+        session::Lookup,
+        wire::state_key,
     },
-    record::{Record, Stamp, Version},
+    record::Record,
 };
 
+/// The reason that a child reports while it waits for its missing checkpoint.
+pub(in crate::node) const STATE_IS_MISSING: &str = "its checkpoint is missing: restore a \
+    snapshot, or let it start empty with `pogo state ID --choose empty`";
+
 impl Child {
-    /// Returns the highest sequence number that a release announces. Releases to other members
-    /// count too: their receiver may be gone, and reports can arrive before the state record.
-    /// The spec record of a child that has been idle counts as a release (R32).
-    pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
-        let announced = self.releases().filter_map(|report| {
-            let ReportPhase::Released { lineage, .. } = report.phase else { return None };
-            lineage
-        });
-        announced.max().max(self.activation().state)
-    }
-
-    /// Returns the sequence number of the newest state that no attempt has consumed.
-    pub(in crate::node) fn unused_state(&self) -> Option<StateSequence> {
-        self.detail().state.available().max(self.local().and_then(|local| local.state.missing()))
-    }
-
-    fn expected_state(&self) -> Option<StateSequence> {
-        self.released_state().max(self.unused_state())
-    }
-
-    /// Returns whether newer state was stored since the previous local attempt read it.
-    pub(in crate::node) fn has_newer_state(&self) -> bool {
-        self.local().is_some_and(|local| {
-            local.state.is_outdated()
-                || self.expected_state().is_some_and(|it| local.state.lacks(it))
-        })
+    /// Returns whether another attempt of the local instance must read the state record.
+    pub(in crate::node) fn must_read_again(&self) -> bool {
+        let replica = self.detail().state.replica();
+        replica.is_some_and(|it| it.lacks_value(self.life()))
+            || self.released_state().is_some_and(|it| replica.is_none_or(|known| known.lacks(it)))
     }
 }
 
 impl Node {
-    /// Returns whether a new instance must read the state record before it starts.
+    /// Returns whether the backend may have state that a new instance would inherit.
     pub(in crate::node) fn may_have_state(&self, child: &Child) -> bool {
-        let stored = &child.detail().state;
         // A store's feed may deliver the state only after its author's report has disappeared.
-        child.released_state().max(stored.available()).is_some()
-            || (stored.may_be_unannounced() && self.session.has_compare_and_set())
+        child.released_state().max(child.unused_state()).is_some()
+            || (child.detail().state.may_be_unannounced() && self.session.has_compare_and_set())
     }
 
-    /// Applies a state record from the change feed or from a backend response.
-    pub(in crate::node) fn merge_state(
+    /// Reads the state record for the local instance. The successor of a quorum child reads from a quorum.
+    pub(in crate::node) fn read_state(&mut self, id: &ChildId) {
+        let Some(child) = self.children.get(id) else { return };
+        let released = child.released_state();
+        let quorum = child.local().and_then(|it| self.state_quorum(&it.spec));
+        let read = self.outbox.next_read();
+        let Some(child) = self.children.get_mut(id) else { return };
+        child.detail_mut().state.announce(released);
+        if let Some(local) = child.local_mut() {
+            local.state.progress_mut().read = read;
+            self.outbox.get(state_key(id), Lookup::State { id: id.clone(), read, quorum });
+        }
+    }
+
+    /// Handles the response to a read, whose record has already been merged.
+    pub(in crate::node) fn on_state_read(
         &mut self,
         id: &ChildId,
-        record: &Record,
-    ) -> Result<(), RecordError> {
-        let value = record.value.as_ref().map(|bytes| StateRecord::unpack(bytes)).transpose()?;
-        let Some(child) = self.children.entry(id) else { return Ok(()) };
-        let is_checkpointing =
-            child.local().is_some_and(|it| it.state.has_checkpoint() && it.run.is_some());
-        let stored = &mut child.detail_mut().state;
-        if let Some(known) = stored.stamp().filter(|known| *known >= record.stamp) {
-            if known > record.stamp {
-                self.on_older_state(id, known, record.stamp);
-            } else if let Some(value) =
-                value.filter(|it| it.is_kept && child.activation().state.is_some())
-            {
-                // A woken child may be waiting for this record to be written back (R15).
-                self.read_late_state(id, value.lineage);
-            }
-            return Ok(());
-        }
-        let own =
-            stored.available().filter(|_| stored.is_written_by(self.boot) && !is_checkpointing);
-        stored.replace(record.stamp, value.as_ref());
-        self.protect_checkpoint(id, record.stamp, value.as_ref());
-        let Some(value) = value else { return Ok(()) };
-        if record.stamp.version.author != self.boot {
-            // An author that had seen this member's state would have used a higher number.
-            if value.absorb_by.is_none() && Some(value.lineage) <= own {
-                self.report_state_overwritten(id);
-            }
-            self.on_foreign_state(id, record.stamp.version, &value);
-        } else if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
-            local.state.acknowledge(value.lineage);
-        }
-        if value.is_inheritable() {
-            self.read_late_state(id, value.lineage);
-        }
-        if value.absorb_by == Some(self.boot) {
-            self.absorb(id, record.stamp, value);
-        }
-        Ok(())
-    }
-
-    /// Handles a record that is older than the known one, as after a store is restored from backup.
-    fn on_older_state(&mut self, id: &ChildId, known: Stamp, older: Stamp) {
-        if known.version == Version::of(known.version.hlc, known.version.author, None) {
-            // The store shows state that was already consumed: delete it again.
-            self.outbox.put_in_background(state_key(id), Record { stamp: known, value: None });
-        } else if self.session.diff.is_rolled_back()
-            && let Some(child) = self.children.get_mut(id)
-            && child.detail().state.available().is_none()
-        {
-            // The lost record was meant for a running instance and is not restored. A member that
-            // never saw it may give the next record a lower stamp, which must still be accepted.
-            child.detail_mut().state.roll_back(older);
-        }
-    }
-
-    /// Reads state that arrives while a start is being prepared.
-    fn read_late_state(&mut self, id: &ChildId, lineage: StateSequence) {
-        let local = self.children.get_mut(id).and_then(Child::local_mut);
-        if let Some(local) = local.filter(|local| local.state.lacks(lineage))
-            && let Phase::Preparing(needs) = &mut local.phase
-            && !needs.state
-        {
-            needs.state = true;
-            self.outbox.get(state_key(id), Lookup::State(id.clone()));
-        }
-    }
-
-    pub(in crate::node) fn on_state_read(&mut self, id: &ChildId, record: Option<Record>) {
+        read: u64,
+        found: Option<&Record>,
+    ) {
         let Some(child) = self.children.edit(id) else { return };
-        let expected = child.expected_state();
-        let stored = &mut child.detail_mut().state;
-        stored.observe_lineage(expected.unwrap_or_default());
-        // The state may have been consumed or replaced while the read was in flight.
-        let replaced =
-            record.as_ref().map(|it| it.stamp).filter(|it| stored.has_checkpoint_after(*it));
-        let record = record.filter(|it| !stored.is_obsolete(it.stamp));
-        let Some(local) = child.local_mut() else { return };
-        let is_stale = matches!(&local.phase, Phase::Preparing(needs) if needs.state)
-            && replaced.is_some_and(|it| local.state.reject_read(it.version));
-        if (local.state.take_read_overtaken() && record.is_none()) || is_stale {
-            return self.outbox.get(state_key(id), Lookup::State(id.clone()));
+        let (life, released) = (child.life(), child.released_state());
+        let local = child.local_mut();
+        let local = local.filter(|it| it.state.progress().is_some_and(|it| it.read == read));
+        let Some(Local { phase: Phase::Preparing(needs), .. }) = local else { return };
+        needs.state = false;
+        child.detail_mut().state.announce(released);
+        // An entry that arrived during the read has its value. If this one has none, the backend has lost it.
+        let replica = child.detail_mut().state.replica_if_any();
+        let Some(replica) = replica.filter(|it| it.lacks_value(life)) else { return };
+        replica.observe_absence();
+        match found {
+            Some(record) => self.merge_shared(&state_key(id), record.clone()),
+            None => self.repair_state(id),
         }
-        let found = record
-            .and_then(|it| Some((it.stamp.version, StateRecord::unpack(&it.value?).ok()?)))
-            .filter(|(_, it)| {
-                // A checkpoint stays valid even if a later handover was lost.
-                it.kind == local.spec.kind
-                    && it.is_inheritable()
-                    && (it.is_kept || Some(it.lineage) >= expected)
-            });
-        // A late response to an earlier read may bring newer state, but never removes state.
-        let is_newer = found.as_ref().is_some_and(|(_, it)| local.state.lacks(it.lineage));
-        if let Phase::Preparing(needs) = &mut local.phase
-            && (needs.state || is_newer)
-        {
-            needs.state = false;
-            local.state.load(found, expected);
+    }
+
+    /// Publishes that the local instance waits for an operator, because its checkpoint is missing.
+    pub(in crate::node) fn await_operator(&mut self, id: &ChildId) {
+        if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
+            local.state.progress_mut().awaits_operator = true;
+            self.publisher.report_changed(id);
         }
+    }
+
+    /// Returns the state that the run `run` inherits, and reports a loss if newer state was not found.
+    pub(in crate::node) fn inherit(&mut self, id: &ChildId, run: RunId) -> Option<Bytes> {
+        let now = self.hlc.last().max(self.now.wall.as_millis());
+        let child = self.children.get_mut(id)?;
+        child.detail_mut().state.holder_known();
+        // A retry on an isolated member must not outrank that member's successor.
+        let state = &mut child.local_mut()?.state;
+        state.launched = if state.launched == 0 { now } else { state.launched };
+        let local = child.local()?;
+        let replica = child.detail().state.replica();
+        if replica.is_none() && local.state.progress().is_none() {
+            return None;
+        }
+        let (inheritance, head) = (child.inheritance(local), child.state_head());
+        let known = local.state.progress().filter(|it| {
+            local.attempt > 1 && !it.is_outdated && head.is_none_or(|head| it.writer.knows(head))
+        });
+        // The previous attempt's last checkpoint may still be on its way to the backend.
+        let pending = local.state.unacknowledged().filter(|_| known.is_some()).cloned();
+        let writer = known.is_none().then(|| replica.map(|it| Writer::new(it, child.life())));
+        let content = head.map(|it| it.content);
+        let is_behind = inheritance.is_behind && pending.is_none();
+        let progress = child.local_mut()?.state.progress_mut();
+        if let Some(writer) = writer {
+            (progress.writer, progress.write, progress.queued) =
+                (writer.unwrap_or_default(), None, None);
+        }
+        progress.checkpoint =
+            inheritance.state.clone().filter(|_| content == Some(Content::Checkpoint));
+        progress.must_consume = is_behind || content == Some(Content::Handover);
+        (progress.is_outdated, progress.usage, progress.quorum_deadline) = (false, None, None);
+        let was_behind = std::mem::replace(&mut progress.is_behind, is_behind);
+        if std::mem::take(&mut progress.awaits_operator) {
+            self.publisher.report_changed(id);
+        }
+        if is_behind {
+            self.emit(Output::StateLost { child: id.clone(), run });
+        }
+        if is_behind && !was_behind {
+            self.report_state_missing(id, inheritance.state.is_some());
+        }
+        pending.or(inheritance.state)
+    }
+
+    /// Reports a loss if the local instance is about to be removed after it has read the state record in vain. The next
+    /// owner may not hear of the announcement.
+    pub(in crate::node) fn report_unused_announcement(&mut self, id: &ChildId) {
+        let Some(child) = self.children.get(id) else { return };
+        let Some(local) = child.local().filter(|it| it.attempt == 0 && it.state.has_read()) else {
+            return;
+        };
+        let inheritance = child.inheritance(local);
+        let is_durable = inheritance.is_lost || child.activation().state.is_some();
+        let is_reading = matches!(local.phase, Phase::Preparing(needs) if needs.state);
+        if inheritance.is_behind && !is_durable && !is_reading {
+            self.report_state_missing(id, inheritance.state.is_some());
+        }
+    }
+
+    fn report_state_missing(&mut self, id: &ChildId, has_older: bool) {
+        let reason = if has_older {
+            "the latest state was not found in the backend; the child continues from an older checkpoint"
+        } else {
+            "the handed-over state or checkpoint was not found in the backend"
+        };
+        self.report_state_lost(id, reason);
     }
 
     pub(in crate::node) fn on_state_usage(&mut self, id: &ChildId, run: RunId, usage: StateUsage) {
         let local = self.children.get_mut(id).and_then(Child::local_mut);
         let Some(local) = local.filter(|local| local.run == Some(run)) else { return };
-        local.state.record_usage(usage);
-        if usage == StateUsage::Decoded && matches!(local.phase, Phase::Running { .. }) {
-            self.consume_state(id);
+        match usage {
+            StateUsage::Merges => local.state.progress_mut().merges = true,
+            StateUsage::Merged | StateUsage::MergeFailed | StateUsage::DoesNotMerge => {
+                self.on_fork_usage(id, usage);
+            }
+            StateUsage::Unread
+            | StateUsage::Decoded
+            | StateUsage::Unsaved
+            | StateUsage::Stateless
+            | StateUsage::Undecodable => {
+                local.state.progress_mut().usage = Some(usage);
+                if usage == StateUsage::Decoded && matches!(local.phase, Phase::Running { .. }) {
+                    self.consume_state(id);
+                }
+            }
         }
     }
 
-    /// Deletes handed-over state that the run has taken over, so that it is not inherited twice.
+    /// Replaces a handover that the run has taken over with an empty entry, so that it is not inherited twice.
     pub(in crate::node) fn consume_state(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         let Some(local) = child.local_mut() else { return };
         if local.state.usage() == Some(StateUsage::Unread) {
             return;
         }
-        local.state.consume();
-        if local.state.is_volatile()
+        local.state.has_consumed = true;
+        let is_volatile = local.state.is_volatile();
+        let Some(progress) = local.state.progress_if_any() else { return };
+        if !std::mem::take(&mut progress.must_consume) {
+            return;
+        }
+        child.detail_mut().state.replica_mut().waive();
+        let writer = child.local().and_then(|it| it.state.progress()).map(|it| &it.writer);
+        let is_replaced = child.state_head().zip(writer).is_some_and(|(head, it)| !it.knows(head));
+        if is_volatile
+            && !is_replaced
             && !is_mutated("used state is kept")
-            && child.detail_mut().state.consume()
+            && let Some(entry) =
+                self.append(id, &Write::new(Bytes::new(), Step::Final(Content::Empty)), None)
         {
-            let put = Put {
-                key: state_key(id),
-                record: self.instance_record(id, None),
-                expect: Expect::Newer,
-            };
-            self.outbox.put(put, Purpose::Used(id.clone()));
+            self.observe_own(id, entry, false);
         }
     }
+}
 
-    /// Records that the backend refused to delete consumed state. The outbox retries the delete.
-    pub(in crate::node) fn on_state_delete_refused(&mut self, id: &ChildId) {
-        if let Some(child) = self.children.get_mut(id) {
-            child.detail_mut().state.refuse_delete();
-        }
-    }
-
-    pub(in crate::node) fn report_state_missing(&mut self, id: &ChildId) {
-        self.report_state_lost(id, "the handed-over state was not found in the backend");
+impl Inspect<'_> {
+    /// Returns the write that lets the local instance of a child start empty, if it waits for a missing checkpoint.
+    /// This is for drivers without a supervisor, which has `choose_state` instead.
+    #[doc(hidden)]
+    pub fn start_empty(&self, id: &ChildId) -> Option<Put> {
+        let child = self.node().children.get(id)?;
+        let local = child
+            .local()
+            .filter(|it| it.state.awaits_operator() && child.inheritance(it).is_behind)?;
+        let stored = child.detail().state.stamp();
+        let author = (self.node().boot, child.unused_state().unwrap_or_default().get());
+        let record = decide(
+            None,
+            (stored, child.state_head()),
+            (local.spec.kind.clone(), child.life()),
+            author,
+        )?;
+        Some(Put {
+            key: state_key(id),
+            record,
+            expect: stored.map_or(Expect::Absent, Expect::Exactly),
+        })
     }
 }

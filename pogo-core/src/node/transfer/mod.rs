@@ -1,21 +1,28 @@
 //! State transfer: how a child's application state passes from one instance to the next (R9).
 //!
-//! All state goes through one shared record per child, `state/<id>`. The state machine has two
-//! halves with different lifetimes. [`StoredState`] tracks the record, on every member.
-//! [`InstanceState`] tracks what the local instance has read or written, and ends with it.
+//! All state goes through one shared record per child, `state/<id>`. The pure module `history` decides which state wins.
+//! These modules connect it to the backend and to the runs:
 //!
-//! The other modules connect them to the backend: `import` reads state before a start,
-//! `checkpoint` writes it during a run, `export` writes it after a stop, and `merge_from_duplicate`
-//! delivers it to an instance that is already running. `fencing` decides which instance may write.
-//! `idle` leaves the state in the backend until the child is called again.
+//! | Module | Responsibility |
+//! |---|---|
+//! | `stored_state`, `instance_state` | What every member knows about the record, and what only the local instance knows |
+//! | `merge` | Applies received records, stops outdated instances and repairs the backend |
+//! | `import` | Reads the state before a start |
+//! | `checkpoint`, `export` | Write it during a run and after a stop, both through `write` |
+//! | `forks` | Retains losing state, and delivers it to an instance that merges it |
+//! | `idle` | Leaves the state in the backend until the child is called again |
 
 mod checkpoint;
 mod export;
-mod fencing;
+mod forks;
 mod idle;
 mod import;
 mod instance_state;
-mod merge_from_duplicate;
+mod merge;
 mod stored_state;
+mod write;
 
-pub(super) use self::{instance_state::InstanceState, stored_state::StoredState};
+pub(super) use self::{
+    forks::Forks, import::STATE_IS_MISSING, instance_state::InstanceState,
+    stored_state::StoredState,
+};

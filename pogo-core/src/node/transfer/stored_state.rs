@@ -1,88 +1,50 @@
-//! This member's view of a child's state record.
-//!
-//! | Event | Available for the next start | Usage of the record |
-//! |---|---|---|
-//! | `replace`: a newer record arrives | its state, if a start may inherit it | `Unused` |
-//! | `announce`: state is known to be written | the higher sequence number | |
-//! | `consume`: the local instance took a handover (not a checkpoint) | nothing | `Consumed`, if state was available |
-//! | `refuse_delete`: the backend rejects the tombstone | | `Consumed` becomes `DeleteRefused` |
-//! | `roll_back`: the store shows an older record | | `Unused` becomes `Consumed` |
-//! | `discard`: the child ended | nothing | |
-//! | `forget`: the record was garbage-collected | nothing | `DeleteRefused` becomes `Consumed` |
-//!
-//! An empty cell means no change. The highest sequence number seen never decreases.
+//! What every member knows about a child's state record.
 
 use crate::{
-    id::{BootId, StateSequence},
-    node::wire::StateRecord,
-    record::{Record, Stamp, Version},
+    id::StateSequence,
+    node::{
+        cluster::Child,
+        history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
+        runs::Local,
+        wire::ReportPhase,
+    },
+    record::Stamp,
 };
 
-/// Metadata of the record `state/<id>`. Only the member that starts the child needs the value.
+/// This member's knowledge of the record `state/<id>`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct StoredState {
-    stamp: Option<Box<Stamp>>,
-    usage: Usage,
-    /// Sequence number of the state that the next start should inherit.
-    available: Option<StateSequence>,
-    /// The highest sequence number seen or issued.
-    highest: StateSequence,
-    /// Whether the record is a checkpoint, which is never consumed.
-    is_checkpoint: bool,
+    /// Allocated on first use, because most children are stateless.
+    replica: Option<Box<Replica>>,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
-    /// The record's value, if it is a checkpoint or a paused child's state that this member may have to
-    /// write again, and the clock value at which its child was created.
-    own_checkpoint: Option<Box<(StateRecord, u64)>>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Usage {
-    Unused,
-    /// An instance has taken the state, so it must not be inherited again.
-    Consumed,
-    /// The state is consumed, but the backend refused to delete it.
-    DeleteRefused,
+    /// Whether the backend has refused the latest repair of the record.
+    pub(super) is_repair_refused: bool,
 }
 
 impl StoredState {
-    pub(in crate::node) const NONE: Self = Self {
-        stamp: None,
-        usage: Usage::Unused,
-        available: None,
-        highest: StateSequence::new(0),
-        is_checkpoint: false,
-        may_be_unannounced: false,
-        own_checkpoint: None,
-    };
+    pub(in crate::node) const NONE: Self =
+        Self { replica: None, may_be_unannounced: false, is_repair_refused: false };
 
-    /// Returns the sequence number of the state that the next start should inherit.
-    pub(in crate::node) const fn available(&self) -> Option<StateSequence> {
-        self.available
+    pub(in crate::node) fn replica(&self) -> Option<&Replica> {
+        self.replica.as_deref()
+    }
+
+    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+        self.replica.get_or_insert_default()
+    }
+
+    pub(super) fn replica_if_any(&mut self) -> Option<&mut Replica> {
+        self.replica.as_deref_mut()
     }
 
     pub(in crate::node) fn stamp(&self) -> Option<Stamp> {
-        self.stamp.as_deref().copied()
+        self.replica()?.stamp()
     }
 
-    pub(in crate::node) fn is_written_by(&self, author: BootId) -> bool {
-        self.stamp().is_some_and(|stamp| stamp.version.author == author)
-    }
-
-    /// Returns whether a checkpoint has replaced the record with this stamp.
-    pub(super) fn has_checkpoint_after(&self, stamp: Stamp) -> bool {
-        self.is_checkpoint && self.stamp() > Some(stamp)
-    }
-
-    /// Returns whether the record with this stamp has been consumed or replaced.
-    pub(super) fn is_obsolete(&self, stamp: Stamp) -> bool {
-        self.stamp() > Some(stamp) || (self.stamp() == Some(stamp) && self.usage != Usage::Unused)
-    }
-
-    /// Returns an unwritten sequence number if consumed state could not be deleted. A release
-    /// announces that number, so that the successor rejects the consumed state as too old.
-    pub(super) fn above_consumed(&self) -> Option<StateSequence> {
-        (self.usage == Usage::DeleteRefused).then(|| self.highest.next())
+    /// Returns whether the backend may have state of any life for the child.
+    pub(in crate::node) fn has_state(&self) -> bool {
+        self.replica().is_some_and(Replica::has_state)
     }
 
     pub(super) const fn may_be_unannounced(&self) -> bool {
@@ -99,140 +61,83 @@ impl StoredState {
         self.may_be_unannounced = false;
     }
 
+    /// Records that a holder has crashed, perhaps with a checkpoint that only its own disk has.
+    pub(in crate::node) fn holder_crashed(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.note_failover();
+        }
+    }
+
     /// Records that state was written, even if the change feed has not delivered it yet.
-    pub(in crate::node) fn announce(&mut self, lineage: Option<StateSequence>) {
-        self.available = self.available.max(lineage);
-    }
-
-    pub(super) fn observe_lineage(&mut self, lineage: StateSequence) {
-        self.highest = self.highest.max(lineage);
-    }
-
-    /// Issues the sequence number for a new write.
-    pub(super) fn next_lineage(&mut self) -> StateSequence {
-        self.highest = self.highest.next();
-        self.highest
-    }
-
-    /// Applies a newer record. `None` is a tombstone.
-    pub(super) fn replace(&mut self, stamp: Stamp, value: Option<&StateRecord>) {
-        self.stamp = Some(Box::new(stamp));
-        self.usage = Usage::Unused;
-        self.is_checkpoint = value.is_some_and(|it| it.is_kept);
-        self.available = value.filter(|it| it.is_inheritable()).map(|it| it.lineage);
-        self.observe_lineage(value.map(|it| it.lineage).unwrap_or_default());
-    }
-
-    /// Replaces the copy of this member's own checkpoint. Returns the previous copy if it also
-    /// belongs to the child that was created at the clock value `created`.
-    pub(super) fn replace_own_checkpoint(
-        &mut self,
-        created: u64,
-        value: Option<&StateRecord>,
-    ) -> Option<StateRecord> {
-        let copy = value.map(|it| Box::new((it.clone(), created)));
-        let (previous, of_child) = *std::mem::replace(&mut self.own_checkpoint, copy)?;
-        (of_child == created).then_some(previous)
-    }
-
-    /// Returns the current record, if this member has a copy of it for the child created at `created`.
-    pub(super) fn copy(&self, created: u64) -> Option<Record> {
-        let (value, _) = self.own_checkpoint.as_deref().filter(|(_, it)| *it == created)?;
-        let (stamp, bytes) = (self.stamp()?, value.pack().ok()?);
-        let is_current =
-            stamp.version == Version::of(stamp.version.hlc, stamp.version.author, Some(&bytes));
-        (is_current && self.usage == Usage::Unused).then_some(Record { stamp, value: Some(bytes) })
-    }
-
-    /// Accepts an older stamp from a restored store, without making its state available.
-    pub(super) fn roll_back(&mut self, stamp: Stamp) {
-        self.stamp = Some(Box::new(stamp));
-        self.usage = self.usage.max(Usage::Consumed);
-    }
-
-    /// Marks the available state as consumed. Returns whether there is a record to delete.
-    pub(super) fn consume(&mut self) -> bool {
-        let was_available = !self.is_checkpoint && self.available.take().is_some();
-        if was_available {
-            self.usage = self.usage.max(Usage::Consumed);
-        }
-        was_available
-    }
-
-    pub(super) fn refuse_delete(&mut self) {
-        if self.usage == Usage::Consumed {
-            self.usage = Usage::DeleteRefused;
+    pub(in crate::node) fn announce(&mut self, sequence: Option<StateSequence>) {
+        if let Some(sequence) = sequence {
+            self.replica_mut().announce(sequence);
         }
     }
 
-    /// Discards the state of a child that ended. Returns whether there is a record to delete.
-    pub(in crate::node) fn discard(&mut self) -> bool {
-        self.own_checkpoint = None;
-        self.may_be_unannounced = false;
-        self.available.take().is_some()
-    }
-
-    /// Forgets a record that the backend no longer has.
+    /// Forgets a record that the backend has garbage-collected.
     pub(in crate::node) fn forget(&mut self) {
-        self.stamp = None;
-        self.own_checkpoint = None;
-        self.is_checkpoint = false;
-        self.available = None;
-        self.usage = self.usage.min(Usage::Consumed);
+        (self.replica, self.is_repair_refused) = (None, false);
     }
 }
 
-#[cfg(test)]
-pub(super) mod tests {
-    use super::{Usage::*, *};
-    use crate::{
-        id::Kind,
-        record::{Stage, Version},
-    };
-
-    pub(in crate::node) fn stamp(hlc: u64) -> Stamp {
-        Stamp { version: Version::of(hlc, BootId::from_random(1), None), stage: Stage::Live }
+impl Child {
+    /// Returns the child's current life. A list that prunes a child does not end its life (R34).
+    pub(in crate::node) fn life(&self) -> Life {
+        let Some(desired) = self.desired().filter(|it| !it.is_pruned()) else {
+            return Life::default();
+        };
+        let at = SpecPosition::of(desired.version);
+        Life { after: if desired.spec().is_some() { desired.previous_end() } else { Some(at) }, at }
     }
 
-    pub(in crate::node) fn record(lineage: u64, is_kept: bool) -> StateRecord {
-        let (kind, state) = (Kind::new("k").unwrap(), lineage.to_string().into());
-        StateRecord { kind, lineage: StateSequence::new(lineage), absorb_by: None, state, is_kept }
+    /// Returns whether the child was stopped or has finished since `local` was created, even if it was started again.
+    pub(in crate::node) fn has_outlived(&self, local: &Local) -> bool {
+        self.desired().is_none() || self.life().has_outlived(SpecPosition::of(local.version))
     }
 
-    #[test]
-    fn transitions_match_the_table() {
-        let steps: [(fn(&mut StoredState), _, _); 10] = [
-            (|it| it.replace(stamp(1), Some(&record(3, false))), Some(3), Unused),
-            (|it| it.announce(Some(StateSequence::new(2))), Some(3), Unused),
-            (StoredState::refuse_delete, Some(3), Unused),
-            (|it| assert!(it.consume()), None, Consumed),
-            (StoredState::refuse_delete, None, DeleteRefused),
-            (StoredState::forget, None, Consumed),
-            (|it| it.replace(stamp(2), None), None, Unused),
-            (|it| it.announce(Some(StateSequence::new(4))), Some(4), Unused),
-            (|it| assert!(it.discard()), None, Unused),
-            (|it| it.roll_back(stamp(1)), None, Consumed),
-        ];
-        let mut stored = StoredState::NONE;
-        for (step, (event, available, usage)) in steps.into_iter().enumerate() {
-            event(&mut stored);
-            assert_eq!(
-                (stored.available, stored.usage),
-                (available.map(StateSequence::new), usage),
-                "{step}"
-            );
-        }
-        assert_eq!(stored.next_lineage(), StateSequence::new(4));
+    /// Returns the life in which `local` writes.
+    pub(super) fn life_of(&self, local: &Local) -> Life {
+        Life { at: SpecPosition::of(local.version), ..self.life() }
     }
 
-    #[test]
-    fn consumed_state_is_not_inherited_again_even_if_it_cannot_be_deleted() {
-        let mut stored = StoredState::NONE;
-        stored.replace(stamp(2), Some(&record(3, false)));
-        assert!(stored.is_obsolete(stamp(1)) && !stored.is_obsolete(stamp(2)));
-        stored.consume();
-        assert!(stored.is_obsolete(stamp(2)) && stored.above_consumed().is_none());
-        stored.refuse_delete();
-        assert_eq!(stored.above_consumed(), Some(StateSequence::new(4)));
+    pub(super) fn observer(&self) -> Observer {
+        let keeps_value = self.local().is_some_and(Local::is_instance);
+        Observer { life: self.life(), is_live: self.wanted().is_some(), keeps_value }
+    }
+
+    /// Returns the newest known entry of the child's current life.
+    pub(in crate::node) fn state_head(&self) -> Option<&Entry> {
+        self.detail().state.replica()?.head(self.life())
+    }
+
+    /// Returns what the next attempt of `local` would inherit from the backend.
+    pub(in crate::node) fn inheritance(&self, local: &Local) -> Inheritance {
+        let replica = self.detail().state.replica();
+        replica.map(|it| it.inheritance(self.life(), &local.spec.kind)).unwrap_or_default()
+    }
+
+    /// Returns the highest sequence number that a release announces. Releases to other members
+    /// count too: their receiver may be gone, and reports can arrive before the state record.
+    /// The spec record of a child that has been idle counts as a release (R32).
+    pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
+        let announced = self.releases().filter_map(|report| {
+            let ReportPhase::Released { lineage, .. } = report.phase else { return None };
+            lineage.filter(|_| !self.life().has_outlived(SpecPosition::of(report.version)))
+        });
+        announced.max().max(self.activation().state)
+    }
+
+    /// Returns the sequence number of the newest state that no attempt has consumed.
+    pub(in crate::node) fn unused_state(&self) -> Option<StateSequence> {
+        self.detail().state.replica()?.available(self.life())
+    }
+
+    /// Returns the sequence number of the entry that marks a handover as consumed, if the backend refuses to store it.
+    /// A release announces that number, so that the successor rejects the handover as too old.
+    pub(super) fn unstored_consumption(&self) -> Option<StateSequence> {
+        let stored = &self.detail().state;
+        let head = self.state_head().filter(|it| stored.is_repair_refused && !it.has_state())?;
+        (stored.stamp()?.version != head.version).then(|| head.history.sequence())
     }
 }

@@ -10,6 +10,7 @@ mod failures_record;
 mod metadata_record;
 mod offer;
 mod spec_record;
+mod state_record;
 
 use std::collections::BTreeSet;
 
@@ -23,8 +24,10 @@ pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
+pub(super) use self::state_record::StateRecord;
+use super::history::Branch;
 use crate::{
-    id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, SetName, StateSequence},
+    id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},
     record::{Key, Version},
     spec::Finding,
 };
@@ -59,6 +62,8 @@ pub(super) enum SharedKey {
     Spec(ChildId),
     /// `state/<id>`: a child's handed-over state or checkpoint.
     State(ChildId),
+    /// `fork/<branch>/<id>`: state of a child that lost to other state (R9).
+    Fork(ChildId, Branch),
     /// `strikes/<id>`: members that crashed while starting the child (R11).
     Crashes(ChildId),
     /// `member/<name>`: cordon, drain and forget requests for a member.
@@ -75,6 +80,10 @@ impl SharedKey {
         Ok(match family {
             "spec" => Self::Spec(rest.parse()?),
             "state" => Self::State(rest.parse()?),
+            "fork" => {
+                let (branch, id) = rest.split_once('/').ok_or(RecordError::Key)?;
+                Self::Fork(id.parse()?, Branch::parse(branch).ok_or(RecordError::Key)?)
+            }
             "strikes" => Self::Crashes(rest.parse()?),
             _ if key.as_str() == EPOCH_KEY => Self::Epoch,
             "set" => Self::Set(rest.parse()?),
@@ -90,6 +99,20 @@ pub(crate) fn spec_key(id: &ChildId) -> Key {
 
 pub(super) fn state_key(id: &ChildId) -> Key {
     Key::joined("state/", id.as_str())
+}
+
+/// Returns whether `key` is that of a child's state record.
+pub fn is_state_key(key: &Key) -> bool {
+    key.as_str().starts_with("state/")
+}
+
+pub(super) fn fork_key(id: &ChildId, branch: Branch) -> Key {
+    Key::joined(&format!("fork/{branch}/"), id.as_str())
+}
+
+/// Returns the key of the claim that protects the record `key`, if that is a child's state.
+pub(crate) fn claim_of_state(key: &Key) -> Option<Key> {
+    key.as_str().strip_prefix("state/").map(Key::new)
 }
 
 pub(super) fn crashes_key(id: &ChildId) -> Key {
@@ -158,39 +181,6 @@ impl OwnedKey {
             Self::View => Key::new("v"),
             Self::Want(id) => Key::joined("w/", id.as_str()),
         }
-    }
-}
-
-/// The value of `state/<id>`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StateRecord {
-    /// The kind that wrote the state. A child of another kind does not inherit it.
-    pub(super) kind: Kind,
-    pub(super) lineage: StateSequence,
-    /// The member whose running instance should receive the state (R8).
-    pub(super) absorb_by: Option<BootId>,
-    pub(super) state: Bytes,
-    /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
-    /// an optional trailing byte, which early 0.1.0 ignores.
-    #[serde(skip)]
-    pub(super) is_kept: bool,
-}
-
-impl StateRecord {
-    /// Returns whether a new instance may inherit this state. A checkpoint addressed to a running
-    /// instance qualifies too, because it has replaced the only other copy.
-    pub(super) const fn is_inheritable(&self) -> bool {
-        self.absorb_by.is_none() || self.is_kept
-    }
-
-    pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
-        let record = to_packed(self)?;
-        Ok(if self.is_kept { [&record[..], &[1]].concat().into() } else { record })
-    }
-
-    pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
-        let (record, rest) = take_packed::<Self>(bytes)?;
-        Ok(Self { is_kept: rest.first() == Some(&1), ..record })
     }
 }
 
@@ -398,7 +388,7 @@ pub(super) fn from_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Record
 }
 
 /// Decodes a postcard record and also returns its trailing bytes.
-fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), RecordError> {
+fn take_packed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), RecordError> {
     match bytes.split_first() {
         Some((&PACKED_VERSION, rest)) => {
             postcard::take_from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))
@@ -492,29 +482,6 @@ mod tests {
         assert_eq!(released, (Some(Finding::new(&1).unwrap()), None));
         assert_eq!(Report::unpack(&short), Ok(healthy));
         assert_eq!(Report::unpack(&long), Ok(unhealthy));
-    }
-
-    #[test]
-    fn members_of_617b2b3_read_state_that_is_kept_and_are_read() {
-        /// The state record format of early 0.1.0.
-        #[derive(Debug, PartialEq, Serialize, Deserialize)]
-        struct Former {
-            kind: Kind,
-            lineage: StateSequence,
-            absorb_by: Option<BootId>,
-            state: Bytes,
-        }
-        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
-        let state = Bytes::from_static(b"41");
-        let record = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
-        let bytes = record.pack().unwrap();
-        assert_eq!(StateRecord::unpack(&bytes), Ok(record.clone()));
-        let former: Former = postcard::from_bytes(&bytes[1..]).unwrap();
-        assert_eq!((former.lineage, &former.state), (lineage, &record.state));
-        let handed_over = StateRecord { is_kept: false, ..record };
-        let bytes = to_packed(&former).unwrap();
-        assert_eq!(handed_over.pack().unwrap(), bytes);
-        assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));
     }
 
     pub(super) fn nested(depth: usize) -> serde_json::Value {

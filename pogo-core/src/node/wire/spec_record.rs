@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Activation, Declaration, RecordError, from_json, to_json};
 use crate::{
     id::{Generation, MemberName},
+    node::history::SpecPosition,
     placement::rules::SoftRules,
     record::Version,
     spec::{ChildSpec, may_be_misread},
@@ -78,6 +79,9 @@ pub(in crate::node) struct SpecRecord {
     /// The member and the error of the run that ended the child (R4). Earlier releases ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) failure: Option<Arc<(MemberName, String)>>,
+    /// The stop or completion that ended the child's previous life (R9). Releases before 0.3.0 ignore this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) previous_end: Option<SpecPosition>,
     /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -94,6 +98,7 @@ impl SpecRecord {
             activation: Activation::NONE,
             declaration: None,
             failure: None,
+            previous_end: None,
             spec,
         }
     }
@@ -108,12 +113,21 @@ impl SpecRecord {
             activation,
             ref declaration,
             ref failure,
+            previous_end,
             spec: _,
         } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
             && activation.is_none()
             && declaration.is_none()
             && failure.is_none()
+            && previous_end.is_none()
+    }
+
+    /// Returns the stop or completion that ended the child's previous life, if the record names one (R9).
+    pub(in crate::node) fn last_end(&self) -> Option<SpecPosition> {
+        // An older release records only the version that it replaced.
+        self.previous_end
+            .or_else(|| self.over.filter(|it| it.is_of_tombstone()).map(SpecPosition::of))
     }
 
     /// Returns whether encoding and decoding yields an equal record.
@@ -136,6 +150,7 @@ impl SpecRecord {
             activation,
             ref declaration,
             ref failure,
+            previous_end,
             ref spec,
         } = *self;
         let mut spec = Cow::Borrowed(&**spec);
@@ -150,6 +165,7 @@ impl SpecRecord {
                 activation,
                 declaration: declaration.clone(),
                 failure: failure.clone(),
+                previous_end,
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -204,6 +220,8 @@ struct Short<S> {
     declaration: Option<Arc<Declaration>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<Arc<(MemberName, String)>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_end: Option<SpecPosition>,
     spec: S,
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -220,6 +238,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             activation,
             declaration,
             failure,
+            previous_end,
             mut spec,
             balancing,
         } = value;
@@ -232,6 +251,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             activation,
             declaration,
             failure,
+            previous_end,
             spec: spec.into(),
         }
     }
@@ -304,6 +324,7 @@ mod tests {
                 prior_grace: over.map(|_| Duration::from_secs(25)),
                 declaration: over.map(|_| Arc::default()),
                 failure: over.map(|_| Arc::new(("a".parse().unwrap(), "oops".to_owned()))),
+                previous_end: over.map(SpecPosition::of),
                 activation: Activation {
                     state: over.map(|_| crate::id::StateSequence::new(3)),
                     ..Activation::NONE
@@ -383,6 +404,7 @@ mod tests {
                 activation: Activation::NONE,
                 declaration: None,
                 failure: None,
+                previous_end: None,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

@@ -44,6 +44,8 @@ struct Queue {
     bytes: usize,
     last: u64,
     is_closed: bool,
+    /// Whether the run reads with `next_request`.
+    closes_at_stop: bool,
     /// Set once the run has been asked to stop.
     stopping: Option<Box<BacklogBudget>>,
 }
@@ -180,6 +182,7 @@ impl Mailbox {
             let arrived = self.arrived.notified();
             let is_stopping = {
                 let queue = &mut *self.lock();
+                queue.closes_at_stop = true;
                 if let Some(budget) = &mut queue.stopping {
                     queue.is_closed = true;
                     if !budget.allows_read(Instant::now()) {
@@ -201,9 +204,13 @@ impl Mailbox {
         }
     }
 
-    /// Records that the run must stop within `grace`.
-    pub(in crate::runtime) fn begin_stop(&self, grace: Duration) {
-        self.lock().stopping.get_or_insert_default().limit(Instant::now(), grace);
+    /// Records that the run must stop within `grace`. A terminated run accepts no more requests, because its state is
+    /// being deleted. Neither does a run that only finishes its backlog, which may be terminated meanwhile.
+    pub(in crate::runtime) fn begin_stop(&self, grace: Duration, is_terminated: bool) {
+        let mut queue = self.lock();
+        queue.stopping.get_or_insert_default().limit(Instant::now(), grace);
+        queue.is_closed |= is_terminated || queue.closes_at_stop;
+        drop(queue);
         self.arrived.notify_waiters();
     }
 

@@ -3,11 +3,15 @@
 mod direct_requests;
 mod restore;
 mod save;
+mod state;
 
 use std::time::Duration;
 
 pub(super) use self::direct_requests::DirectRequests;
-pub use self::restore::{RestoreOptions, RestoreReport};
+pub use self::{
+    restore::{RestoreOptions, RestoreReport},
+    state::ChildStateError,
+};
 use super::{Stopped, Supervisor, SystemClock, driver::Command};
 use crate::{
     id::ChildId,

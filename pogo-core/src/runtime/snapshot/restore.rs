@@ -11,9 +11,10 @@ use crate::{
         sets::plan::set_key,
         snapshot::{ClusterSnapshot, RestorePlan, SavedChild, cordon_key, epoch_write},
     },
-    runtime::Supervisor,
+    runtime::{Supervisor, SystemClock},
     spec::ChildSpec,
     store::LARGEST_EPOCH,
+    time::Clock,
 };
 
 /// How often a child is planned again if its records change between the read and the write.
@@ -56,7 +57,8 @@ impl RestoreReport {
 impl<B> Supervisor<B> {
     /// Merges a [saved](Self::save_snapshot) snapshot into this scope.
     ///
-    /// The restore is idempotent, and leaves running children and newer records alone. It calls
+    /// The restore is idempotent, and leaves newer specs and state alone. If a child has lost its checkpoint, or its
+    /// history has forked and is shorter than the saved one, it continues from the saved state. The restore calls
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
     /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
@@ -195,17 +197,22 @@ impl<B> Supervisor<B> {
         let stored = self.retrying(|| self.get_children(&ids)).await?;
         let held: Vec<_> =
             self.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
-        let (mut states, mut writes) = (Vec::new(), Vec::new());
+        let now = SystemClock::start_now().now().wall;
+        let (mut forks, mut states, mut writes) = (Vec::new(), Vec::new(), Vec::new());
         for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
-            match child.plan(&stored, is_held, options.revive) {
-                RestorePlan::Unchanged => report.unchanged += 1,
-                RestorePlan::Skip => report.skipped.push(child.id.clone()),
-                RestorePlan::Write { state, spec } => {
-                    states.extend(state.map(|it| *it));
-                    writes.push((child, spec.map(|it| *it)));
-                }
+            let RestorePlan { fork, state, spec, is_skipped } =
+                child.plan(&stored, is_held, options.revive, now);
+            forks.extend(fork);
+            if state.is_some() || spec.is_some() {
+                states.extend(state);
+                writes.push((child, spec));
+            } else if is_skipped {
+                report.skipped.push(child.id.clone());
+            } else {
+                report.unchanged += 1;
             }
         }
+        self.retrying(|| self.put_records(&forks)).await?;
         // A child starts as soon as its spec is written, so its state must be stored first.
         let mut stale = self.retrying(|| self.put_records(&states)).await?;
         let specs: Vec<_> = writes

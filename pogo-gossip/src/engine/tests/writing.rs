@@ -81,6 +81,27 @@ fn one_silent_peer_of_several_holds_a_write_up_for_a_tenth_of_a_second() {
 }
 
 #[test]
+fn quorum_write_and_read_need_that_many_members_even_after_the_others_have_failed() {
+    let size = std::num::NonZeroU32::new(3).unwrap();
+    let write = |hlc| {
+        let MembershipRequest::Put(puts) = put("state/a", record(hlc, "v")) else { unreachable!() };
+        MembershipRequest::PutToQuorum(puts, size)
+    };
+    let read = || MembershipRequest::GetFromQuorum(vec![Key::new("state/a")], size);
+    let mut net = Net::formed(5);
+    net.cut(&[0, 1], &[2, 3, 4]);
+    for hlc in [1, 2] {
+        let (_, answer) = net.ask(0, write(hlc));
+        assert!(matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. })), "{answer:?}");
+    }
+    assert!(matches!(net.ask(0, read()).1, Answer::Failed(MembershipError::Unavailable { .. })));
+    assert!(is_applied(&net.ask(2, write(3)).1));
+    assert!(
+        matches!(net.ask(3, read()).1, Answer::Got(records) if records == [Some(record(3, "v"))])
+    );
+}
+
+#[test]
 fn start_marker_waits_up_to_a_detection_window_for_a_silent_peer() {
     for (is_back, least, most) in [(true, 300, 400), (false, 400, 1_000)] {
         let mut net = Net::formed(3);

@@ -1,0 +1,206 @@
+//! The stored form of an entry, and its stamp.
+//!
+//! An entry is a state record of 0.2.0 with its content and history appended, so older releases can still read it. Its
+//! stamp has these parts:
+//!
+//! | Field | Value |
+//! |---|---|
+//! | `hlc` | The number of checkpoints, plus an offset that descendants inherit |
+//! | `author` | The term (40 bits), the sequence number (48 bits) and the branch (32 bits) |
+//!
+//! The offset starts just above the stop that ended the previous life. It grows only if an entry must replace a stored
+//! record whose stamp is higher. The tombstone that deletes a life has the end of that life in its `author`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Branch, History, Life, SpecPosition,
+    order::{Origin, Position},
+};
+use crate::{
+    id::{BootId, Kind},
+    node::wire::{RecordError, StateRecord},
+    record::{Record, Stage, Stamp, Version},
+};
+
+/// The upper 32 bits of a deletion's author. They exceed those of every entry, and are below the tag of an update.
+const DELETION_TAG: u128 = 0xFFFF_FFFE;
+const TIME_MASK: u64 = (1 << 48) - 1;
+/// The recipient of an entry without state. No process has this id, so older releases neither inherit nor merge it.
+const NO_RECIPIENT: BootId = BootId::from_random(0);
+
+/// What an entry holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::node) enum Content {
+    /// State that every start inherits.
+    Checkpoint,
+    /// State that starts inherit until one of them is ready.
+    Handover,
+    /// No state, because an instance has consumed the handover or has started empty.
+    Empty,
+    /// No state, because the backend has lost a checkpoint. Every other entry of its life replaces this one.
+    Missing,
+}
+
+/// One write of a child's state.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(in crate::node) struct Entry {
+    pub(in crate::node) version: Version,
+    /// The kind that wrote the state. A child of another kind does not inherit it.
+    pub(in crate::node) kind: Kind,
+    pub(in crate::node) content: Content,
+    pub(in crate::node) history: History,
+    /// The stored bytes. Only members that may need the state keep them.
+    pub(super) value: Option<Bytes>,
+}
+
+impl Entry {
+    /// Creates an entry with the clock value `hlc`.
+    pub(super) fn new(
+        kind: Kind,
+        content: Content,
+        history: History,
+        state: Bytes,
+        hlc: u64,
+    ) -> Result<Self, RecordError> {
+        let author = author_of(&history);
+        let version = Version::of(hlc, author, None);
+        let mut entry = Self { version, kind, content, history, value: None };
+        entry.set_value(entry.encode(state, None)?);
+        Ok(entry)
+    }
+
+    /// Decodes a record, and also returns the member whose instance should merge the state.
+    pub(in crate::node) fn decode(
+        version: Version,
+        value: &Bytes,
+    ) -> Result<(Self, Option<BootId>), RecordError> {
+        let (record, trailer) = StateRecord::unpack_with_trailer(value)?;
+        let (content, history) = trailer.unwrap_or_else(|| legacy_history(&record, version));
+        let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
+        let value = Some(value.clone());
+        Ok((Self { version, kind: record.kind, content, history, value }, recipient))
+    }
+
+    /// Decodes a record. Returns `None` if it is a tombstone or invalid.
+    pub(in crate::node) fn read(record: &Record) -> Option<Self> {
+        Some(Self::decode(record.stamp.version, record.value.as_ref()?).ok()?.0)
+    }
+
+    /// Decodes the state that a superseded instance of an older release has addressed to the surviving one.
+    pub(in crate::node) fn read_addressed(record: &Record) -> Option<Self> {
+        let entry = Self::read(record)?;
+        Some(if entry.has_state() { entry } else { Self { content: Content::Handover, ..entry } })
+    }
+
+    pub(super) fn encode(
+        &self,
+        state: Bytes,
+        recipient: Option<BootId>,
+    ) -> Result<Bytes, RecordError> {
+        self.state_record(state, recipient).pack_with_trailer(&(self.content, &self.history))
+    }
+
+    /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
+    pub(in crate::node) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
+        let value = self.state_record(self.state()?, Some(recipient)).pack().ok()?;
+        Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))
+    }
+
+    fn state_record(&self, state: Bytes, recipient: Option<BootId>) -> StateRecord {
+        StateRecord {
+            kind: self.kind.clone(),
+            lineage: self.history.sequence(),
+            absorb_by: if self.has_state() { recipient } else { Some(NO_RECIPIENT) },
+            state,
+            is_kept: self.content == Content::Checkpoint,
+        }
+    }
+
+    fn set_value(&mut self, value: Bytes) {
+        self.version = Version::of(self.version.hlc, self.version.author, Some(&value));
+        self.value = Some(value);
+    }
+
+    pub(in crate::node) const fn has_state(&self) -> bool {
+        matches!(self.content, Content::Checkpoint | Content::Handover)
+    }
+
+    /// Returns the application's state, if the entry has one and its bytes were kept.
+    pub(in crate::node) fn state(&self) -> Option<Bytes> {
+        let value = self.value.as_ref().filter(|_| self.has_state())?;
+        Some(StateRecord::unpack(value).ok()?.state)
+    }
+
+    /// Returns whether [`to_record`](Self::to_record) can reproduce the entry.
+    pub(super) fn is_complete(&self) -> bool {
+        self.value.is_some() || !(self.has_state() || self.history.is_legacy())
+    }
+
+    pub(in crate::node) fn to_record(&self) -> Option<Record> {
+        let encoded = || self.encode(Bytes::new(), None).ok().filter(|_| self.is_complete());
+        Some(record_of(self.version, self.value.clone().or_else(encoded)?))
+    }
+
+    /// Raises the stamp if that is necessary to replace the record with the version `stored`.
+    pub(super) fn raise_above(&mut self, stored: Option<Version>) {
+        if let Some(stored) = stored.filter(|it| *it >= self.version) {
+            self.version.hlc = stored.hlc.saturating_add(1);
+        }
+    }
+
+    /// Returns the part of the clock value that descendants inherit.
+    pub(super) const fn offset(&self) -> u64 {
+        self.version.hlc.saturating_sub(self.history.position.checkpoints)
+    }
+}
+
+/// Returns the version of the tombstone that deletes a record from before `life`, given that record's clock value. The
+/// entries of `life` are stamped above it, so a late deletion cannot remove new state.
+pub(super) fn deletion_of(hlc: u64, life: Life) -> Version {
+    let SpecPosition(start, update) = life.after.unwrap_or_default();
+    let end = u128::from(start.min(TIME_MASK)) << 48 | u128::from(update.min(TIME_MASK));
+    let author = BootId::from_random(DELETION_TAG << 96 | end);
+    Version::of(hlc.max(life.first_clock().saturating_sub(1)), author, None)
+}
+
+/// Returns the end of the life that a tombstone deletes, or `None` if `version` is not a [`deletion_of`].
+pub(super) fn deleted_until(version: Version) -> Option<SpecPosition> {
+    let bits = version.author.bits();
+    let time = |shift: u32| u64::try_from(bits >> shift & u128::from(TIME_MASK)).ok();
+    (bits >> 96 == DELETION_TAG && version.is_of_tombstone())
+        .then_some(SpecPosition(time(48)?, time(0)?))
+}
+
+pub(super) const fn live(version: Version) -> Stamp {
+    Stamp { version, stage: Stage::Live }
+}
+
+const fn record_of(version: Version, value: Bytes) -> Record {
+    Record { stamp: live(version), value: Some(value) }
+}
+
+fn author_of(history: &History) -> BootId {
+    let Position { term, sequence, .. } = history.position;
+    let (term, sequence) = (term.min((1 << 40) - 1), sequence.min((1 << 48) - 1));
+    let branch = u128::from(history.branch.0);
+    BootId::from_random(u128::from(term) << 80 | u128::from(sequence) << 32 | branch)
+}
+
+/// Derives the content and history of a record that 0.2.0 or an earlier release wrote.
+fn legacy_history(record: &StateRecord, version: Version) -> (Content, History) {
+    let content = match (record.is_kept, record.absorb_by) {
+        (true, _) => Content::Checkpoint,
+        (false, None) => Content::Handover,
+        (false, Some(_)) => Content::Empty,
+    };
+    // The final state of a superseded instance ranks like its predecessor, because it was not acknowledged.
+    let sequence = record.lineage.get().saturating_sub(record.absorb_by.is_some().into());
+    let checkpoints = if record.is_kept { sequence.max(1) } else { 0 };
+    // Its instance was launched after its spec version was written, and before the next start.
+    let life = Life { after: None, at: SpecPosition::of(version) };
+    let position = Position { checkpoints, sequence, ..Position::default() };
+    let branch = Branch::new(version.author, &[version.hash]);
+    (content, History { origin: Origin::Legacy, ..History::root(life, position, branch) })
+}

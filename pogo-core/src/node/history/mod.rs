@@ -1,0 +1,51 @@
+//! The history of a child's state, which decides which of two states is kept (R9).
+//!
+//! Every checkpoint and handover is an [`Entry`] that names its [`Life`] and its ancestry. The rules are:
+//!
+//! 1. An entry of an ended life is never used.
+//! 2. A descendant replaces its ancestor.
+//! 3. Otherwise the history has forked. The entry with more acknowledged checkpoints wins, and the other is retained.
+//!
+//! An entry's stamp is derived from its position in the history, so a backend that keeps the highest stamp applies the
+//! same order. If the two orders differ, for example after a store has lost data, a member or replica that has the winning
+//! entry writes it back.
+//!
+//! This module is pure and does not depend on the node.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `life` | Which entries belong to a stopped child |
+//! | `order` | Ancestry, and the winner of two entries |
+//! | `entry` | The stored form of an entry, and its stamp |
+//! | `replica` | One member's knowledge of the stored entry: what a start inherits, and what is written back |
+//! | `writer` | The entries that one instance appends |
+//! | `fork` | The records that retain losing entries |
+//! | `merge` | What a gossip replica does after it has replaced an entry |
+//! | `restore` | Merges the entry of a snapshot |
+//! | `operator` | An operator's choice of state |
+
+mod entry;
+mod fork;
+mod life;
+mod merge;
+mod operator;
+mod order;
+mod replica;
+#[cfg(feature = "runtime")]
+mod restore;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use self::merge::after_state_merge;
+#[cfg(feature = "runtime")]
+pub(super) use self::restore::{Restore, restore, restore_new};
+pub(super) use self::{
+    entry::{Content, Entry},
+    fork::Delivery,
+    life::{Life, SpecPosition},
+    operator::decide,
+    order::{Branch, History},
+    replica::{Inheritance, Observer, Replica},
+    writer::{Author, Draft, Step, Writer},
+};

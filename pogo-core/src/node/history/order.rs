@@ -1,0 +1,165 @@
+//! The ancestry of an entry, and the order of two entries.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::Life;
+use crate::id::{BootId, StateSequence};
+
+/// The number of earlier branches that an entry remembers. An ancestor on an older branch counts as a fork, so it is
+/// retained needlessly but never lost.
+const REMEMBERED_BRANCHES: usize = 16;
+
+/// Identifies a chain of entries that one process wrote, in which each entry descends from the previous one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(in crate::node) struct Branch(pub(super) u32);
+
+impl Branch {
+    pub(in crate::node) const MIN: Self = Self(0);
+    pub(in crate::node) const MAX: Self = Self(u32::MAX);
+
+    /// Derives a branch from its writer and numbers that the writer has not used together for this child.
+    pub(super) fn new(writer: BootId, numbers: &[u64]) -> Self {
+        let writer = writer.bits().to_le_bytes();
+        let hash = numbers.iter().fold(0, |hash, it| xxh3_64_with_seed(&writer, hash ^ it));
+        Self(u32::try_from(hash >> 32).unwrap_or_default())
+    }
+
+    /// Parses the form that `Display` produces.
+    pub(in crate::node) fn parse(text: &str) -> Option<Self> {
+        u32::from_str_radix(text, 16).ok().filter(|_| text.len() == 8).map(Self)
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+/// How far a history has advanced. The fields are compared in order, and none decreases from an entry to its descendant.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(super) struct Position {
+    /// The number of times that an operator has chosen the state.
+    pub(super) decisions: u32,
+    /// The number of checkpoints. At most the last one is unacknowledged.
+    pub(super) checkpoints: u64,
+    /// The number of instances that have written or crashed. It ranks a successor's first checkpoint above the
+    /// unacknowledged one of its predecessor.
+    pub(super) term: u64,
+    /// Increases with every entry. Releases and idle marks use it to announce an entry.
+    pub(super) sequence: u64,
+}
+
+/// How an entry was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Origin {
+    Ordinary,
+    /// A checkpoint that only a quorum can acknowledge. If it loses to another entry, it was never acknowledged.
+    Quorum,
+    /// A record of 0.2.0 or earlier, which has a sequence number but no ancestry.
+    Legacy,
+}
+
+/// The place of an entry in its child's history.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::node) struct History {
+    pub(in crate::node) life: Life,
+    pub(super) position: Position,
+    pub(in crate::node) branch: Branch,
+    pub(super) origin: Origin,
+    /// The sequence number of the last ancestor on each other branch, oldest first.
+    pub(super) ancestors: Vec<(Branch, u64)>,
+    /// The sequence number of the last legacy ancestor, or 0.
+    pub(super) last_legacy: u64,
+}
+
+impl History {
+    /// Returns a history without ancestors.
+    pub(super) const fn root(life: Life, position: Position, branch: Branch) -> Self {
+        let origin = Origin::Ordinary;
+        Self { life, position, branch, origin, ancestors: Vec::new(), last_legacy: 0 }
+    }
+
+    /// Returns the history of an entry that directly follows this one.
+    pub(super) fn descendant(&self, life: Life, position: Position, branch: Branch) -> Self {
+        let mut next = Self { life, position, branch, origin: Origin::Ordinary, ..self.clone() };
+        next.life.after = life.after.max(self.life.after);
+        if self.is_legacy() {
+            next.last_legacy = self.position.sequence;
+            return next;
+        }
+        next.life.at = life.at.max(self.life.at);
+        if branch != self.branch {
+            next.ancestors.retain(|(ancestor, _)| *ancestor != branch);
+            next.ancestors.push((self.branch, self.position.sequence));
+            next.ancestors.drain(..next.ancestors.len().saturating_sub(REMEMBERED_BRANCHES));
+        }
+        next
+    }
+
+    pub(in crate::node) const fn sequence(&self) -> StateSequence {
+        StateSequence::new(self.position.sequence)
+    }
+
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) const fn checkpoints(&self) -> u64 {
+        self.position.checkpoints
+    }
+
+    pub(super) fn is_legacy(&self) -> bool {
+        self.origin == Origin::Legacy
+    }
+
+    /// Returns whether this entry is, or descends from, the entry `sequence` of `branch`.
+    pub(super) fn reaches(&self, branch: Branch, sequence: u64) -> bool {
+        let own = (self.branch, self.position.sequence);
+        self.ancestors.iter().chain([&own]).any(|it| it.0 == branch && it.1 >= sequence)
+    }
+
+    /// Returns whether this entry is known to be `other` or its descendant.
+    pub(in crate::node) fn descends_from(&self, other: &Self) -> bool {
+        self.reaches(other.branch, other.position.sequence)
+    }
+
+    /// Like [`descends_from`](Self::descends_from), but presumes the ancestry that older releases do not record.
+    pub(in crate::node) fn contains(&self, other: &Self) -> bool {
+        let sequence = other.position.sequence;
+        // Older releases give a descendant a higher sequence number, and record nothing else.
+        let is_presumed = if self.is_legacy() {
+            sequence < self.position.sequence && other.life.at <= self.life.at
+        } else {
+            other.is_legacy() && sequence <= self.last_legacy
+        };
+        // Every descendant of a checkpoint is a checkpoint.
+        let is_possible = self.position.checkpoints > 0 || other.position.checkpoints == 0;
+        is_possible && (is_presumed || self.descends_from(other))
+    }
+
+    /// Returns whether this entry replaces `other`. An entry does not replace itself.
+    pub(super) fn replaces(&self, other: &Self) -> bool {
+        if self.life.excludes(other.life) || other.life.excludes(self.life) {
+            return self.life.excludes(other.life);
+        }
+        if self.contains(other) || other.contains(self) {
+            return !other.contains(self);
+        }
+        if self.is_legacy() || other.is_legacy() {
+            let rank = |it: &Self| {
+                let Position { decisions, checkpoints, sequence, .. } = it.position;
+                (decisions, checkpoints > 0, sequence, !it.is_legacy(), it.branch)
+            };
+            return rank(self) > rank(other);
+        }
+        (self.position, self.branch) > (other.position, other.branch)
+    }
+
+    /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.
+    pub(in crate::node) fn has_diverged_from(&self, loser: &Self) -> bool {
+        !self.contains(loser) && !self.life.excludes(loser.life)
+    }
+}

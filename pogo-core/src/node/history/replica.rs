@@ -1,0 +1,313 @@
+//! One member's knowledge of a child's stored state.
+//!
+//! Every member knows the history of the stored entry. A member keeps the entry's value only if it wrote the entry or
+//! has an instance of the child. It writes that *copy* back whenever the backend holds something that the copy replaces.
+
+use bytes::Bytes;
+
+use super::{
+    Branch, Content, Entry, History, Life,
+    entry::{deleted_until, deletion_of, live},
+    order::{Origin, Position},
+};
+use crate::{
+    id::{Kind, StateSequence},
+    membership::Expect,
+    record::{Record, Stamp, Version},
+};
+
+/// What a member knows about a child when it receives an entry.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Observer {
+    /// The child's current life. If the child has ended, this excludes all its versions.
+    pub(in crate::node) life: Life,
+    /// Whether the child exists and has not ended.
+    pub(in crate::node) is_live: bool,
+    /// Whether the member keeps the values that it receives.
+    pub(in crate::node) keeps_value: bool,
+}
+
+/// What a start would inherit now.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::node) struct Inheritance {
+    pub(in crate::node) state: Option<Bytes>,
+    /// Whether newer state was written, but has not been found.
+    pub(in crate::node) is_behind: bool,
+    /// Whether the backend has lost that state, so that only another member can write it back.
+    pub(in crate::node) is_lost: bool,
+}
+
+/// One member's knowledge of the record `state/<id>`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(in crate::node) struct Replica {
+    /// The stamp of the record that the backend is known to have.
+    stamp: Option<Stamp>,
+    /// The stored entry, or the copy that must replace the stored record.
+    head: Option<Entry>,
+    /// Whether `head` is an entry of this member that the backend has acknowledged.
+    is_acknowledged: bool,
+    /// A checkpoint that the backend has lost, and of which this member has no copy.
+    lost: Option<Box<Entry>>,
+    /// The highest sequence number that was announced, and the highest that a run no longer waits for.
+    announced: u64,
+    waived: u64,
+    /// The highest sequence number seen or issued.
+    pub(super) highest: u64,
+    /// The last entry that this member issued.
+    pub(super) own: Option<(Branch, u64)>,
+    /// The number of holders that have crashed since `head` was written.
+    pub(super) failovers: u8,
+}
+
+impl Replica {
+    pub(in crate::node) const fn stamp(&self) -> Option<Stamp> {
+        self.stamp
+    }
+
+    /// Returns the newest entry, unless it belongs to a life before `life`.
+    pub(in crate::node) fn head(&self, life: Life) -> Option<&Entry> {
+        self.head.as_ref().filter(|it| !life.excludes(it.history.life))
+    }
+
+    /// Returns whether the backend may have state of any life for the child.
+    pub(in crate::node) fn has_state(&self) -> bool {
+        self.head.as_ref().is_some_and(Entry::has_state) || self.awaited().is_some()
+    }
+
+    /// Returns whether this member has the value of the newest entry.
+    pub(in crate::node) fn has_copy(&self) -> bool {
+        self.head.as_ref().is_some_and(|it| it.value.is_some())
+    }
+
+    /// Applies a record from the backend. `entry` is `None` for a tombstone. Returns an entry that must be retained.
+    pub(in crate::node) fn observe(
+        &mut self,
+        stamp: Stamp,
+        entry: Option<Entry>,
+        observer: Observer,
+    ) -> Option<Entry> {
+        if Some(stamp) < self.stamp {
+            return None;
+        }
+        self.stamp = Some(stamp);
+        let Some(entry) = entry else {
+            // An older release also writes a tombstone when it consumes a handover.
+            let survives = |it: &Entry| match deleted_until(stamp.version) {
+                Some(end) => {
+                    it.value.is_some() && !it.history.is_legacy() && it.history.life.at > end
+                }
+                None => it.content == Content::Checkpoint && outlasts(it, observer),
+            };
+            self.head.take_if(|it| !survives(it));
+            self.lost = None;
+            return None;
+        };
+        self.contest(entry, observer, true)
+    }
+
+    /// Applies an entry of this member, which the backend may already have replaced or may not have yet. Returns an entry
+    /// that must be retained.
+    pub(in crate::node) fn observe_own(
+        &mut self,
+        entry: Entry,
+        is_acknowledged: bool,
+        observer: Observer,
+    ) -> Option<Entry> {
+        let (history, keeps_value) = (entry.history.clone(), true);
+        let loser = self.contest(entry, Observer { keeps_value, ..observer }, false);
+        if self.head.as_ref().is_some_and(|it| it.history == history) {
+            self.is_acknowledged |= is_acknowledged;
+        }
+        loser
+    }
+
+    /// Makes the better of `entry` and the head the new head. `is_stored` means that the backend has `entry`.
+    fn contest(&mut self, entry: Entry, observer: Observer, is_stored: bool) -> Option<Entry> {
+        self.highest = self.highest.max(entry.history.position.sequence);
+        let is_current = |it: &Entry| !observer.life.excludes(it.history.life);
+        let Some(mut head) = self.head.take().filter(is_current) else {
+            self.adopt(entry, observer);
+            return None;
+        };
+        if head.history.contains(&entry.history) && entry.history.contains(&head.history) {
+            let keeps_value = observer.keeps_value || head.value.is_some();
+            if is_stored || head.value.is_none() {
+                head = Entry { value: entry.value.filter(|_| keeps_value), ..entry };
+            }
+            self.head = Some(head);
+            return None;
+        }
+        let is_stale = !is_current(&entry);
+        let entry_wins = !is_stale && entry.history.replaces(&head.history);
+        // The record of an older release does not say whether a stop preceded it.
+        let may_write_back = head.is_complete()
+            && (is_stale || !entry.history.is_legacy() || outlasts(&head, observer));
+        if !is_stale && (entry_wins || may_write_back) {
+            // A start need not wait for the loser, even if a release or an idle mark announces it.
+            let loser = if entry_wins { &head } else { &entry };
+            self.waived = self.waived.max(loser.history.position.sequence);
+        }
+        if !entry_wins && (may_write_back || !is_stored) {
+            let loser = Some(entry).filter(|it| !is_stale && is_fork(it, &head, false));
+            self.head = Some(head);
+            return loser;
+        }
+        let is_fork = entry_wins && is_fork(&head, &entry, self.is_acknowledged);
+        if !entry_wins && head.content == Content::Checkpoint {
+            self.lost = Some(Box::new(Entry { value: None, ..head.clone() }));
+        }
+        self.adopt(entry, observer);
+        is_fork.then_some(head)
+    }
+
+    fn adopt(&mut self, mut entry: Entry, observer: Observer) {
+        let is_current = !observer.life.excludes(entry.history.life);
+        let is_older = |lost: &Entry| {
+            entry.content == Content::Missing
+                || !is_current
+                || (lost.history.contains(&entry.history) && lost.history.replaces(&entry.history))
+        };
+        self.lost.take_if(|lost| !is_older(lost));
+        entry.value.take_if(|_| !(observer.keeps_value && is_current));
+        (self.head, self.is_acknowledged, self.failovers) = (Some(entry), false, 0);
+    }
+
+    /// Forgets the stored stamp, because the backend may have gone back to an older record.
+    pub(in crate::node) const fn roll_back(&mut self) {
+        self.stamp = None;
+    }
+
+    /// Records that the backend has no record, although the child has not ended.
+    pub(in crate::node) fn observe_absence(&mut self) {
+        self.stamp = None;
+        let head = self.head.take_if(|it| it.value.is_none() || !it.has_state());
+        let is_lost = |it: &Entry| matches!(it.content, Content::Checkpoint | Content::Missing);
+        self.lost = head.filter(is_lost).map(Box::new).or_else(|| self.lost.take());
+    }
+
+    /// Returns whether the known entry was written under the child's latest start, so that no stop can have deleted it.
+    pub(in crate::node) fn is_of_latest_start(&self, life: Life) -> bool {
+        self.head(life).or(self.lost.as_deref()).is_some_and(|it| life.continues(it.history.life))
+    }
+
+    /// Returns the write that repairs the backend: the copy, or else a marker that a checkpoint is missing.
+    pub(in crate::node) fn repair(&self, life: Life, has_cas: bool) -> Option<(Record, Expect)> {
+        let stored = self.stamp.map(|it| it.version);
+        let mut entry = match self.head(life) {
+            Some(head) if Some(head.version) == stored => return None,
+            Some(head) => head.clone(),
+            None => missing_marker(self.lost(life)?)?,
+        };
+        entry.raise_above(stored);
+        // A conflict shows an entry that was stored in the meantime, which may have to be retained.
+        let expect = self.stamp.map_or(Expect::Absent, Expect::Exactly);
+        Some((entry.to_record()?, if has_cas { expect } else { Expect::Newer }))
+    }
+
+    /// Returns the tombstone that deletes the stored entry, if the entry belongs to a life before `life`. If the child
+    /// `has_ended`, that includes the record of an older release.
+    pub(in crate::node) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
+        let is_over = |it: &&Entry| {
+            it.has_state()
+                && (life.excludes(it.history.life) || (has_ended && it.history.is_legacy()))
+        };
+        let ended = self.head.as_ref().filter(is_over).map(|it| it.version.hlc);
+        let ended = ended.or_else(|| self.awaited().filter(|_| has_ended).map(|_| 0))?;
+        let stored = self.stamp.map_or(ended, |it| it.version.hlc.max(ended));
+        Some(Record { stamp: live(deletion_of(stored, life)), value: None })
+    }
+
+    /// Returns the version that a new entry of `life` must exceed.
+    pub(super) fn barrier(&self, life: Life, stored: Option<Stamp>) -> Option<Version> {
+        let ended = self.head.as_ref().filter(|it| life.excludes(it.history.life));
+        stored.map(|it| it.version).max(ended.map(|it| deletion_of(it.version.hlc, life)))
+    }
+
+    /// Discards what was known about the lives before `life`.
+    pub(in crate::node) fn end_life(&mut self, life: Life) {
+        (self.announced, self.waived, self.lost) = (0, 0, None);
+        if self.head(life).is_none_or(|it| it.history.is_legacy()) {
+            self.discard_copy();
+        }
+    }
+
+    /// Drops the value of the head, so that this member no longer writes it back.
+    pub(in crate::node) fn discard_copy(&mut self) {
+        if let Some(head) = &mut self.head {
+            head.value = None;
+        }
+    }
+
+    pub(in crate::node) const fn note_failover(&mut self) {
+        self.failovers = self.failovers.saturating_add(1);
+    }
+
+    /// Records that an entry was written, even if it has not arrived yet.
+    pub(in crate::node) fn announce(&mut self, sequence: StateSequence) {
+        self.announced = self.announced.max(sequence.get());
+        self.highest = self.highest.max(self.announced);
+    }
+
+    /// Stops waiting for the entries that have not been found, because a run is ready without them.
+    pub(in crate::node) fn waive(&mut self) {
+        (self.waived, self.lost) = (self.waived.max(self.announced), None);
+    }
+
+    /// Returns the sequence number of an announced entry that has not been found.
+    fn awaited(&self) -> Option<StateSequence> {
+        Some(StateSequence::new(self.announced)).filter(|it| self.lacks(*it))
+    }
+
+    /// Returns whether a start would have to wait for the entry `sequence` if it were announced.
+    pub(in crate::node) fn lacks(&self, sequence: StateSequence) -> bool {
+        let found = self.head.as_ref().map_or(0, |it| it.history.position.sequence);
+        sequence.get() > found.max(self.waived)
+    }
+
+    fn lost(&self, life: Life) -> Option<&Entry> {
+        self.lost.as_deref().filter(|it| !life.excludes(it.history.life))
+    }
+
+    /// Returns the sequence number of the newest state that a start should inherit, even if it has not been found.
+    pub(in crate::node) fn available(&self, life: Life) -> Option<StateSequence> {
+        let head = self.head(life);
+        self.awaited().or_else(|| Some(head.filter(|it| it.has_state())?.history.sequence()))
+    }
+
+    /// Returns whether a start must read the record, because this member lacks its value.
+    pub(in crate::node) fn lacks_value(&self, life: Life) -> bool {
+        self.head(life).is_some_and(|it| it.has_state() && it.value.is_none())
+    }
+
+    /// Returns what a start of `kind` would inherit now.
+    pub(in crate::node) fn inheritance(&self, life: Life, kind: &Kind) -> Inheritance {
+        let head = self.head(life);
+        let usable = head.filter(|it| it.kind == *kind);
+        let is_lost = self.lost(life).is_some_and(|it| it.kind == *kind)
+            || usable.is_some_and(|it| it.content == Content::Missing);
+        let is_behind = is_lost || self.awaited().is_some();
+        // An older checkpoint is better than none. An older handover has been consumed.
+        let usable = usable.filter(|it| it.content == Content::Checkpoint || !is_behind);
+        Inheritance { state: usable.and_then(Entry::state), is_behind, is_lost }
+    }
+}
+
+/// Returns whether this member can write `head` back over a record that says nothing about lives.
+fn outlasts(head: &Entry, Observer { life, is_live, .. }: Observer) -> bool {
+    is_live && head.is_complete() && life.continues(head.history.life)
+}
+
+/// Returns whether `loser` has state that must be retained when `winner` replaces it.
+pub(super) fn is_fork(loser: &Entry, winner: &Entry, is_acknowledged: bool) -> bool {
+    loser.has_state()
+        && loser.value.is_some()
+        && (loser.history.origin != Origin::Quorum || is_acknowledged)
+        && winner.history.has_diverged_from(&loser.history)
+}
+
+/// Returns the entry that tells every member, including later ones, that the checkpoint `lost` existed.
+fn missing_marker(lost: &Entry) -> Option<Entry> {
+    let life = lost.history.life;
+    let history = History::root(life, Position::default(), Branch(0));
+    Entry::new(lost.kind.clone(), Content::Missing, history, Bytes::new(), life.first_clock()).ok()
+}

@@ -1,0 +1,59 @@
+//! Merges the state in a snapshot into the stored state.
+
+use super::{Entry, Life, decide, entry::deletion_of, replica::is_fork};
+use crate::{id::BootId, record::Record};
+
+/// What a restore does with a child's saved state.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::node) enum Restore {
+    /// The cluster has this state or a descendant.
+    Unchanged,
+    /// The saved state wins. The cluster's own state is retained if it has diverged.
+    Replace { record: Record, loser: Option<Entry> },
+    /// The cluster's state has diverged and wins. The saved state is retained.
+    Retain(Entry),
+}
+
+/// Merges the record `saved` into `stored`, the state of a child that exists in `life`.
+pub(in crate::node) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Restore {
+    let Some(mut entry) = Entry::read(saved).filter(|it| !life.excludes(it.history.life)) else {
+        return Restore::Unchanged;
+    };
+    let mut barrier = stored.map(|it| it.stamp.version);
+    let mut loser = None;
+    match stored.and_then(Entry::read) {
+        Some(current) if life.excludes(current.history.life) => {
+            barrier = Some(deletion_of(current.version.hlc, life));
+        }
+        Some(current) if entry.history.replaces(&current.history) => {
+            loser = Some(current).filter(|it| is_fork(it, &entry, true));
+        }
+        Some(current) if is_fork(&entry, &current, true) => return Restore::Retain(entry),
+        Some(_) => return Restore::Unchanged,
+        // An older release has consumed the handover, or a later one has written a record that this one cannot read.
+        None if barrier > Some(entry.version) => return Restore::Unchanged,
+        None => {}
+    }
+    entry.raise_above(barrier);
+    entry.to_record().map_or(Restore::Unchanged, |record| Restore::Replace { record, loser })
+}
+
+/// Returns the record with which a restore creates a child in `life`. Whatever is `stored` under its id is left over.
+pub(in crate::node) fn restore_new(
+    saved: &Record,
+    stored: Option<&Record>,
+    life: Life,
+) -> Option<Record> {
+    let mut entry =
+        Entry::read(saved).filter(|_| stored.is_none_or(|it| it.value != saved.value))?;
+    let stamp = stored.map(|it| it.stamp);
+    if let Some(left) =
+        stored.and_then(Entry::read).filter(|it| it.history.replaces(&entry.history))
+    {
+        // A replica that has the left-over state would otherwise write it back.
+        let author = (BootId::from_random(0), 0);
+        return decide(Some(&entry), (stamp, Some(&left)), (entry.kind.clone(), life), author);
+    }
+    entry.raise_above(stamp.map(|it| it.version));
+    entry.to_record()
+}

@@ -1,0 +1,191 @@
+//! The entries that one instance appends to its child's history.
+//!
+//! An entry counts at most one checkpoint more than the backend has acknowledged. Failed and repeated writes therefore
+//! do not lengthen a history.
+//!
+//! # Quorum checkpoints
+//!
+//! An earlier instance may have left an unacknowledged checkpoint on a minority, where a quorum read misses it. That entry
+//! must never replace an acknowledged one. Let `n` be the count that a new instance inherits:
+//!
+//! * An instance writes the count `k + 1` only after it has stored the count `k` on a quorum.
+//! * Its read includes a member of every quorum, so no earlier entry has a count above `n + 1`.
+//! * It therefore writes its first checkpoint with the counts `n`, `n + 1` and `n + 2`, and acknowledges only the last.
+
+use bytes::Bytes;
+
+use super::{
+    Branch, Content, Entry, History, Life, Replica, SpecPosition,
+    entry::deleted_until,
+    order::{Origin, Position},
+};
+use crate::{
+    id::{BootId, Kind},
+    node::wire::RecordError,
+    record::{Stamp, Version},
+};
+
+/// The process that writes an entry.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Author {
+    pub(in crate::node) boot: BootId,
+    /// The instance's launch time in milliseconds. It keeps branches distinct if the member has forgotten the child.
+    pub(in crate::node) launched: u64,
+    /// Whether a member of 0.2.0 or earlier may write too. Such members stamp their records with their launch time and
+    /// boot id, so a successor must do the same to outrank them.
+    pub(in crate::node) has_older_member: bool,
+}
+
+/// The reason for an entry, which determines how far it advances the history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Step {
+    /// A checkpoint that the run waits for.
+    Checkpoint,
+    /// The same, if only a quorum can acknowledge it.
+    QuorumCheckpoint,
+    /// The final state of the instance, or its lack of state.
+    Final(Content),
+    /// The final state of a losing instance, which is stored as a fork.
+    Fork(Content),
+}
+
+/// An entry that is about to be written.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct Draft {
+    pub(in crate::node) kind: Kind,
+    /// The life of the instance's spec version.
+    pub(in crate::node) life: Life,
+    pub(in crate::node) step: Step,
+    pub(in crate::node) state: Bytes,
+}
+
+/// One instance's position in its child's history.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(in crate::node) struct Writer {
+    /// The last entry that the instance issued or inherited, without its value.
+    tip: Option<Entry>,
+    /// The number of checkpoints that the instance inherited.
+    inherited: u64,
+    /// The number of checkpoints in the instance's last acknowledged entry.
+    acknowledged: Option<u64>,
+    /// The term of the instance's entries.
+    term: u64,
+    /// The branch of the instance's entries, once it has issued one.
+    branch: Option<Branch>,
+}
+
+impl Writer {
+    /// Creates the writer of an instance that starts from the head of `replica`.
+    pub(in crate::node) fn new(replica: &Replica, life: Life) -> Self {
+        let tip = replica.head(life).map(|it| Entry { value: None, ..it.clone() });
+        let position = tip.as_ref().map(|it| it.history.position).unwrap_or_default();
+        let term = position.term.saturating_add(1 + u64::from(replica.failovers));
+        Self { tip, inherited: position.checkpoints, acknowledged: None, term, branch: None }
+    }
+
+    /// Returns whether the instance has issued or inherited `entry` or a descendant.
+    pub(in crate::node) fn knows(&self, entry: &Entry) -> bool {
+        self.tip.as_ref().is_some_and(|it| it.history.contains(&entry.history))
+    }
+
+    /// Returns whether the backend has acknowledged a checkpoint of this instance.
+    pub(in crate::node) const fn has_checkpointed(&self) -> bool {
+        self.acknowledged.is_some()
+    }
+
+    /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint that it does not
+    /// know, of an operator's decision, and of any entry of a later life.
+    pub(in crate::node) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {
+        !self.knows(head) && (head.content == Content::Checkpoint || self.is_overruled(head, life))
+    }
+
+    /// Returns whether `head` makes this instance outdated even if the child allows concurrent writers.
+    pub(in crate::node) fn is_overruled(&self, head: &Entry, life: Life) -> bool {
+        let decisions = self.tip.as_ref().map_or(0, |it| it.history.position.decisions);
+        head.history.position.decisions > decisions || head.history.life.excludes(life)
+    }
+
+    /// Issues the instance's next entry, with a stamp above `stored`.
+    ///
+    /// If the head of `replica` comes from another instance, the entry replaces it without descending from it.
+    pub(in crate::node) fn append(
+        &mut self,
+        replica: &mut Replica,
+        draft: Draft,
+        author: Author,
+        stored: Option<Stamp>,
+    ) -> Result<Entry, RecordError> {
+        let Draft { kind, mut life, step, state } = draft;
+        // If the spec's tombstone has been collected, only the state's shows that an earlier life has ended.
+        let tombstone = stored.map(|it| it.version).filter(|it| it.is_of_tombstone());
+        let end = tombstone.map(|it| deleted_until(it).unwrap_or_else(|| SpecPosition::of(it)));
+        life.after = life.after.max(end.filter(|it| *it < life.at));
+        let content = match step {
+            Step::Checkpoint | Step::QuorumCheckpoint => Content::Checkpoint,
+            Step::Final(content) | Step::Fork(content) => content,
+        };
+        let is_rival = |it: &&Entry| !self.knows(it) && !matches!(step, Step::Fork(_));
+        let rival = replica.head(life).filter(is_rival).map(|it| it.history.position);
+        let mut position = self.next_position(step, content, rival.unwrap_or_default());
+        position.sequence = position.sequence.max(replica.highest).saturating_add(1);
+        let branch = self.branch.unwrap_or_else(|| self.choose_branch(replica, author, life));
+        let mut history = match &self.tip {
+            Some(tip) => tip.history.descendant(life, position, branch),
+            None => History::root(life, position, branch),
+        };
+        if step == Step::QuorumCheckpoint {
+            history.origin = Origin::Quorum;
+        }
+        let offset = self.tip.as_ref().map_or(0, Entry::offset).max(history.life.first_clock());
+        let hlc = offset.saturating_add(position.checkpoints);
+        let mut entry = Entry::new(kind, content, history, state, hlc)?;
+        if author.has_older_member {
+            entry.version =
+                Version { hlc: hlc.max(author.launched), author: author.boot, ..entry.version };
+        }
+        let tip = self.tip.as_ref().map(|it| it.version);
+        entry.raise_above(replica.barrier(life, stored).max(tip));
+        (replica.highest, replica.own) = (position.sequence, Some((branch, position.sequence)));
+        (self.tip, self.branch) = (Some(Entry { value: None, ..entry.clone() }), Some(branch));
+        Ok(entry)
+    }
+
+    /// Returns a position that is at least as high as the tip and `rival` in every field.
+    fn next_position(&self, step: Step, content: Content, rival: Position) -> Position {
+        let tip = self.tip.as_ref().map(|it| it.history.position).unwrap_or_default();
+        let after = |count: u64| count.saturating_add(1);
+        let checkpoints = match step {
+            Step::Checkpoint => {
+                after(self.acknowledged.unwrap_or(self.inherited).max(rival.checkpoints))
+            }
+            Step::QuorumCheckpoint => self.acknowledged.map_or(self.inherited, after),
+            Step::Final(_) | Step::Fork(_) => 0,
+        };
+        let least = u64::from(content == Content::Checkpoint);
+        // Consuming a handover must not outrank what a duplicate hands over next.
+        let term = if content == Content::Empty { 0 } else { self.term };
+        Position {
+            decisions: tip.decisions.max(rival.decisions),
+            checkpoints: checkpoints.max(least).max(tip.checkpoints).max(rival.checkpoints),
+            term: term.max(tip.term).max(rival.term),
+            sequence: tip.sequence,
+        }
+    }
+
+    /// Continues this member's previous branch if possible, so that a child that stays on one member needs only one.
+    fn choose_branch(&self, replica: &Replica, author: Author, life: Life) -> Branch {
+        let is_continued = |(branch, sequence): &(Branch, u64)| {
+            self.tip.as_ref().is_some_and(|it| it.history.reaches(*branch, *sequence))
+        };
+        let fresh = || Branch::new(author.boot, &[author.launched, replica.highest, life.at.1]);
+        replica.own.filter(is_continued).map_or_else(fresh, |(branch, _)| branch)
+    }
+
+    /// Records that the backend has acknowledged the checkpoint `entry`. Returns whether that completes the checkpoint.
+    /// If not, the same state must be appended again.
+    pub(in crate::node) fn acknowledge(&mut self, entry: &Entry) -> bool {
+        let count = entry.history.position.checkpoints;
+        self.acknowledged = self.acknowledged.max(Some(count));
+        entry.history.origin != Origin::Quorum || count >= self.inherited.saturating_add(2)
+    }
+}

@@ -1,0 +1,215 @@
+//! Describes a child's stored states, and plans an operator's choice between them (R9).
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::super::{
+    Inspect,
+    history::{self, Branch, Content, Delivery, Entry, Life},
+    wire::{fork_key, state_key},
+};
+use crate::{
+    id::{BootId, ChildId, Kind},
+    membership::{Expect, Put},
+    record::{Key, Record, Stamp},
+    time::WallTime,
+};
+
+/// The stored state of a child, and the states that lost to it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ChildState {
+    /// The child's id.
+    pub id: ChildId,
+    /// The state that the next start inherits, if there is one.
+    pub current: Option<StateVersion>,
+    /// Whether the child has had a checkpoint that cannot be found.
+    pub is_missing: bool,
+    /// The losing states that are retained.
+    pub forks: Vec<StateVersion>,
+}
+
+/// One checkpoint or handover.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StateVersion {
+    /// Eight hexadecimal digits that identify a fork in [`StateChoice::Fork`].
+    pub name: String,
+    /// The length of its history, which decides between forks.
+    pub checkpoints: u64,
+    /// When a fork was retained, in milliseconds since the Unix epoch.
+    pub retained_at_ms: Option<u64>,
+    /// The state as JSON.
+    pub state: Box<RawValue>,
+}
+
+/// The state with which a child continues.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StateChoice {
+    /// The current state. This deletes the forks.
+    Current,
+    /// The fork with this [name](StateVersion::name). The current state becomes a fork.
+    Fork(String),
+    /// No state. This is possible only if the checkpoint is missing.
+    Empty,
+}
+
+impl From<&str> for StateChoice {
+    /// Parses `current`, `empty` or the name of a fork.
+    fn from(text: &str) -> Self {
+        match text.trim().to_ascii_lowercase().as_str() {
+            "current" => Self::Current,
+            "empty" => Self::Empty,
+            name => Self::Fork(name.to_owned()),
+        }
+    }
+}
+
+/// What a member knows about a child whose states are about to be read.
+#[derive(Debug, Clone)]
+pub(crate) struct StateQuery {
+    id: ChildId,
+    kind: Kind,
+    life: Life,
+    boot: BootId,
+    /// The sequence number of the newest entry that the child is known to have written.
+    announced: u64,
+    /// The same for its latest idle mark.
+    idle: Option<u64>,
+    forks: Vec<Branch>,
+}
+
+/// The records that a [`StateQuery`] has found.
+#[derive(Debug)]
+pub(crate) struct FoundStates {
+    query: StateQuery,
+    stored: Option<Stamp>,
+    current: Option<Entry>,
+    forks: Vec<(Record, Entry)>,
+}
+
+impl Inspect<'_> {
+    /// Returns `None` if the child does not exist or has ended.
+    pub(crate) fn state_query(self, id: &ChildId) -> Option<StateQuery> {
+        let child = self.node().children.get(id)?;
+        Some(StateQuery {
+            id: id.clone(),
+            kind: child.wanted()?.0.kind.clone(),
+            life: child.life(),
+            boot: self.node().boot,
+            announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),
+            idle: child.activation().state.map(crate::id::StateSequence::get),
+            forks: self.node().unresolved_forks(id),
+        })
+    }
+}
+
+impl StateQuery {
+    pub(crate) fn keys(&self) -> Vec<Key> {
+        let forks = self.forks.iter().map(|branch| fork_key(&self.id, *branch));
+        std::iter::once(state_key(&self.id)).chain(forks).collect()
+    }
+
+    /// Decodes the records at [`keys`](Self::keys).
+    pub(crate) fn found(self, records: Vec<Option<Record>>) -> FoundStates {
+        let mut records = records.into_iter();
+        let stored = records.next().flatten();
+        let current = stored.as_ref().and_then(Entry::read);
+        let current = current.filter(|it| !self.life.excludes(it.history.life));
+        let forks = records.flatten().filter_map(|it| Some((Entry::read(&it)?, it)));
+        let forks = forks.map(|(entry, record)| (record, entry)).collect();
+        FoundStates { query: self, stored: stored.map(|it| it.stamp), current, forks }
+    }
+}
+
+impl FoundStates {
+    pub(crate) fn describe(&self) -> ChildState {
+        let forks = self.forks.iter().filter_map(|(record, entry)| {
+            let retained_at_ms = Some(Delivery::written_at(record.stamp));
+            Some(StateVersion { retained_at_ms, ..version_of(entry)? })
+        });
+        ChildState {
+            id: self.query.id.clone(),
+            current: self
+                .current
+                .as_ref()
+                .filter(|it| it.kind == self.query.kind)
+                .and_then(version_of),
+            is_missing: self.is_missing(),
+            forks: forks.collect(),
+        }
+    }
+
+    fn is_missing(&self) -> bool {
+        let content = self.current.as_ref().map(|it| it.content);
+        let sequence = self.current.as_ref().map(|it| it.history.sequence().get());
+        content == Some(Content::Missing)
+            || (self.query.idle > sequence && content != Some(Content::Checkpoint))
+    }
+
+    /// Returns the writes that apply `choice`, in order.
+    ///
+    /// # Errors
+    /// Returns the reason if the choice is not possible.
+    pub(crate) fn plan(&self, choice: &StateChoice, now: WallTime) -> Result<Vec<Put>, String> {
+        let StateQuery { id, kind, life, boot, announced, .. } = &self.query;
+        let fork = |entry: &Entry, record| Put {
+            key: fork_key(id, entry.history.branch),
+            record,
+            expect: Expect::Newer,
+        };
+        let chosen = match choice {
+            StateChoice::Current => {
+                let deletions = self.forks.iter();
+                return Ok(deletions
+                    .map(|(it, entry)| fork(entry, Delivery::deletion(it.stamp, now)))
+                    .collect());
+            }
+            StateChoice::Empty if self.is_missing() => None,
+            StateChoice::Empty => {
+                return Err("its checkpoint is not missing; to delete its state, stop it and start it again".to_owned());
+            }
+            StateChoice::Fork(name) => Some(self.fork(name)?),
+        };
+        let record = history::decide(
+            chosen,
+            (self.stored, self.current.as_ref()),
+            (kind.clone(), *life),
+            (*boot, *announced),
+        )
+        .ok_or("the chosen state cannot be encoded")?;
+        let expect = self.stored.map_or(Expect::Absent, Expect::Exactly);
+        let replaced = self.current.iter();
+        let replaced =
+            replaced.filter_map(|it| Some(fork(it, Delivery::REPORTED.record(it, None, now)?)));
+        Ok(replaced.chain([Put { key: state_key(id), record, expect }]).collect())
+    }
+
+    fn fork(&self, name: &str) -> Result<&Entry, String> {
+        let forks = || self.forks.iter().map(|(_, entry)| entry);
+        let Some(entry) = forks().find(|it| Some(it.history.branch) == Branch::parse(name)) else {
+            let names: Vec<_> = forks().map(|it| it.history.branch.to_string()).collect();
+            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            return Err(format!(
+                "it has no fork {name:?} (forks: {names}); choose a fork, `current` or `empty`"
+            ));
+        };
+        if entry.kind != self.query.kind {
+            return Err(format!("the fork was written by the kind {:?}", entry.kind));
+        }
+        Ok(entry)
+    }
+}
+
+fn version_of(entry: &Entry) -> Option<StateVersion> {
+    let state = entry.state()?;
+    // A custom driver may store state that is not JSON.
+    let as_text = |_| serde_json::value::to_raw_value(&String::from_utf8_lossy(&state));
+    Some(StateVersion {
+        name: entry.history.branch.to_string(),
+        checkpoints: entry.history.checkpoints(),
+        retained_at_ms: None,
+        state: serde_json::from_slice(&state).or_else(as_text).ok()?,
+    })
+}

@@ -1,0 +1,104 @@
+//! The value of `state/<id>`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{PACKED_VERSION, RecordError, take_packed};
+use crate::id::{BootId, Kind, StateSequence};
+
+/// Room for the fields around the state, so that encoding does not reallocate.
+const OVERHEAD_BYTES: usize = 160;
+
+/// The fields of a state record that every release reads. Later releases append a trailer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(in crate::node) struct StateRecord {
+    /// The kind that wrote the state. A child of another kind does not inherit it.
+    pub(in crate::node) kind: Kind,
+    pub(in crate::node) lineage: StateSequence,
+    /// The member whose running instance should receive the state (R8).
+    pub(in crate::node) absorb_by: Option<BootId>,
+    pub(in crate::node) state: Bytes,
+    /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
+    /// an optional trailing byte, which early 0.1.0 ignores.
+    #[serde(skip)]
+    pub(in crate::node) is_kept: bool,
+}
+
+/// The same fields, without a copy of the state.
+#[derive(Deserialize)]
+struct Borrowed<'a> {
+    kind: Kind,
+    lineage: StateSequence,
+    absorb_by: Option<BootId>,
+    state: &'a [u8],
+}
+
+impl StateRecord {
+    /// Encodes the record as 0.2.0 does.
+    pub(in crate::node) fn pack(&self) -> Result<Bytes, RecordError> {
+        if self.is_kept { self.pack_with_trailer(&()) } else { self.encode(&self) }
+    }
+
+    pub(in crate::node) fn pack_with_trailer(
+        &self,
+        trailer: &impl Serialize,
+    ) -> Result<Bytes, RecordError> {
+        self.encode(&(self, self.is_kept, trailer))
+    }
+
+    fn encode(&self, value: &impl Serialize) -> Result<Bytes, RecordError> {
+        let mut bytes = Vec::with_capacity(self.state.len() + OVERHEAD_BYTES);
+        bytes.push(PACKED_VERSION);
+        let bytes =
+            postcard::to_extend(value, bytes).map_err(|e| RecordError::Bytes(e.to_string()))?;
+        Ok(bytes.into_boxed_slice().into())
+    }
+
+    pub(in crate::node) fn unpack(bytes: &Bytes) -> Result<Self, RecordError> {
+        Self::split(bytes).map(|(record, _)| record)
+    }
+
+    /// Decodes the record and its trailer, if it has one. Ignores what later releases append to the trailer.
+    pub(in crate::node) fn unpack_with_trailer<T: DeserializeOwned>(
+        bytes: &Bytes,
+    ) -> Result<(Self, Option<T>), RecordError> {
+        let (record, trailer) = Self::split(bytes)?;
+        let trailer = (!trailer.is_empty()).then(|| postcard::from_bytes(trailer)).transpose();
+        Ok((record, trailer.map_err(|e| RecordError::Bytes(e.to_string()))?))
+    }
+
+    fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
+        let (Borrowed { kind, lineage, absorb_by, state }, rest) = take_packed(bytes)?;
+        let (is_kept, trailer) = rest.split_first().unwrap_or((&0, &[]));
+        let state = bytes.slice_ref(state);
+        Ok((Self { kind, lineage, absorb_by, state, is_kept: *is_kept == 1 }, trailer))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checkpoint_flag_is_appended_to_the_format_of_early_0_1_0() {
+        /// The state record format of early 0.1.0.
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct Former {
+            kind: Kind,
+            lineage: StateSequence,
+            absorb_by: Option<BootId>,
+            state: Bytes,
+        }
+        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
+        let state = Bytes::from_static(b"41");
+        let record = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
+        let bytes = record.pack().unwrap();
+        assert_eq!(StateRecord::unpack(&bytes), Ok(record.clone()));
+        let former: Former = postcard::from_bytes(&bytes[1..]).unwrap();
+        assert_eq!((former.lineage, &former.state), (lineage, &record.state));
+        let handed_over = StateRecord { is_kept: false, ..record };
+        let bytes = super::super::to_packed(&former).unwrap();
+        assert_eq!(handed_over.pack().unwrap(), bytes);
+        assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));
+    }
+}

@@ -1,0 +1,118 @@
+//! Shows a child's stored states, and lets an operator choose between them (R9).
+
+use super::SnapshotError;
+use crate::{
+    id::ChildId,
+    membership::MembershipError,
+    node::snapshot::{ChildState, FoundStates, StateChoice},
+    runtime::{Stopped, Supervisor, SystemClock},
+    time::Clock,
+};
+
+/// How often a choice is planned again if the child writes a checkpoint between the read and the write.
+const ATTEMPTS: usize = 50;
+
+/// An error from reading or choosing a child's state.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChildStateError {
+    /// The child does not exist, or has ended.
+    #[error("child {id:?} not found")]
+    NotFound {
+        /// The child's id.
+        id: ChildId,
+    },
+    /// The choice is not possible. The child's state is unchanged.
+    #[error("the state of {id:?} was not changed: {reason}")]
+    Refused {
+        /// The child's id.
+        id: ChildId,
+        /// Why the choice is not possible.
+        reason: String,
+    },
+    /// A backend request kept failing. A choice may have been applied.
+    #[error(transparent)]
+    Backend(MembershipError),
+    /// The supervisor has stopped. A choice may have been applied.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+}
+
+impl<B> Supervisor<B> {
+    /// Reads the state that a child's next start inherits, and the losing states that are retained.
+    ///
+    /// # Errors
+    /// Returns [`ChildStateError`] if the child does not exist, or if the read keeps failing for 30 s.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn child_state(&self, id: &ChildId) -> Result<ChildState, ChildStateError> {
+        Ok(self.read_states(id).await?.describe())
+    }
+
+    /// Returns the children that have a retained losing state, sorted by id.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn forked_children(&self) -> Result<Vec<ChildId>, Stopped> {
+        self.read(move |node| node.forked_children()).await
+    }
+
+    /// Decides with which state a child continues, after its history has forked or its checkpoint was lost.
+    ///
+    /// If the choice is not the current state, a running child is restarted with it. The choice then wins against any
+    /// longer history that appears later.
+    ///
+    /// # Errors
+    /// Returns [`ChildStateError::Refused`] if there is no such fork, if the choice is `Empty` and the checkpoint is not
+    /// missing, or if a live member is too old. Other errors are as for [`child_state`](Self::child_state).
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the choice may or may not be applied.
+    pub async fn choose_state(
+        &self,
+        id: &ChildId,
+        choice: StateChoice,
+    ) -> Result<(), ChildStateError> {
+        let refused = |reason| ChildStateError::Refused { id: id.clone(), reason };
+        if !self.read(|node| node.all_support(crate::node::Feature::StateHistory)).await? {
+            return Err(refused(
+                "a member runs a release before 0.3.0; upgrade it first".to_owned(),
+            ));
+        }
+        for _ in 0..ATTEMPTS {
+            let now = SystemClock::start_now().now().wall;
+            let puts = self.read_states(id).await?.plan(&choice, now).map_err(refused)?;
+            let mut is_stored = true;
+            // The replaced state is retained before it is overwritten.
+            for put in puts.chunks(1) {
+                is_stored =
+                    self.retrying(|| self.put_records(put)).await.map_err(convert)?.is_empty();
+            }
+            if is_stored {
+                return Ok(());
+            }
+        }
+        Err(refused("the child keeps writing checkpoints; pause it and try again".to_owned()))
+    }
+
+    async fn read_states(&self, id: &ChildId) -> Result<FoundStates, ChildStateError> {
+        self.retrying(|| self.check_synced()).await.map_err(convert)?;
+        let child = id.clone();
+        let query = self.read(move |node| node.state_query(&child)).await?;
+        let query = query.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })?;
+        let records = self.retrying(|| self.get_records(query.keys())).await.map_err(convert)?;
+        Ok(query.found(records))
+    }
+}
+
+fn convert(error: SnapshotError) -> ChildStateError {
+    match error {
+        SnapshotError::Backend(error) => ChildStateError::Backend(error),
+        SnapshotError::Stopped(stopped) => stopped.into(),
+        SnapshotError::CannotRun { id, reason, .. } => ChildStateError::Refused { id, reason },
+    }
+}
