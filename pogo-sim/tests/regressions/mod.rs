@@ -780,6 +780,12 @@ fn state_loss_is_reported_if_survivor_stops() {
     holds("state-loss-is-reported-if-survivor-stops.plan");
 }
 
+/// The reply to a stop waited for a failed holder beyond the request timeout (L6).
+#[test]
+fn stop_is_answered_in_time_if_the_holder_has_failed() {
+    holds("store-stop-waits-for-failed-holder.plan");
+}
+
 /// The simulator delivered events incorrectly to slow and paused members (L2, L3).
 #[test]
 fn memory_backend_respects_slowdowns_and_pauses() {

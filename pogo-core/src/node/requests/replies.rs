@@ -159,7 +159,8 @@ impl Node {
             self.emit(Output::Reply(request, Reply::Started(Vec::new())));
         }
         if matches!(reply, Reply::Terminated(Ok(_)) | Reply::TerminatedMany(_)) {
-            self.reply_when_stopped(request, reply, open.children);
+            let deadline = open.since + self.config.request_timeout;
+            self.reply_when_stopped(request, reply, open.children, deadline);
         } else {
             self.emit(Output::Reply(request, reply));
         }

@@ -16,7 +16,7 @@ use crate::{
 pub(super) struct UnconfirmedStops {
     /// Replies that only wait for the next reconciliation, which stops the local runs.
     local: Vec<(RequestId, Reply)>,
-    /// Replies that wait for other members, oldest first.
+    /// Replies that wait for other members, ordered by `until`.
     remote: VecDeque<RemoteStop>,
 }
 
@@ -30,19 +30,22 @@ struct RemoteStop {
 }
 
 impl Node {
-    /// Queues the reply to a request that has stopped `children`.
+    /// Queues the reply to a request that has stopped `children`. The reply is sent by the request's `deadline`.
     pub(super) fn reply_when_stopped(
         &mut self,
         request: RequestId,
         reply: Reply,
         mut children: Vec<ChildId>,
+        deadline: Timestamp,
     ) {
         children.retain(|id| self.runs_elsewhere_after_stop(id));
         if children.is_empty() {
             return self.requests.stops.local.push((request, reply));
         }
-        let until = self.now.mono + self.view_settle().unwrap_or_default();
-        self.requests.stops.remote.push_back(RemoteStop { request, reply, children, until });
+        let until = deadline.min(self.now.mono + self.view_settle().unwrap_or_default());
+        let remote = &mut self.requests.stops.remote;
+        let index = remote.partition_point(|it| it.until <= until);
+        remote.insert(index, RemoteStop { request, reply, children, until });
     }
 
     /// Returns whether another member reports an instance of an ended life that it has not begun to stop.
