@@ -134,8 +134,10 @@ impl DataDir {
                 torn,
                 "truncating an incomplete write at the end of the data file"
             );
-            self.log.set_len(end)?;
-            self.log.sync_all()?;
+            // Windows cannot truncate a file through an append-only handle.
+            let log = OpenOptions::new().write(true).open(self.path.join("records"))?;
+            log.set_len(end)?;
+            log.sync_all()?;
         }
         Ok(())
     }
