@@ -6,3 +6,4 @@ mod access;
 mod cluster;
 mod conformance;
 mod members;
+mod restart;

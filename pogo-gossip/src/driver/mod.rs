@@ -15,6 +15,7 @@ mod closed_port_probe;
 pub mod compression;
 pub mod link;
 mod probe_results;
+mod saved_peers;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -117,6 +118,18 @@ pub trait Network: Debug + Sized + 'static {
     fn dial_failed_peer(&mut self, peer: Self::Address) {
         self.dial(Target::Peer(peer));
     }
+
+    /// Returns an address at which a later process can dial `peer`, for the data directory. The
+    /// address must be a single line. A network that returns any must also implement
+    /// [`dial_former_peer`](Self::dial_former_peer).
+    fn address_to_save(&self, _peer: &Self::Address) -> Option<String> {
+        None
+    }
+
+    /// Dials a result of [`address_to_save`](Self::address_to_save), and reports the outcome as that
+    /// of `target`. The error must be `Refused` if the port is closed, and `Rejected` if the address
+    /// is invalid, for example because another backend saved it.
+    fn dial_former_peer(&mut self, _target: Target<Self::Address>, _address: &str) {}
 
     /// Queues a message. Closes the link if the message cannot be queued.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);

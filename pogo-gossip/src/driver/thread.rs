@@ -27,14 +27,15 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Network, Opened, ProbeResults, Settings, random, timer::DeadlineTimer};
+use super::{
+    Network, Opened, ProbeResults, Settings, random, saved_peers::SavedPeers, timer::DeadlineTimer,
+};
 use crate::{
     LOG,
     engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
     message::{Message, Signal},
     peer::PeerId,
-    persistence::{DataDirError, PersistOutcome, Persister},
-    shared_records::SharedStore,
+    persistence::{DataDirError, PersistOutcome, Persister, Restored},
 };
 
 /// Maximum number of inputs to process before yielding to the I/O tasks.
@@ -198,6 +199,7 @@ struct Driver<N: Network> {
     network: N,
     /// Present if a data directory is configured.
     persister: Option<Persister<N::Address>>,
+    saved_peers: SavedPeers,
     clock: SystemClock,
     alarm: DeadlineTimer,
     commands: mpsc::UnboundedReceiver<Command<N::Address>>,
@@ -222,19 +224,22 @@ impl<N: Network> Driver<N> {
         let randomness = |error| no_resources::<N>("randomness", &error);
         let me = PeerId::from_random(u128::from_le_bytes(random().map_err(randomness)?));
         let seed = u64::from_le_bytes(random().map_err(randomness)?);
+        let has_fixed_port = N::listens_on(&settings.config).is_some();
         let Opened { network, engine, gauges } = N::open(settings, me).await?;
         let mut engine = Engine::new(engine, seed, clock.now());
-        let persister = kept.map(|(persister, records)| {
-            engine.bring_back(records);
+        let (persister, peers) = kept.map_or_else(Default::default, |(persister, restored)| {
+            engine.bring_back(restored.records);
             engine.note_changes(true);
-            persister
+            (Some(persister), restored.peers)
         });
+        engine.look_for_former_peers(peers.clone(), has_fixed_port);
         let (sender, commands) = mpsc::unbounded_channel();
         let is_join_progressing = Arc::new(AtomicBool::new(false));
         let driver = Self {
             engine,
             network,
             persister,
+            saved_peers: SavedPeers::new(peers),
             clock,
             alarm: DeadlineTimer::new(),
             commands,
@@ -282,6 +287,9 @@ impl<N: Network> Driver<N> {
 
     async fn shut_down(mut self) {
         self.persist();
+        if let Some(persister) = &self.persister {
+            self.saved_peers.update(&self.engine, &self.network, persister);
+        }
         let safe = async {
             if let Some(persister) = self.persister {
                 persister.close(SHUTDOWN_TIMEOUT).await;
@@ -299,6 +307,9 @@ impl<N: Network> Driver<N> {
         let now = self.now();
         let Some(persister) = &mut self.persister else { return };
         let PersistOutcome { outputs, health } = persister.turn(&mut self.engine, now);
+        if self.saved_peers.is_due(self.engine.view_size(), now) {
+            self.saved_peers.update(&self.engine, &self.network, persister);
+        }
         for output in outputs {
             self.execute(output);
         }
@@ -422,6 +433,15 @@ impl<N: Network> Driver<N> {
         }
     }
 
+    fn dial(&mut self, target: Target<N::Address>) {
+        if let Target::Seed(seed) = target
+            && let Some(address) = self.engine.former_peer(seed)
+        {
+            return self.network.dial_former_peer(target, address);
+        }
+        self.network.dial(target);
+    }
+
     /// Executes one engine output. Responses and events for dropped receivers are discarded.
     fn execute(&mut self, output: Output<N::Address>) {
         match output {
@@ -432,7 +452,7 @@ impl<N: Network> Driver<N> {
             Output::Dial(Target::Peer(addr)) if self.engine.has_no_live_peer_at(&addr) => {
                 self.network.dial_failed_peer(addr);
             }
-            Output::Dial(target) => self.network.dial(target),
+            Output::Dial(target) => self.dial(target),
             Output::Send { link, message } => {
                 self.network.send(link, &message);
                 if matches!(message, Message::Hello(_)) {
@@ -488,7 +508,7 @@ impl<N: Network> Driver<N> {
 async fn bring_back<N: Network>(
     settings: &Settings<N::Config>,
     clock: &SystemClock,
-) -> Result<Option<(Persister<N::Address>, SharedStore)>, MembershipError> {
+) -> Result<Option<(Persister<N::Address>, Restored)>, MembershipError> {
     let Some((directory, stall_timeout)) = N::data(&settings.config) else { return Ok(None) };
     let began = clock.now().mono;
     let open = || Persister::open(directory, &settings.cluster, stall_timeout);
@@ -500,16 +520,16 @@ async fn bring_back<N: Network>(
         sleep(DATA_LOCK_TIMEOUT / 100).await;
         opened = open();
     }
-    let (persister, records) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
+    let (persister, restored) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
     let (directory, took) = (directory.display(), clock.now().mono.since(began));
     tracing::info!(
         target: LOG,
         %directory,
-        records = records.len(),
+        records = restored.records.len(),
         ?took,
         "loaded shared records from the data directory"
     );
-    Ok(Some((persister, records)))
+    Ok(Some((persister, restored)))
 }
 
 impl<N: Network> std::fmt::Debug for Driver<N> {

@@ -57,6 +57,7 @@ impl<A: Address> Engine<A> {
         for seed in 0..self.config.seeds {
             self.dial(Target::Seed(seed));
         }
+        self.dial_former_peers(within);
         self.schedule_rediscovery();
         let known: Vec<_> = self.alive().collect();
         for peer in known {
@@ -85,7 +86,9 @@ impl<A: Address> Engine<A> {
         let has_others = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed))
             || self.alive().next().is_some();
         let may_be_alone = self.config.form == Form::Alone;
-        if may_be_alone && (!has_others || self.now.mono >= until) {
+        let keeps_looking = has_others || self.awaits_former_peers(since);
+        if may_be_alone && (!keeps_looking || self.now.mono >= until) {
+            self.log_missing_former_peers();
             if has_others {
                 tracing::warn!(
                     target: LOG,
@@ -191,11 +194,11 @@ impl<A: Address> Engine<A> {
             && self.alive().any(is_sending)
     }
 
-    /// Returns whether all seeds were tried and all live peers are in the view, or the wait
-    /// expired.
+    /// Returns whether all seeds and former peers were tried and all live peers are in the view, or
+    /// the wait expired.
     pub(super) fn has_complete_view(&self) -> bool {
         let Bootstrap::Done { gathering_until } = self.bootstrap else { return false };
-        let all_tried = (0..self.config.seeds).all(|seed| self.seeds.has_tried(seed));
+        let all_tried = (0..self.former_seeds().end).all(|seed| self.seeds.has_tried(seed));
         let is_mesh = self.is_mesh();
         let is_read = |peer| self.links.is_synced_with(peer) && self.links.has_copied(peer);
         let all_visible =

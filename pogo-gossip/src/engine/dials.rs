@@ -160,6 +160,9 @@ impl<A: Address> Engine<A> {
 
     pub(super) fn is_worth_dialling(&self, target: &Target<A>) -> bool {
         match target {
+            Target::Seed(seed) if self.former_seeds().contains(seed) => {
+                self.is_former_peer_worth_dialling(*seed)
+            }
             Target::Seed(seed) => !self.has_found(*seed),
             Target::Peer(addr) => {
                 *addr != self.config.addr

@@ -58,7 +58,8 @@ pub struct CallId(pub u64);
 /// The destination of a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target<A = SocketAddr> {
-    /// An index into the configured seeds. The host name is resolved again for each dial.
+    /// An index into the configured seeds. The host name is resolved again for each dial. Higher
+    /// indexes refer to the addresses of former peers.
     Seed(usize),
     /// A peer's address.
     Peer(A),

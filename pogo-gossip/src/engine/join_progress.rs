@@ -9,7 +9,7 @@ use super::{Engine, LinkId, bootstrap::Bootstrap, timers::Timer};
 use crate::{message::Message, peer::Address, shared_records::SyncMessage};
 
 /// A separate target, so that applications can show this progress without other gossip logs.
-const LOG: &str = "pogo::gossip::join";
+pub(super) const LOG: &str = "pogo::gossip::join";
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Detection windows that acquiring a name can take: one to probe its holder, and two for

@@ -9,6 +9,7 @@ mod clock_skew;
 mod cluster_merge_warning;
 mod dials;
 mod failed_peers;
+mod former_peers;
 mod io;
 mod join_progress;
 mod keepalive;
@@ -45,6 +46,7 @@ use self::{
     clock_skew::Skew,
     dials::Dials,
     failed_peers::FailedPeers,
+    former_peers::FormerPeers,
     join_progress::JoinProgress,
     links::Links,
     outputs::Outputs,
@@ -81,6 +83,7 @@ pub struct Engine<A = SocketAddr> {
     failed: FailedPeers,
     refusals: Refusals,
     seeds: Seeds,
+    former: FormerPeers,
     bootstrap: Bootstrap,
     join_progress: JoinProgress,
     /// Whether shared records were loaded from disk.
@@ -121,6 +124,7 @@ impl<A: Address> Engine<A> {
             failed: FailedPeers::default(),
             refusals: Refusals::default(),
             seeds: Seeds::default(),
+            former: FormerPeers::default(),
             bootstrap: Bootstrap::default(),
             join_progress: JoinProgress::new(now.mono, Duration::ZERO),
             is_restored: false,
@@ -231,7 +235,7 @@ impl<A: Address> Engine<A> {
             Timer::QuorumProbes => self.send_quorum_probes(),
             Timer::Collect => self.collect(),
             // These only wake the engine; `settle` does the work after every input.
-            Timer::Bootstrap | Timer::Naming(_) => {}
+            Timer::Bootstrap | Timer::FormerPeers | Timer::Naming(_) => {}
             Timer::Write(write) => self.check_write(write),
             Timer::Leave => self.force_leave(),
             Timer::PendingRead(question) => self.time_out_read(question),

@@ -17,7 +17,7 @@ const SEED_INTERVAL: Duration = Duration::from_secs(10);
 /// together.
 const INITIAL_LOOKUP_DELAY: Duration = Duration::from_millis(500);
 
-/// Dial results per seed, keyed by index in the configuration.
+/// Dial results per seed, keyed by the index in [`Target::Seed`].
 #[derive(Debug)]
 pub(super) struct Seeds {
     /// The last peer reached at each seed, which may be this peer.
@@ -75,6 +75,7 @@ impl<A: Address> Engine<A> {
         let seen = self.seeds.seen.iter().filter(|(_, it)| **it == peer);
         let seeds: Vec<usize> = seen.map(|(seed, _)| *seed).collect();
         for seed in seeds {
+            self.on_seed_lost(seed);
             self.dial_again(Some(Target::Seed(seed)));
         }
         self.schedule_rediscovery();
@@ -91,7 +92,8 @@ impl<A: Address> Engine<A> {
         if self.bootstrap.is_done() && !self.seeds.has_seen(seed) {
             SEED_INTERVAL
         } else {
-            self.next_backoff(Target::Seed(seed), Duration::from_secs(1))
+            let pause = self.next_backoff(Target::Seed(seed), Duration::from_secs(1));
+            self.hasten_redial(seed, pause)
         }
     }
 

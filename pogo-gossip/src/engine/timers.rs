@@ -36,6 +36,8 @@ pub(super) enum Timer<A> {
     Clocks,
     /// Check for unresponsive links.
     Keepalive,
+    /// End the minimum wait for former peers.
+    FormerPeers,
 }
 
 /// The engine's deadlines.

@@ -160,14 +160,20 @@ impl<A: Address> Engine<A> {
     }
 
     /// Returns whether unknown members may be running: a peer failed before entering the view, or
-    /// no seed has responded.
+    /// no seed or former peer has responded.
     pub(super) fn may_have_unknown_members(&self) -> bool {
         let misses_a_seed = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed));
-        (misses_a_seed && self.alive().next().is_none())
+        ((misses_a_seed || self.has_silent_former_peer()) && self.alive().next().is_none())
             || self
                 .swim
                 .peers()
                 .any(|it| it.life == Life::Dead && !self.view.hosted.contains_key(&it.peer))
+    }
+
+    /// Returns the number of peers in the view.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn view_size(&self) -> usize {
+        self.view.peers.len()
     }
 
     /// Removes a failed or departed peer and its members from the view.

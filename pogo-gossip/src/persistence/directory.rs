@@ -1,4 +1,4 @@
-//! The data directory: locking, log recovery and atomic log replacement.
+//! The data directory: locking, log recovery and atomic file replacement.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -10,6 +10,7 @@ use pogo_core::id::ClusterName;
 
 use super::{
     frames::{Extent, decode, encode, first, frame, frame_length, read},
+    peers_file,
     writer::Disk,
 };
 use crate::{
@@ -165,6 +166,22 @@ impl DataDir {
         self.replace()
     }
 
+    /// Returns the saved peer addresses. They are only a hint, so an unreadable file yields none.
+    pub(super) fn load_peers(&self) -> Vec<String> {
+        let (file, mut bytes) = (self.path.join("peers"), Vec::new());
+        let read =
+            File::open(&file).and_then(|it| it.take(peers_file::MAX_BYTES).read_to_end(&mut bytes));
+        let reason = match read.map(|_| peers_file::decode(&bytes)) {
+            Ok(Some(addresses)) => return addresses,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+            Ok(None) => "the file is damaged or has an unknown format".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        let file = file.display();
+        tracing::warn!(target: LOG, %file, reason, "cannot load the addresses of former peers; using only the seeds");
+        Vec::new()
+    }
+
     /// Returns the size of the log in bytes.
     pub(crate) fn length(&self) -> io::Result<u64> {
         Ok(self.log.metadata()?.len())
@@ -200,6 +217,15 @@ impl Disk for DataDir {
         self.next = None;
         // A leftover file is harmless: the next compaction overwrites it.
         drop(fs::remove_file(self.path.join("records.new")));
+    }
+
+    fn save_peers(&mut self, addresses: &[String]) -> io::Result<()> {
+        let temporary = self.path.join("peers.new");
+        let mut file = open(&temporary, OpenOptions::new().write(true).truncate(true))?;
+        file.write_all(&peers_file::encode(addresses))?;
+        file.sync_all()?;
+        fs::rename(temporary, self.path.join("peers"))?;
+        sync_dir(&self.path)
     }
 }
 

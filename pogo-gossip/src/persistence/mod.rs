@@ -4,9 +4,11 @@
 //! to a log (`frames`) in the data directory (`directory`). A dedicated thread (`writer`) does the
 //! I/O, because a disk can be slow or hang. Only write acknowledgements wait for the fsync
 //! (`persister`). If the disk fails, they stop waiting, and the log is rewritten once it recovers.
+//! The same thread saves the addresses of the peers (`peers_file`).
 
 mod directory;
 mod frames;
+mod peers_file;
 mod persister;
 #[cfg(test)]
 mod tests;
@@ -15,5 +17,5 @@ mod writer;
 pub use self::frames::{Extent, decode, encode, read};
 pub(crate) use self::{
     directory::DataDirError,
-    persister::{PersistOutcome, Persister},
+    persister::{PersistOutcome, Persister, Restored},
 };

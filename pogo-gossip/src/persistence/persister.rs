@@ -41,6 +41,14 @@ pub(crate) struct PersistOutcome<A> {
     pub(crate) health: Option<Health>,
 }
 
+/// The contents of a data directory at startup.
+#[derive(Debug)]
+pub(crate) struct Restored {
+    pub(crate) records: SharedStore,
+    /// Addresses of the previous process's peers.
+    pub(crate) peers: Vec<String>,
+}
+
 /// Progress of rewriting the log from the in-memory records.
 #[derive(Debug)]
 struct Compaction {
@@ -89,8 +97,9 @@ impl<A: Address> Persister<A> {
         path: &Path,
         cluster: &ClusterName,
         stall_timeout: Duration,
-    ) -> Result<(Self, SharedStore), DataDirError> {
+    ) -> Result<(Self, Restored), DataDirError> {
         let (directory, records) = DataDir::open(path, cluster)?;
+        let peers = directory.load_peers();
         let (reporter, reports) = mpsc::unbounded_channel();
         let (jobs, taken) = blocking::channel();
         let bytes = records.bytes() as u64;
@@ -98,7 +107,7 @@ impl<A: Address> Persister<A> {
             .length()
             .and_then(|length| Writer::new(directory, length, bytes, reporter).start(taken));
         started.map_err(|source| DataDirError::System { path: path.to_owned(), source })?;
-        Ok((Self::new(path, jobs, reports, stall_timeout), records))
+        Ok((Self::new(path, jobs, reports, stall_timeout), Restored { records, peers }))
     }
 
     pub(super) fn new(
@@ -297,6 +306,11 @@ impl<A: Address> Persister<A> {
         self.waits_since.get_or_insert(now);
         // If the writer thread has exited, the stall timeout reports the failure.
         drop(self.jobs.send(job));
+    }
+
+    /// Asks the writer thread to save peer addresses. Returns `false` if it is stalled.
+    pub(crate) fn save_peers(&self, addresses: &[String]) -> bool {
+        !self.is_stalled && self.jobs.send(Job::Peers(addresses.to_vec())).is_ok()
     }
 
     /// Returns the degraded health to report to a new session, if the disk is failing.

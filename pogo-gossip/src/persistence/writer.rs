@@ -23,6 +23,8 @@ pub(super) trait Disk {
     fn replace(&mut self) -> io::Result<()>;
     /// Discards the replacement log.
     fn abandon(&mut self);
+    /// Atomically replaces the saved peer addresses.
+    fn save_peers(&mut self, addresses: &[String]) -> io::Result<()>;
 }
 
 /// A job for the writer thread.
@@ -32,6 +34,8 @@ pub(super) enum Job {
     Changes(u64, Vec<Change>),
     /// Write one part of a snapshot to the replacement log of compaction number `copy`.
     Part { copy: u64, position: Position, changes: Vec<Change> },
+    /// Replace the saved peer addresses. This job gets no report.
+    Peers(Vec<String>),
 }
 
 /// Position of a part within a snapshot.
@@ -78,13 +82,25 @@ pub(super) struct Writer<D> {
     next: u64,
     /// Log size that triggers compaction, in bytes.
     limit: u64,
+    /// Peer addresses that have not been saved yet.
+    peers: Option<Vec<String>>,
 }
 
 impl<D: Disk + Send + 'static> Writer<D> {
     /// Creates a writer for a log of `length` bytes that holds `bytes` of live data.
     pub(super) fn new(disk: D, length: u64, bytes: u64, reports: UnboundedSender<Report>) -> Self {
         let limit = limit(bytes);
-        Self { disk, reports, is_complete: true, copy: None, last: 0, length, next: 0, limit }
+        Self {
+            disk,
+            reports,
+            is_complete: true,
+            copy: None,
+            last: 0,
+            length,
+            next: 0,
+            limit,
+            peers: None,
+        }
     }
 
     /// Starts the thread. It exits once the job channel is closed and drained.
@@ -102,6 +118,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
     /// Runs the queued jobs, combining consecutive batches into one write.
     pub(super) fn work(&mut self, jobs: Vec<Job>) {
         let mut frames = Vec::new();
+        let mut has_new_peers = false;
         for job in jobs {
             match job {
                 Job::Changes(number, changes) => {
@@ -115,9 +132,26 @@ impl<D: Disk + Send + 'static> Writer<D> {
                     self.part(copy, position, &frames);
                     frames.clear();
                 }
+                Job::Peers(addresses) => (self.peers, has_new_peers) = (Some(addresses), true),
             }
         }
         self.write(&frames);
+        // Acknowledgements wait for the log, so it goes first.
+        if has_new_peers {
+            self.save_peers();
+        }
+    }
+
+    /// Saves any pending peer addresses. A failure does not affect the log. It is retried after the
+    /// next log replacement, which is also how a failed disk recovers.
+    fn save_peers(&mut self) {
+        let Some(addresses) = &self.peers else { return };
+        match self.disk.save_peers(addresses) {
+            Ok(()) => self.peers = None,
+            Err(error) => {
+                tracing::warn!(target: LOG, %error, "cannot save the peers' addresses in the data directory");
+            }
+        }
     }
 
     fn write(&mut self, frames: &[u8]) {
@@ -159,6 +193,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
                 (self.is_complete, self.copy) = (true, None);
                 (self.length, self.limit) = (self.next, limit(self.next));
                 self.report(Report::Replaced { copy, durable: self.last });
+                self.save_peers();
             }
             // The rename may or may not have happened, so neither log can be trusted.
             Err(error) => self.fail(&error),

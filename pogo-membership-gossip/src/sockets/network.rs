@@ -23,7 +23,7 @@ use super::{
     address_watcher::AddressWatcher,
     bind::{Bound, DNS_TIMEOUT},
     call_streams::CallTransport,
-    connections::{Listener, SeedDial, dial_peer},
+    connections::{Listener, SeedDial, dial, dial_peer},
     startup::{Gauges, open},
 };
 use crate::{
@@ -186,6 +186,19 @@ impl Network for Sockets {
 
     fn check_on(&mut self, peer: SocketAddr) {
         self.dial_peer(peer, true);
+    }
+
+    fn address_to_save(&self, peer: &SocketAddr) -> Option<String> {
+        Some(peer.to_string())
+    }
+
+    fn dial_former_peer(&mut self, target: Target, address: &str) {
+        let Ok(addr) = address.parse() else {
+            let error = DialError::Rejected(format!("{address:?} is not a gossip address"));
+            return self.inputs.push_back(Input::DialFailed { target, error });
+        };
+        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        self.spawn_dial(target, async move { dial(addr, &security, time_limit).await });
     }
 
     fn send(&mut self, link: LinkId, message: &Message) {
@@ -378,9 +391,19 @@ impl Sockets {
 
     fn dial_peer(&mut self, addr: SocketAddr, probe_udp: bool) {
         let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
-        let (target, arrivals) = (Target::Peer(addr), self.shared.arrivals.clone());
+        let dialling = async move { dial_peer(addr, &security, time_limit, probe_udp).await };
+        self.spawn_dial(Target::Peer(addr), dialling);
+    }
+
+    /// Runs `dialling` in the background and reports its outcome as that of `target`.
+    fn spawn_dial(
+        &mut self,
+        target: Target,
+        dialling: impl Future<Output = Result<Authenticated, DialError>> + Send + 'static,
+    ) {
+        let arrivals = self.shared.arrivals.clone();
         self.spawn_task(async move {
-            let task_event = match dial_peer(addr, &security, time_limit, probe_udp).await {
+            let task_event = match dialling.await {
                 Ok(stream) => TaskEvent::connected(target, stream),
                 Err(error) => TaskEvent::DialFailed { target, error },
             };

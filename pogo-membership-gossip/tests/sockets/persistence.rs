@@ -79,6 +79,20 @@ async fn members_with_and_without_a_data_directory_form_one_cluster() {
 }
 
 #[tokio::test]
+async fn restarted_member_without_seeds_joins_its_former_peer() {
+    let base = TempDir::new().unwrap();
+    let one = Member::join(keyed().data(base.path()), "one").await;
+    let two = Member::join(seeded(keyed(), one.addr()), "two").await;
+    one.session.presence.leave().await.unwrap();
+    drop(one);
+    becomes_free(base.path()).await;
+    two.puts("later", b"v").await;
+    // The port is new, so the other member cannot dial this one.
+    let one = Member::join(keyed().data(base.path()), "one").await;
+    assert_eq!(one.reads("later").await.as_deref(), Some(&b"v"[..]));
+}
+
+#[tokio::test]
 async fn data_directory_belongs_to_one_process_and_one_cluster() {
     let base = TempDir::new().unwrap();
     let config = || loopback().data(base.path());

@@ -8,7 +8,11 @@ use std::{
 
 use libp2p::Multiaddr;
 
-use crate::{address::is_relayed, identity::Identity, wire::address_record::AddressRecord};
+use crate::{
+    address::{is_quic, is_relayed},
+    identity::Identity,
+    wire::address_record::AddressRecord,
+};
 
 /// Maximum number of address records, far above any expected cluster size.
 const MAX_ENTRIES: usize = 8192;
@@ -114,6 +118,14 @@ impl AddressBook {
         let is_any = pogo_core::mutant::is_mutated("any address proves a death");
         direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*met)).collect()
     }
+
+    /// Returns the direct address that is most likely to reach `peer`: preferably one with the IP
+    /// and the transport of the last connection.
+    pub(super) fn best_direct_address(&self, peer: Identity) -> Option<Multiaddr> {
+        let (met, used_quic) = (self.met.get(&peer).copied(), self.last_used_quic(peer));
+        let (direct, _) = self.addrs(peer);
+        direct.into_iter().min_by_key(|addr| (addr.ip_addr() != met, is_quic(addr) != used_quic))
+    }
 }
 
 #[cfg(test)]
@@ -152,6 +164,19 @@ mod tests {
         let shared = book.records_to_share(|it| it == linked).into_iter().map(|it| it.version);
         assert!(shared.eq([1].into_iter().chain((15..=30).rev())));
         assert!(book.possibly_unshared(peer(2)).is_some());
+    }
+
+    #[test]
+    fn best_direct_address_matches_the_last_connection() {
+        let quic: Multiaddr = "/ip4/192.0.2.2/udp/7947/quic-v1".parse().unwrap();
+        let mut book = AddressBook::default();
+        assert_eq!(book.best_direct_address(peer(1)), None);
+        book.learn(address_record(1, &[addr(1), quic.clone(), addr(2)]));
+        assert_eq!(book.best_direct_address(peer(1)), Some(addr(1)));
+        book.record_observed_ip(peer(1), addr(2).ip_addr().unwrap());
+        assert_eq!(book.best_direct_address(peer(1)), Some(addr(2)));
+        book.record_transport(peer(1), true);
+        assert_eq!(book.best_direct_address(peer(1)), Some(quic));
     }
 
     #[test]

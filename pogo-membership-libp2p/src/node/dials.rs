@@ -58,6 +58,8 @@ pub(super) struct Dial {
     missed: Option<DialError>,
     /// Whether the peer's last known ports have been probed.
     is_probed: bool,
+    /// The dialled address, if it is that of a former peer.
+    saved: Option<Multiaddr>,
     /// Number of times the dial was postponed.
     waited: u32,
 }
@@ -233,6 +235,29 @@ impl Node {
         self.advance_dial(number);
     }
 
+    /// Dials the address of a former peer. Its peer id is not checked, because a peer without a key
+    /// file gets a new one when it restarts. The handshake still enforces access control.
+    pub(super) fn dial_saved_address(&mut self, target: Target<Identity>, address: &str) {
+        let Ok(addr) = address.parse::<Multiaddr>() else {
+            let error = DialError::Rejected(format!("{address:?} is not a multiaddress"));
+            return self.inputs.push_back(Input::DialFailed { target, error });
+        };
+        let number = self.dials.begin(Some(target));
+        if let Some(attempt) = self.dials.all.get_mut(&number) {
+            (attempt.saved, attempt.is_probed) = (Some(addr.clone()), is_quic(&addr));
+        }
+        let opts = DialOpts::unknown_peer_id().address(addr.clone());
+        if is_quic(&addr) {
+            // A QUIC dial of a closed port only times out.
+            self.probe_addresses(number, vec![addr]);
+            self.try_dial(number, opts.build());
+        } else {
+            // A seed dial of the same address may be using the listen port.
+            self.try_dial(number, opts.allocate_new_port().build());
+        }
+        self.advance_dial(number);
+    }
+
     fn try_dial(&mut self, number: u64, opts: DialOpts) {
         let connection = opts.connection_id();
         let Some(attempt) = self.dials.all.get_mut(&number) else { return };
@@ -270,8 +295,8 @@ impl Node {
     pub(super) fn on_no_link(&mut self, connection: ConnectionId, error: DialError) {
         self.on_relay_handshake_failed(connection, &error);
         let Some((number, attempt)) = self.dials.attempt(connection) else { return };
-        let is_nearby =
-            matches!(attempt.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
+        let is_nearby = attempt.saved.is_none()
+            && matches!(attempt.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
         if let (DialError::Rejected(why), true) = (&error, is_nearby) {
             // Other clusters may share the local network, and must not make this join fail.
             tracing::warn!(target: LOG, %why, "ignoring a peer found by mDNS: the handshake was rejected");
@@ -301,6 +326,8 @@ impl Node {
             self.dials.by_connection.remove(connection);
         }
         if !late.is_empty() {
+            // A probe of a former peer would only time out too.
+            attempt.is_probed |= attempt.saved.is_some();
             let within = self.dial_timeout.as_millis();
             attempt.miss(DialError::Unreachable(format!("no answer within {within} ms")));
         }
@@ -348,6 +375,17 @@ impl Node {
                 return self.try_peer(number, peer, addrs);
             }
         }
+        if let Some(Dial {
+            saved: Some(addr),
+            missed: Some(DialError::Unreachable(_)),
+            is_probed,
+            ..
+        }) = self.dials.all.get_mut(&number)
+            && !std::mem::replace(is_probed, true)
+        {
+            let addrs = vec![addr.clone()];
+            return self.probe_addresses(number, addrs);
+        }
         let Some(Dial { target: Some(target), answered, is_self, missed, .. }) =
             self.dials.all.remove(&number)
         else {
@@ -364,11 +402,15 @@ impl Node {
 
     /// Probes whether the peer's last known ports are closed.
     fn probe_ports(&mut self, number: u64, peer: Identity) {
-        let home = self.book.observed_addresses(peer);
+        self.probe_addresses(number, self.book.observed_addresses(peer));
+    }
+
+    /// Probes whether the ports at all of `addrs` are closed.
+    fn probe_addresses(&mut self, number: u64, addrs: Vec<Multiaddr>) {
         let (dial_timeout, arrivals) = (self.dial_timeout, self.shared.arrivals.clone());
         self.spawn(async move {
-            let is_port_closed = !home.is_empty() && {
-                let asked = join_all(home.iter().map(refuses));
+            let is_port_closed = !addrs.is_empty() && {
+                let asked = join_all(addrs.iter().map(refuses));
                 let refused = timeout(dial_timeout, asked).await.unwrap_or_default();
                 !refused.is_empty() && refused.into_iter().all(|it| it.unwrap_or(false))
             };

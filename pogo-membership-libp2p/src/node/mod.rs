@@ -278,6 +278,14 @@ impl Network for Node {
         self.redial(peer);
     }
 
+    fn address_to_save(&self, peer: &Identity) -> Option<String> {
+        self.book.best_direct_address(*peer).as_ref().map(ToString::to_string)
+    }
+
+    fn dial_former_peer(&mut self, target: Target<Identity>, address: &str) {
+        self.dial_saved_address(target, address);
+    }
+
     fn send(&mut self, link: LinkId, message: &Message<Identity>) {
         if self.loopback_links.contains(&link) {
             let message = message.clone();

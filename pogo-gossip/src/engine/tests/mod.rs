@@ -3,6 +3,7 @@
 mod clocks;
 mod departed_peers;
 mod failures;
+mod former_peers;
 mod joining;
 mod keepalive;
 mod merges;

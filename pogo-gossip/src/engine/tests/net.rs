@@ -478,7 +478,10 @@ impl Net {
 
     fn dial(&mut self, host: usize, target: Target) {
         let to = match target {
-            Target::Seed(seed) => Some(self.hosts[host].seeds[seed]),
+            Target::Seed(seed) => self.hosts[host].seeds.get(seed).copied().or_else(|| {
+                let saved = self.hosts[host].engine.as_ref()?.former_peer(seed)?;
+                self.host_at(saved.parse().unwrap())
+            }),
             Target::Peer(to) => self.host_at(to),
         };
         let Some(to) = to else {

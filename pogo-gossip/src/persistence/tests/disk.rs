@@ -41,6 +41,7 @@ struct DiskState {
     is_full: bool,
     appended: usize,
     replaced: usize,
+    peers: Vec<String>,
 }
 
 impl DiskState {
@@ -82,6 +83,13 @@ impl Disk for FakeDisk {
     }
 
     fn abandon(&mut self) {}
+
+    fn save_peers(&mut self, addresses: &[String]) -> io::Result<()> {
+        let mut state = self.0.lock().unwrap();
+        state.check_space()?;
+        state.peers = addresses.to_vec();
+        Ok(())
+    }
 }
 
 /// A single-member cluster with a fake disk.
@@ -252,6 +260,22 @@ fn write_of_another_peer_is_acknowledged_once_it_is_on_the_disk() {
     let turn = member.persister.turn(&mut member.engine, member.now);
     let acks = turn.outputs.iter().filter(|it| matches!(it, Output::Send { .. })).count();
     assert_eq!(acks, 1);
+}
+
+#[test]
+fn peer_addresses_are_saved_when_a_full_disk_recovers() {
+    let mut member = Member::new();
+    let addresses = ["10.0.0.2:7946".to_owned()];
+    member.disk.0.lock().unwrap().is_full = true;
+    assert!(member.persister.save_peers(&addresses));
+    member.write();
+    assert!(member.health.is_empty(), "no record has been lost");
+    member.put("a", 1);
+    member.write();
+    member.disk.0.lock().unwrap().is_full = false;
+    member.now = member.now + Duration::from_secs(5);
+    member.write();
+    assert_eq!(member.disk.0.lock().unwrap().peers, addresses);
 }
 
 #[test]

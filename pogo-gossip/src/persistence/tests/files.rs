@@ -190,3 +190,35 @@ fn log_replacement_is_atomic() {
     }
     assert_eq!(numbers(&open(base.path()).unwrap().1), [1, 2, 3]);
 }
+
+#[test]
+fn saved_peers_are_replaced_and_restored() {
+    let base = TempDir::new().unwrap();
+    let addresses = ["10.0.0.1:7946", "[fd00::2]:7946"].map(str::to_owned);
+    assert!(open(base.path()).unwrap().0.load_peers().is_empty());
+    fs::write(base.path().join("peers.new"), [7; 999]).unwrap();
+    for addresses in [&addresses[..], &addresses[1..]] {
+        open(base.path()).unwrap().0.save_peers(addresses).unwrap();
+        assert_eq!(open(base.path()).unwrap().0.load_peers(), addresses);
+    }
+}
+
+#[test]
+fn damaged_peers_file_is_ignored() {
+    let base = TempDir::new().unwrap();
+    let file = base.path().join("peers");
+    open(base.path()).unwrap().0.save_peers(&["10.0.0.1:7946".to_owned()]).unwrap();
+    let whole = fs::read(&file).unwrap();
+    let load = || open(base.path()).unwrap().0.load_peers();
+    for at in 0..whole.len() {
+        let mut flipped = whole.clone();
+        flipped[at] ^= 1;
+        for damaged in [&flipped[..], &whole[..at]] {
+            fs::write(&file, damaged).unwrap();
+            assert!(load().is_empty(), "damage at byte {at}");
+        }
+    }
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    assert!(load().is_empty());
+}

@@ -1,0 +1,172 @@
+//! Looks for the peers of a restarted member before it forms a cluster alone (R12).
+//!
+//! A member that serves alone while its cluster is still running starts that cluster's children a
+//! second time, without their newest state. Seeds do not prevent this if the member has none, or if
+//! DNS returns outdated addresses. Two mechanisms cover these cases:
+//!
+//! * The addresses saved in the data directory are dialled like seeds. Their indexes follow those
+//!   of the configured seeds.
+//! * Without saved addresses, a restart looks like a first start, which must stay fast. The member
+//!   therefore waits only briefly, and peers that lost their only seed redial it more often than
+//!   that.
+
+use std::{ops::Range, time::Duration};
+
+use pogo_core::time::Timestamp;
+
+use super::{DialError, Engine, Target, join_progress::LOG, timers::Timer};
+use crate::peer::Address;
+
+/// Minimum wait if addresses were saved, even if all of them refuse connections. Members that
+/// restart together then merge their records before any of them starts a child.
+#[cfg(any(test, feature = "runtime"))]
+const RESTART_WAIT: Duration = Duration::from_secs(1);
+/// How long a member on a fixed port waits to be dialled if no addresses were saved. It covers
+/// [`PROMPT_REDIAL_INTERVAL`] and a handshake on a local network.
+#[cfg(any(test, feature = "runtime"))]
+const INBOUND_WAIT: Duration = Duration::from_millis(150);
+
+/// Maximum interval between dials of the only seed, shortly after it left or failed.
+const PROMPT_REDIAL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long that interval applies.
+const PROMPT_REDIAL_PERIOD: Duration = Duration::from_secs(60);
+/// Number of peers that use that interval. One connection is enough to find the whole cluster.
+const PROMPT_REDIAL_PEERS: usize = 3;
+
+/// Maximum number of addresses to save.
+#[cfg(any(test, feature = "runtime"))]
+const MAX_SAVED: usize = 16;
+
+/// State of the search for former peers. The default disables both mechanisms.
+#[derive(Debug, Default)]
+pub(super) struct FormerPeers {
+    /// The saved addresses, in the network's notation.
+    addresses: Vec<String>,
+    /// Minimum time between the start of the join and forming a cluster alone.
+    min_wait: Duration,
+    redials_promptly: bool,
+    /// When the only seed last left or failed.
+    seed_lost_at: Option<Timestamp>,
+}
+
+#[cfg(any(test, feature = "runtime"))]
+impl<A: Address> Engine<A> {
+    /// Enables the search, with the `addresses` that the previous process saved. Must be called
+    /// before the first input.
+    pub(crate) fn look_for_former_peers(&mut self, addresses: Vec<String>, has_fixed_port: bool) {
+        let min_wait = match (addresses.is_empty(), has_fixed_port) {
+            (false, _) => RESTART_WAIT,
+            (true, true) => INBOUND_WAIT,
+            // No peer can know a port that was just assigned.
+            (true, false) => Duration::ZERO,
+        };
+        self.former =
+            FormerPeers { addresses, min_wait, redials_promptly: true, seed_lost_at: None };
+    }
+
+    /// Returns the saved address that the index `seed` refers to, unless it is a configured seed.
+    pub(crate) fn former_peer(&self, seed: usize) -> Option<&str> {
+        self.former.addresses.get(seed.checked_sub(self.config.seeds)?).map(String::as_str)
+    }
+
+    /// Returns the peers to dial after a restart. Departed peers fill any remaining places, because
+    /// they may be back by then. Returns none while this peer is alone, so that the addresses of
+    /// its last cluster stay saved.
+    pub(crate) fn peers_to_save(&self) -> Vec<&A> {
+        if self.alive().next().is_none() {
+            return Vec::new();
+        }
+        let mut peers: Vec<_> =
+            self.swim.peers().filter(|it| it.addr != self.config.addr).collect();
+        peers.sort_by_cached_key(|it| (!self.is_alive(it.peer), self.distance(it.peer)));
+        let mut seen = std::collections::BTreeSet::new();
+        let addrs = peers.into_iter().map(|it| &it.addr);
+        addrs.filter(|addr| seen.insert(*addr)).take(MAX_SAVED).collect()
+    }
+}
+
+impl<A: Address> Engine<A> {
+    /// Returns the seed indexes of the saved addresses.
+    pub(super) const fn former_seeds(&self) -> Range<usize> {
+        self.config.seeds..self.config.seeds + self.former.addresses.len()
+    }
+
+    /// Dials the saved addresses at the start of a join that may take `within`.
+    pub(super) fn dial_former_peers(&mut self, within: Duration) {
+        if !self.former.min_wait.is_zero() {
+            self.timers.arm(Timer::FormerPeers, self.now.mono + self.former.min_wait);
+        }
+        if !self.former.addresses.is_empty() {
+            tracing::info!(
+                target: LOG,
+                peers = %self.former.addresses.join(","),
+                timeout = ?within,
+                "looking for the former peers that the data directory lists"
+            );
+        }
+        for seed in self.former_seeds() {
+            self.dial(Target::Seed(seed));
+        }
+    }
+
+    /// Returns whether to dial a saved address. Each is tried once, and then for as long as this
+    /// peer is alone: any live peer knows the rest of the cluster.
+    pub(super) fn is_former_peer_worth_dialling(&self, seed: usize) -> bool {
+        !self.seeds.has_tried(seed) || (!self.seeds.has_seen(seed) && self.alive().next().is_none())
+    }
+
+    /// Returns whether a member of this cluster may be running at a saved address without having
+    /// responded. A refusal or a rejected handshake shows that none is.
+    pub(super) fn has_silent_former_peer(&self) -> bool {
+        self.former_seeds().any(|seed| {
+            !self.seeds.has_seen(seed)
+                && !matches!(
+                    self.seeds.error(seed),
+                    Some(DialError::Refused | DialError::Rejected(_))
+                )
+        })
+    }
+
+    /// Returns whether a join that began at `since` should keep waiting for former peers.
+    pub(super) fn awaits_former_peers(&self, since: Timestamp) -> bool {
+        let min_wait = self.former.min_wait;
+        // A peer that has connected is unknown until its `Hello` arrives.
+        let is_connecting = !min_wait.is_zero() && self.links.len() > 0;
+        self.now.mono.since(since) < min_wait || is_connecting || self.has_silent_former_peer()
+    }
+
+    /// Logs why none of the saved addresses led to the cluster.
+    pub(super) fn log_missing_former_peers(&self) {
+        if self.former.addresses.is_empty() {
+            return;
+        }
+        let errors = self.former_seeds().filter_map(|seed| self.seeds.error(seed));
+        let errors = errors.filter(|it| **it != DialError::Refused).map(ToString::to_string);
+        let errors = errors.collect::<Vec<_>>().join("; ");
+        if errors.is_empty() && !self.has_silent_former_peer() {
+            tracing::info!(target: LOG, "no former peer is running; forming a single-member cluster");
+        } else {
+            tracing::warn!(
+                target: LOG,
+                errors,
+                "cannot join any former peer; forming a single-member cluster"
+            );
+        }
+    }
+
+    /// Records that the peer at `seed` left or failed. If it was the only seed, it probably has no
+    /// other seed itself.
+    pub(super) const fn on_seed_lost(&mut self, seed: usize) {
+        if self.former.redials_promptly && self.config.seeds == 1 && seed == 0 {
+            self.former.seed_lost_at = Some(self.now.mono);
+        }
+    }
+
+    /// Shortens the `pause` before the next dial of a seed that may be restarting.
+    pub(super) fn hasten_redial(&self, seed: usize, pause: Duration) -> Duration {
+        let is_recent = |at| seed == 0 && self.now.mono.since(at) < PROMPT_REDIAL_PERIOD;
+        let is_prompt = self.former.seed_lost_at.is_some_and(is_recent)
+            && self.alive().filter(|peer| *peer < self.config.me).count() < PROMPT_REDIAL_PEERS;
+        if is_prompt { pause.min(PROMPT_REDIAL_INTERVAL) } else { pause }
+    }
+}
