@@ -4,6 +4,7 @@
 x-agent: &agent
   image: ${POGO_IMAGE:-pogo:local}
   environment:
+    # Every agent is a seed, so any of them can restart.
     # The preset 'local' detects a silent member within 1 s; 'lan' allows 5 s.
     POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo-1:7946,pogo-2:7946,pogo-3:7946&key=/run/pogo.key&data=/data&preset=local
     POGO_HTTP: 0.0.0.0:7900
@@ -15,8 +16,8 @@ x-agent: &agent
   security_opt: ["no-new-privileges:true"]
   read_only: true
   restart: unless-stopped
-  # Allow time for the drain that SIGTERM starts.
-  stop_grace_period: 15s
+  # Must exceed the drain timeout (10 s) plus the longest grace period of any child (5 s by default).
+  stop_grace_period: 20s
   healthcheck:
     test: [CMD, /pogo, members, --json, --http, "127.0.0.1:7900"]
     interval: 5s

@@ -5,7 +5,8 @@ services:
   pogo:
     image: ${POGO_IMAGE:-pogo:local}
     environment:
-      # Each member is named after its container's host name.
+      # Each member is named after its container's host name. The service name resolves to all running replicas, so
+      # any of them can restart.
       POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo.key&preset=local
       POGO_HTTP: 0.0.0.0:7900
       POGO_HTTP_TOKEN: ${POGO_HTTP_TOKEN:?run docker/prepare.sh first}
@@ -20,8 +21,8 @@ services:
     security_opt: ["no-new-privileges:true"]
     read_only: true
     restart: unless-stopped
-    # Allow time for the drain that SIGTERM starts.
-    stop_grace_period: 15s
+    # Must exceed the drain timeout (10 s) plus the longest grace period of any child (5 s by default).
+    stop_grace_period: 20s
     healthcheck:
       test: [CMD, /pogo, members, --json, --http, "127.0.0.1:7900"]
       interval: 5s

@@ -1,12 +1,15 @@
 //! An axum service with a child per chat room and a scheduled worker per tenant.
 //!
 //! ```text
-//! POGO_BACKEND='gossip://127.0.0.1:7946?name=a' cargo run -p pogo-examples --example chat_service
+//! POGO_BACKEND='gossip://127.0.0.1:7946?name=a&data=target/chat-a' \
+//!     cargo run -p pogo-examples --example chat_service
 //! curl --data hello 127.0.0.1:3000/rooms/acme
 //! curl -X PUT --json '["acme", "globex"]' 127.0.0.1:3000/tenants/1
 //! ```
 //!
 //! `LISTEN` sets the HTTP address. The dashboard is at `/pogo`, and `POGO_HTTP_TOKEN` protects it.
+//! Give each further member its own `data` directory, and add `seeds=127.0.0.1:7946`. The directory
+//! lets a restarted member find the others before it serves requests.
 
 use std::{collections::VecDeque, env, error::Error, net::SocketAddr, time::Duration};
 

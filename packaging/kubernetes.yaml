@@ -13,7 +13,8 @@ metadata:
 data:
   pogo.toml: |
     [membership]
-    # The headless Service name resolves to all pods.
+    # The headless Service name resolves to all pods. DNS may return outdated addresses, so a restarted pod also dials
+    # the peers that it saved in /data.
     backend = "gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo/key&data=/data"
 
     [agent]
@@ -54,13 +55,21 @@ spec:
   replicas: 3
   # Start all pods together, including after a full outage. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
+  # Makes an update outlast the 30 s for which cluster DNS may cache the Service's addresses. Otherwise a last pod with
+  # no saved peers could resolve only replaced pods, and form a cluster of its own.
+  minReadySeconds: 15
+  # A StatefulSet stops each pod before it starts the replacement. If you use a Deployment with quorum children, set
+  # strategy.rollingUpdate to {maxSurge: 0, maxUnavailable: 1}. With more than 2 * size - 1 members, no quorum child
+  # can start, so a surge pod blocks the drain of the pod that it replaces.
   selector:
     matchLabels: {app.kubernetes.io/name: pogo}
   template:
     metadata:
       labels: {app.kubernetes.io/name: pogo}
     spec:
-      # SIGTERM starts a drain of up to 10 s, or 30 s with preset=wan.
+      # The time from SIGTERM to SIGKILL must exceed the drain timeout plus the longest grace period of any child. The
+      # drain takes up to 10 s, or 30 s with preset=wan (--drain). The remaining children are then stopped with their
+      # `grace`, 5 s by default. Raise this if you raise either: a killed child cannot save its state.
       terminationGracePeriodSeconds: 50
       automountServiceAccountToken: false
       # Service link variables would share the POGO_ prefix with the agent's settings.
