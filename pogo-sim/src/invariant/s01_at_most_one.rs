@@ -54,7 +54,8 @@ impl AtMostOne {
         let hosts: Vec<&str> =
             instances.iter().filter(counts).map(|one| one.host.as_str()).collect();
         if hosts.len() > 1 {
-            let what = format_args!("{} run a strict child at the same time", hosts.join(" and "));
+            let hosts = hosts.join(" and ");
+            let what = format_args!("{hosts} run a strict child at the same time");
             return self.broken(Some(child), what);
         }
         Ok(())
