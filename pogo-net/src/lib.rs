@@ -20,3 +20,28 @@ pub mod wire;
 
 #[doc(hidden)]
 pub use self::local_address as machine;
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    use super::{calls, stream, wire};
+
+    /// Auto traits are part of the API, and `cargo-semver-checks` skips hidden modules.
+    #[test]
+    fn released_types_keep_their_auto_traits() {
+        fn check<T: Send + Sync + Unpin + UnwindSafe + RefUnwindSafe>() {}
+
+        check::<calls::Calls>();
+        check::<calls::CallsConfig>();
+        check::<calls::CallsUrl>();
+        check::<stream::Authenticated>();
+        check::<stream::SecureStream>();
+        check::<stream::SecurityContexts<'_>>();
+        check::<wire::Dialling>();
+        check::<wire::Opener>();
+        check::<wire::Sealer>();
+        check::<wire::SecurityContext>();
+        check::<wire::Welcome>();
+    }
+}

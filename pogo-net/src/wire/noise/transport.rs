@@ -12,7 +12,7 @@
 //! Noise limits a message to 65,535 bytes, so a frame consists of one or more messages. Each has the
 //! frame header as associated data, so that frames cannot be split or joined.
 
-use std::sync::Arc;
+use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use hmac::{Hmac, KeyInit, Mac};
 use pogo_core::backend::key::KeyRing;
@@ -40,7 +40,8 @@ const fn encrypted_length(plaintext: usize) -> usize {
 
 /// The state that both directions of a stream share.
 pub(super) struct Session {
-    ciphers: StatelessTransportState,
+    /// Never modified after the handshake, so a panic cannot leave it inconsistent.
+    ciphers: AssertUnwindSafe<StatelessTransportState>,
     handshake_hash: Vec<u8>,
     security: SecurityContext,
 }
@@ -51,7 +52,8 @@ impl Session {
         security: SecurityContext,
     ) -> Result<Self, snow::Error> {
         let handshake_hash = state.get_handshake_hash().to_vec();
-        Ok(Self { ciphers: state.into_stateless_transport_mode()?, handshake_hash, security })
+        let ciphers = AssertUnwindSafe(state.into_stateless_transport_mode()?);
+        Ok(Self { ciphers, handshake_hash, security })
     }
 
     /// Returns one side's proofs for the current local keys.
