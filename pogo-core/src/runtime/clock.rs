@@ -1,7 +1,8 @@
 //! The system clock. No other module in the core reads it directly. Backends use it too.
 //!
 //! Lease deadlines must keep advancing while the machine is suspended (R16), so monotonic time
-//! comes from `CLOCK_BOOTTIME` on Linux. Other platforms use the standard library's clock.
+//! comes from `CLOCK_BOOTTIME` on Linux and `CLOCK_MONOTONIC` on macOS. Other platforms use the
+//! standard library's clock, which includes sleep on Windows.
 
 use std::time::Duration;
 
@@ -38,14 +39,22 @@ fn wall() -> WallTime {
     WallTime::from_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 mod reading {
+    use rustix::time::{ClockId, clock_gettime};
+
     use super::Duration;
+
+    #[cfg(not(target_vendor = "apple"))]
+    const CLOCK: ClockId = ClockId::Boottime;
+    /// On Apple systems this clock includes sleep, but the clock of `Instant` does not.
+    #[cfg(target_vendor = "apple")]
+    const CLOCK: ClockId = ClockId::Monotonic;
 
     pub(super) type Reading = Duration;
 
     pub(super) fn read() -> Reading {
-        let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        let time = clock_gettime(CLOCK);
         let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
         Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
     }
@@ -55,7 +64,7 @@ mod reading {
     }
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 #[expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
