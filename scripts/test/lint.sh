@@ -86,6 +86,10 @@ stage_rules() {
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 
+    if git grep --untracked -L '^all-features = true' -- ':(glob)pogo*/Cargo.toml' | grep .; then
+        break_rule 'docs.rs builds every published crate with all features'
+    fi
+
     local files
     files=$(source_files | wc -l)
     echo "summary: $files source files, $broken rules broken"
