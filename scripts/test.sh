@@ -1,12 +1,19 @@
 #!/usr/bin/env bash
 # Runs the test stages and prints a summary. The stages and their requirements are defined in scripts/test/.
 set -euo pipefail
+if ((BASH_VERSINFO[0] * 100 + BASH_VERSINFO[1] < 404)); then
+    echo "this script needs Bash 4.4 or newer, but this is $BASH_VERSION (on macOS: brew install bash)" >&2
+    exit 2
+fi
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Some systems keep the network tools outside a user's PATH.
 PATH+=:/usr/sbin:/sbin
 
 QUICK_STAGES=(fmt rules scripts clippy pure test)
 STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api alerts)
+SOAK_STAGES=("${STAGES[@]}" versions msrv semver platforms deny workflows)
+# The stages that need the Linux kernel, or programs that the script installs only on Linux.
+LINUX_STAGES="counts network wan stores containers browser alerts versions platforms latency"
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -15,6 +22,7 @@ LOGS=$TARGET/test-logs
 source scripts/test/requirements.sh
 source scripts/test/lint.sh
 source scripts/test/stages.sh
+source scripts/test/release.sh
 
 usage() {
     cat <<'TEXT'
@@ -25,7 +33,7 @@ Runs the named stages, or all stages of the tier.
 tiers:
   --quick     format, lint, unit and in-process tests (the stages marked *); needs no Docker, browser or root
   (default)   all stages: tests every behaviour at least once, as CI does
-  --soak      all stages, with many more repetitions and the release build
+  --soak      all stages, with many more repetitions, the release build and the release checks
 
 stages:
 * fmt         formatting (cargo fmt --check)
@@ -51,6 +59,11 @@ stages:
 
 soak tier only:
   versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases
+  msrv        every target compiles with the minimum supported Rust version
+  semver      the public API is compatible with the last release
+  platforms   clippy for macOS and Windows
+  deny        the licences and sources of all dependencies are allowed by deny.toml
+  workflows   actionlint on the GitHub Actions workflows
 
 benchmark, run only if named:
   latency     checks limits on real time, one test at a time; needs an idle machine
@@ -60,13 +73,26 @@ options:
   --verbose   show the output of each stage while it runs
   --help      show this text
 
-A stage is never skipped because a program is missing. docs/testing.md lists what each stage needs.
+A stage is never skipped because a program is missing. On systems other than Linux, a tier omits the stages that need
+Linux and names them in its summary. docs/testing.md lists what each stage needs.
 TEXT
 }
 
 usage_error() {
     echo "$1; see scripts/test.sh --help" >&2
     exit 2
+}
+
+is_supported_here() {
+    [[ $(uname -s) == Linux || " $LINUX_STAGES " != *" $1 "* ]]
+}
+
+# Adds each of the stages $@ to `selected`, or to `omitted` if it cannot run on this system.
+select_supported() {
+    local stage
+    for stage in "$@"; do
+        if is_supported_here "$stage"; then selected+=("$stage"); else omitted+=("$stage"); fi
+    done
 }
 
 # Runs a stage and adds its result to the summary, with its last output line that starts with "summary:".
@@ -100,7 +126,7 @@ run_stage() {
 }
 
 main() {
-    local assume_yes=0 verbose=0 tier='' selected=() failed=() results=() argument stage
+    local assume_yes=0 verbose=0 tier='' selected=() omitted=() failed=() results=() argument stage
     for argument in "$@"; do
         case $argument in
             --quick | --soak)
@@ -112,13 +138,17 @@ main() {
             --help | -h) usage; exit 0 ;;
             *)
                 declare -F "stage_$argument" >/dev/null || usage_error "unknown stage or option '$argument'"
+                is_supported_here "$argument" || usage_error "the stage '$argument' needs Linux"
                 selected+=("$argument")
                 ;;
         esac
     done
     if [[ ${#selected[@]} -eq 0 ]]; then
-        if [[ $tier == --quick ]]; then selected=("${QUICK_STAGES[@]}"); else selected=("${STAGES[@]}"); fi
-        if [[ $tier == --soak ]]; then selected+=(versions); fi
+        case $tier in
+            --quick) select_supported "${QUICK_STAGES[@]}" ;;
+            --soak) select_supported "${SOAK_STAGES[@]}" ;;
+            *) select_supported "${STAGES[@]}" ;;
+        esac
     fi
     if [[ $tier == --soak ]]; then export POGO_SOAK=1; fi
 
@@ -127,6 +157,7 @@ main() {
 
     printf '\nsummary (%ds in total)\n' "$SECONDS"
     printf '%s\n' "${results[@]}"
+    if [[ ${#omitted[@]} -gt 0 ]]; then echo "not run, because they need Linux: ${omitted[*]}"; fi
     if [[ ${#failed[@]} -gt 0 ]]; then
         echo "to repeat the failed stages: scripts/test.sh ${tier:+$tier }${failed[*]}"
     fi
