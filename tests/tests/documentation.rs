@@ -9,6 +9,7 @@ const PAGES: &[&str] = &[
     "README.md",
     "CONTRIBUTING.md",
     "CHANGELOG.md",
+    "SECURITY.md",
     "pogo/README.md",
     "pogo-sim/MUTANTS.md",
     "pogo-sim/SCENARIOS.md",
