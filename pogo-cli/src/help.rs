@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Everyday Commands", &["status", "apply", "children", "logs", "restart", "top", "agent"]),
     ("Change children", &["start", "replace", "pause", "resume", "stop", "trigger", "call"]),
-    ("Inspect children", &["lookup", "explain", "history", "events"]),
+    ("Inspect children", &["lookup", "explain", "state", "history", "events"]),
     ("Manage members", &["members", "cordon", "uncordon", "plan", "drain", "forget"]),
     ("Set up and back up", &["snapshot", "keygen", "peer-id", "epoch", "completions"]),
     ("Try and test", &["demo", "bench", "sim"]),

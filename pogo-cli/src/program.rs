@@ -44,9 +44,10 @@ enum Command {
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
-    /// Lists children that are unhealthy, failing or unable to start, failed one-off jobs, members
-    /// that failed in the last hour, and a degraded backend.
+    /// Lists children that are unhealthy, failing or unable to start, failed one-off jobs, forked
+    /// state, members that failed in the last hour, and a degraded backend.
     Status(client::Target),
+    State(client::state::StateArgs),
     #[command(flatten)]
     Client(ClientCommand),
     #[command(subcommand)]
@@ -92,6 +93,7 @@ pub fn main(build: Build) -> ExitCode {
         },
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Client(command) => client_exit_code(run(client::run_with(command, waiting))),
+        Command::State(args) => client_exit_code(run(client::state::run(args))),
         Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,

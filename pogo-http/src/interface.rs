@@ -38,7 +38,7 @@ use super::{
     metrics::{self, Missed},
     output_handover, preflight,
     server::{Server, closed},
-    snapshot, specs,
+    snapshot, specs, state,
     token::Tokens,
 };
 
@@ -287,6 +287,10 @@ impl Interface {
             .route("/v1/children/{id}", put(children::put).layer(puts))
             .route("/v1/children/{id}/runs", get(jobs::runs).layer(call_limit.clone()))
             .route("/v1/children/{id}/trigger", post(jobs::trigger).layer(call_limit.clone()))
+            .route(
+                "/v1/children/{id}/state",
+                get(state::show).post(state::choose).layer(call_limit.clone()),
+            )
             .route("/v1/children/{id}/call", post(calls::call).layer(call_limit))
             .route("/v1/children/{id}/explain", get(children::explain))
             .route("/v1/children/{id}/history", get(history::show))

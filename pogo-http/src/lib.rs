@@ -53,6 +53,7 @@ mod revocation;
 mod server;
 mod snapshot;
 mod specs;
+mod state;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;

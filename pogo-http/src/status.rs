@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{Json, extract::State};
 use pogo_core::{
-    id::MemberName,
+    id::{ChildId, MemberName},
     membership::{Health, MemberStatus},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status},
 };
@@ -66,6 +66,13 @@ impl Problem {
         })
     }
 
+    fn of_fork(id: &ChildId) -> Self {
+        let reason =
+            "some of its state lost to another history and is retained: see `pogo state ID`"
+                .to_owned();
+        Self { child: Some(id.to_string()), member: None, status: "forked".to_owned(), reason }
+    }
+
     fn of_ended(child: &FailedChild) -> Self {
         let error = child.reason.strip_prefix("failed: ").unwrap_or(&child.reason);
         let (reason, status) = (format!("{error} (it will not be restarted)"), "failed".to_owned());
@@ -103,6 +110,16 @@ impl ClusterStatus {
             problems,
             omitted,
         }
+    }
+
+    /// Adds the children whose history has forked. They keep running, so they come last.
+    fn with_forks(mut self, forked: &[ChildId]) -> Self {
+        let room = MAX_CHILDREN
+            .saturating_sub(self.problems.iter().filter(|it| it.child.is_some()).count());
+        self.problems.extend(forked.iter().take(room).map(Problem::of_fork));
+        self.omitted += forked.len().saturating_sub(room);
+        self.healthy &= forked.is_empty();
+        self
     }
 }
 
@@ -197,7 +214,8 @@ pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterSta
     let backend = supervisor.health().await?;
     let children = supervisor.which_children(Listing::Global).await?;
     let ended = supervisor.failed_children().await?;
-    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children, &ended)))
+    let forked = supervisor.forked_children().await?;
+    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children, &ended).with_forks(&forked)))
 }
 
 /// The children that have ended with a failure. Unlike the full summary, this is cheap enough to poll.
@@ -239,6 +257,13 @@ mod tests {
 
     fn pending(reason: &str) -> Value {
         json!({"member": null, "status": {"state": "pending", "why": {"reason": reason}}})
+    }
+
+    #[test]
+    fn forked_child_needs_attention() {
+        let status = ClusterStatus::new(&[], &[], &Health::Healthy, &[child(&json!({}))], &[]);
+        let status = status.with_forks(&["c".parse().unwrap()]);
+        assert_eq!((status.healthy, &*status.problems[0].status), (false, "forked"));
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod members;
 mod options;
 pub(crate) mod snapshot;
 mod specs;
+pub(crate) mod state;
 pub(crate) mod status;
 mod table;
 mod top;

@@ -44,6 +44,8 @@ mod settings;
 #[cfg(unix)]
 mod signals;
 mod snapshots;
+#[cfg(target_os = "linux")]
+mod state;
 mod status;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;

@@ -95,7 +95,9 @@ fn no_route_shows_env_values_to_the_read_token() {
         assert!(member.agent.send(&get(path, "read")).body.contains(r#""PASSWORD":"<redacted>""#));
         assert!(member.agent.send(&get(path, "write")).body.contains(SECRET));
     }
-    assert_eq!(member.agent.send(&get("/v1/snapshot", "read")).status, 403);
+    for path in ["/v1/snapshot", "/v1/children/p/state"] {
+        assert_eq!(member.agent.send(&get(path, "read")).status, 403);
+    }
     assert!(!member.log().contains(SECRET));
 }
 

@@ -7,7 +7,7 @@ use pogo_core::{
         Callable, Child, ChildContext, ChildRef, ChildStateError, Exit, HandOverError, KeepError,
         RestoreOptions, StateChoice,
     },
-    spec::{ChildSpec, Exclusivity},
+    spec::{ChildSpec, Exclusivity, Shutdown},
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,8 +21,8 @@ enum Request {
     Read,
     Append(u32),
     AppendNan,
-    /// Blocks the mailbox until the run is asked to stop.
-    AwaitStop,
+    /// Stops reading the mailbox, so that the run lasts until its grace period ends.
+    Hang,
 }
 
 impl Callable for List {
@@ -49,18 +49,9 @@ impl Child for List {
                     let error = cx.keep(&vec![f64::NAN]).await.unwrap_err();
                     assert!(matches!(error, KeepError::State(HandOverError::Unreadable(_))));
                 }
-                Request::AwaitStop => {
+                Request::Hang => {
                     reply.send(Vec::new());
-                    cx.stopping().await;
-                    // Later calls have time to arrive before the mailbox is read again.
-                    drop(
-                        tokio::time::timeout(
-                            Duration::from_millis(50),
-                            std::future::pending::<()>(),
-                        )
-                        .await,
-                    );
-                    continue;
+                    return std::future::pending().await;
                 }
             }
             reply.send(items.clone());
@@ -70,9 +61,8 @@ impl Child for List {
 }
 
 fn list(member: &Supervisor, exclusivity: Exclusivity) -> ChildRef<List> {
-    member
-        .on_demand_with(ChildSpec::new::<List>("x", &()).unwrap().exclusivity(exclusivity))
-        .unwrap()
+    let spec = ChildSpec::new::<List>("x", &()).unwrap().exclusivity(exclusivity);
+    member.on_demand_with(spec.shutdown(Shutdown::Grace(Duration::from_millis(200)))).unwrap()
 }
 
 async fn append(list: &ChildRef<List>, items: &[u32]) {
@@ -190,7 +180,7 @@ async fn call_after_a_stop_reaches_a_new_child_through_any_member() {
     for (stopper, caller) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let list = list(&members[caller], Exclusivity::Available);
         append(&list, &[1]).await;
-        list.call(&Request::AwaitStop).await.unwrap();
+        list.call(&Request::Hang).await.unwrap();
         members[stopper].wait_running(&id("list/x"), WITHIN).await.unwrap();
         members[stopper].terminate_child(&id("list/x")).await.unwrap();
         assert_eq!(list.call(&Request::Append(2)).within(WITHIN).await.unwrap(), [2.0]);

@@ -1,0 +1,108 @@
+//! `pogo state`: shows a child's stored states, and chooses between them.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use humantime::format_rfc3339_seconds;
+use hyper::Method;
+use pogo::{ChildState, StateVersion};
+
+use super::{Answered, Client, ClientError, Target, children::path_of, table::table};
+use crate::text::{printable, printable_name};
+
+/// The number of characters of a state that the table shows.
+const PREVIEW_CHARS: usize = 80;
+
+/// Shows a child's stored state and the states that lost to it, or chooses one
+///
+/// If a child ran twice or a store lost data, the history with more checkpoints wins and the other
+/// is retained as a fork. This command needs the full-access token. Use --json to see whole states.
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct StateArgs {
+    /// Child id
+    id: String,
+    /// Restarts the child with the fork NAME. `current` deletes the forks instead, and `empty` lets
+    /// a child whose checkpoint is missing start without state
+    #[arg(long, value_name = "NAME", value_parser = choice)]
+    choose: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+fn choice(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
+    let is_valid = !text.is_empty() && text.bytes().all(|it| it.is_ascii_alphanumeric());
+    is_valid.then(|| text.to_owned()).ok_or("expected the name of a fork, `current` or `empty`")
+}
+
+pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
+    let (client, path) = (Client::of(&args.target)?, path_of(&args.id)?);
+    let (method, path) = match &args.choose {
+        Some(name) => (Method::POST, format!("{path}/state?choose={name}")),
+        None => (Method::GET, format!("{path}/state")),
+    };
+    let state: ChildState = client.agent.request(method, &path, None).await?;
+    client.show(&state, to_text)?;
+    Ok(Answered::Done)
+}
+
+fn to_text(state: &ChildState) -> String {
+    let id = printable_name(state.id.as_str());
+    let current = state.current.iter().map(|it| row("current", it));
+    let rows: Vec<_> = current.chain(state.forks.iter().map(|it| row(&it.name, it))).collect();
+    let summary = match (state.is_missing, &state.current) {
+        (true, _) => format!(
+            "the checkpoint of {id} is missing: restore a snapshot, or let it start without state with --choose empty\n"
+        ),
+        (false, None) => format!("{id} has no stored state\n"),
+        (false, Some(_)) => String::new(),
+    };
+    let hint = if state.forks.is_empty() {
+        ""
+    } else {
+        "\n--choose NAME restarts the child with a fork, and --choose current deletes the forks\n"
+    };
+    let table = if rows.is_empty() {
+        String::new()
+    } else {
+        table(["NAME", "CHECKPOINTS", "RETAINED", "STATE"], &rows)
+    };
+    format!("{summary}{table}{hint}")
+}
+
+fn row(name: &str, version: &StateVersion) -> [String; 4] {
+    // The formatter cannot print a time after the year 9999.
+    let retained = version.retained_at_ms.filter(|it| *it < 1 << 47);
+    let retained =
+        retained.map(|it| format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(it)));
+    let json = version.state.get();
+    let mut preview: String = json.chars().take(PREVIEW_CHARS).collect();
+    if preview.len() < json.len() {
+        preview = format!("{preview}... ({} bytes)", json.len());
+    }
+    [
+        printable(name),
+        version.checkpoints.to_string(),
+        retained.map(|it| it.to_string()).unwrap_or_default(),
+        printable(&preview),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_names_each_fork_and_shortens_long_states() {
+        let json = format!(
+            r#"{{"id": "a", "is_missing": false,
+                "current": {{"name": "0000000a", "checkpoints": 9, "retained_at_ms": null, "state": "{}"}},
+                "forks": [{{"name": "0000000b", "checkpoints": 1, "retained_at_ms": 0, "state": [1]}}]}}"#,
+            "x".repeat(200)
+        );
+        let text = to_text(&serde_json::from_str(&json).unwrap());
+        let lines: Vec<_> = text.lines().collect();
+        assert!(lines[1].starts_with("current") && lines[1].ends_with("... (202 bytes)"), "{text}");
+        assert!(lines[2].starts_with("0000000b") && lines[2].contains("1970-01-01"), "{text}");
+        assert!(text.contains("--choose current"));
+    }
+}
