@@ -50,6 +50,8 @@ features! {
     StopSignalsAndDotenv => "stop-signals-and-dotenv",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
+    /// State records name their life and ancestry, and losing state is retained.
+    StateHistory => "state-history",
 }
 
 impl std::fmt::Display for Feature {

@@ -109,6 +109,12 @@ impl<A> View<A> {
         self.members.values().any(|it| it.peer == peer && is_settled(it))
     }
 
+    /// Returns the peer of each member of `scope` that has finished joining.
+    pub(super) fn joined_hosts(&self, scope: &Scope) -> impl Iterator<Item = PeerId> {
+        let members = self.members.iter().filter(move |((of, _), _)| of == scope);
+        members.filter(|(_, it)| it.info.status != MemberStatus::Joining).map(|(_, it)| it.peer)
+    }
+
     /// Returns the names of the members on `peer`, in all scopes.
     pub(super) fn names_at(&self, peer: PeerId) -> BTreeSet<&str> {
         let members = self.members.values().filter(|it| it.peer == peer);
@@ -160,14 +166,20 @@ impl<A: Address> Engine<A> {
     }
 
     /// Returns whether unknown members may be running: a peer failed before entering the view, or
-    /// no seed has responded.
+    /// no seed or former peer has responded.
     pub(super) fn may_have_unknown_members(&self) -> bool {
         let misses_a_seed = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed));
-        (misses_a_seed && self.alive().next().is_none())
+        ((misses_a_seed || self.has_silent_former_peer()) && self.alive().next().is_none())
             || self
                 .swim
                 .peers()
                 .any(|it| it.life == Life::Dead && !self.view.hosted.contains_key(&it.peer))
+    }
+
+    /// Returns the number of peers in the view.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn view_size(&self) -> usize {
+        self.view.peers.len()
     }
 
     /// Removes a failed or departed peer and its members from the view.
