@@ -55,6 +55,7 @@ impl Hangups {
     ///
     /// # Errors
     /// Fails if a signal handler cannot be registered.
+    #[cfg_attr(not(unix), expect(clippy::unnecessary_wraps, reason = "it can fail on Unix"))]
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self {
             #[cfg(unix)]

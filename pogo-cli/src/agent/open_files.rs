@@ -1,11 +1,10 @@
 //! Raises the agent's open-file limit (`RLIMIT_NOFILE`).
 //!
 //! Each child needs file descriptors, and the soft limit is often only 1024. The agent raises it to
-//! the hard limit. Supervised programs get the original limit, because some break above 1024.
+//! the hard limit. On Linux, programs get the original limit, because some break above 1024.
 
-use std::{io, sync::OnceLock};
-
-static ORIGINAL_LIMIT: OnceLock<u64> = OnceLock::new();
+#[cfg(unix)]
+static ORIGINAL_LIMIT: std::sync::OnceLock<u64> = std::sync::OnceLock::new();
 
 /// Raises the soft limit to the hard limit.
 #[cfg(unix)]
@@ -26,13 +25,14 @@ pub(super) fn raise_limit() {
 pub(super) const fn raise_limit() {}
 
 /// Returns the original soft limit, if it was raised.
+#[cfg(target_os = "linux")]
 pub(crate) fn given() -> Option<u64> {
     ORIGINAL_LIMIT.get().copied()
 }
 
 /// Sets the soft limit and leaves the hard limit unchanged.
-#[cfg(unix)]
-pub(crate) fn limit(most: u64) -> io::Result<()> {
+#[cfg(target_os = "linux")]
+pub(crate) fn limit(most: u64) -> std::io::Result<()> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let limit = getrlimit(Resource::Nofile);

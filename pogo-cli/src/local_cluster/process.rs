@@ -126,6 +126,7 @@ impl Process {
     }
 
     #[cfg(not(unix))]
+    #[expect(clippy::unused_self, reason = "the Unix version uses it")]
     pub(super) fn freeze(&self, _: bool) -> io::Result<()> {
         Err(io::Error::other("pausing a process is not supported on this platform"))
     }

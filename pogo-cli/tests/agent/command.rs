@@ -30,11 +30,20 @@ pub(super) fn shell(script: &str) -> Value {
 }
 
 /// Returns whether the process whose id is in `file` is alive.
+#[cfg(target_os = "linux")]
 pub(super) fn lives(file: &Path) -> Option<bool> {
     let id: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     // A zombie counts as dead.
     Some(!stat.is_empty() && !stat.contains(") Z "))
+}
+
+/// Returns whether the process whose id is in `file` is alive, on a system without `/proc`.
+#[cfg(not(target_os = "linux"))]
+pub(super) fn lives(file: &Path) -> Option<bool> {
+    let id: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
+    let ps = Command::new("ps").args(["-o", "stat=", "-p", &id.to_string()]).output().unwrap();
+    Some(ps.stdout.trim_ascii().first().is_some_and(|state| *state != b'Z'))
 }
 
 #[test]

@@ -1,4 +1,5 @@
 //! Tests of the agent's request, connection and memory limits.
+#![cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "one test needs Linux"))]
 
 use std::{
     fs,

@@ -1,4 +1,5 @@
 //! Tests of the agent's default logging.
+#![cfg_attr(not(target_os = "linux"), expect(unused_imports, reason = "one test needs Linux"))]
 
 use std::{
     fs::{self, File, OpenOptions},

@@ -1,4 +1,5 @@
 //! Tests of signal handling during startup, operation and shutdown.
+#![cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "one test needs Linux"))]
 
 use std::{
     fs::{self, OpenOptions},

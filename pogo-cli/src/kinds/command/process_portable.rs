@@ -126,6 +126,7 @@ impl Group {
 struct Group;
 
 #[cfg(not(unix))]
+#[expect(clippy::unused_self, reason = "the Unix version uses it")]
 impl Group {
     fn of(_: &Child) -> Self {
         Self
