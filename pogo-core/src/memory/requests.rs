@@ -92,15 +92,15 @@ impl Hub {
         self.sessions.get(&session).ok_or(MembershipError::SessionEnded)
     }
 
-    /// Fails during a partition if the session's side has fewer than `size` members.
+    /// Fails during a partition if the session's side has fewer than `quorum` members.
     fn check_quorum(
         &self,
         session: SessionId,
-        size: std::num::NonZeroU32,
+        quorum: std::num::NonZeroU32,
     ) -> Result<(), MembershipError> {
         let side = self.open_session(session)?.side;
         let members = self.sessions.values().filter(|it| it.side == side && !it.dead).count();
-        if self.sides.is_divided() && members < size.get() as usize {
+        if self.sides.is_divided() && members < quorum.get() as usize {
             return Err(unavailable("the quorum is on the other side of a partition"));
         }
         Ok(())

@@ -395,7 +395,7 @@ impl Driver {
             Output::Absorb { run, state, .. } => self.runs.absorb(run, state),
             Output::Kept { run, number, refusal, .. } => self.runs.kept(run, number, refusal),
             Output::CheckpointUnknown { run, number, reason, .. } => {
-                self.runs.checkpoint_unknown(run, number, reason)
+                self.runs.checkpoint_unknown(run, number, reason);
             }
             Output::StateLost { run, .. } => self.runs.state_lost(run),
             Output::BusyGranted { run, number, .. } => self.runs.grant_busy(run, number),

@@ -502,7 +502,7 @@ impl Node {
             Purpose::Done(id) => self.on_completion_stored(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::State { id, sequence, .. } => {
-                self.on_state_conflict(&id, sequence, put, found)
+                self.on_state_conflict(&id, sequence, put, found);
             }
             Purpose::Repair(id) => self.on_repair_conflict(&id, put, found),
             Purpose::Crashes(id) => self.put_crashes(&id),

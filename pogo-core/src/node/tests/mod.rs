@@ -282,28 +282,7 @@ impl TestNode {
             }
             MembershipRequest::Put(_) if !self.answers_put => return None,
             MembershipRequest::Put(batch) => {
-                let mut outcomes = Vec::new();
-                for put in batch {
-                    if let Some(current) = self.overtaken.take() {
-                        outcomes.push(PutOutcome::Stale { current: Some(current) });
-                        continue;
-                    }
-                    let current = self.store.get(&put.key).cloned();
-                    let found = current.as_ref().map(|current| current.stamp);
-                    let is_expected = match put.expect {
-                        membership::Expect::Exactly(stamp) => found == Some(stamp),
-                        membership::Expect::Absent => found.is_none(),
-                        membership::Expect::Newer => true,
-                    };
-                    if self.enforces_cas && !is_expected {
-                        outcomes.push(PutOutcome::Stale { current });
-                        continue;
-                    }
-                    self.store.insert(put.key.clone(), put.record.clone());
-                    self.puts.push(put);
-                    outcomes.push(PutOutcome::Applied);
-                }
-                Answer::Put(outcomes)
+                Answer::Put(batch.into_iter().map(|put| self.apply_put(put)).collect())
             }
             MembershipRequest::Get(keys) => match self.get_error.clone() {
                 Some(error) => Answer::Failed(error),
@@ -330,6 +309,25 @@ impl TestNode {
             MembershipRequest::Collect(batch) => self.collect(&batch),
             MembershipRequest::Epoch(_) => Answer::Epoch(None),
         })
+    }
+
+    fn apply_put(&mut self, put: membership::Put) -> PutOutcome {
+        if let Some(current) = self.overtaken.take() {
+            return PutOutcome::Stale { current: Some(current) };
+        }
+        let current = self.store.get(&put.key).cloned();
+        let found = current.as_ref().map(|current| current.stamp);
+        let is_expected = match put.expect {
+            membership::Expect::Exactly(stamp) => found == Some(stamp),
+            membership::Expect::Absent => found.is_none(),
+            membership::Expect::Newer => true,
+        };
+        if self.enforces_cas && !is_expected {
+            return PutOutcome::Stale { current };
+        }
+        self.store.insert(put.key.clone(), put.record.clone());
+        self.puts.push(put);
+        PutOutcome::Applied
     }
 
     fn request(&mut self, request: Request) -> RequestId {

@@ -499,13 +499,13 @@ fn time_of_a_release_counts_from_when_the_backend_has_it() {
 /// Restarts `x` while a late read returns `found`. Returns the state that the new run inherits.
 fn restarted_beside_a_late_read(
     solo: &mut TestNode,
-    found: Option<Record>,
+    found: Option<&Record>,
 ) -> Option<bytes::Bytes> {
     solo.answers_publish = false;
     solo.exit("x", ExitReason::Failed("no".into()));
     solo.advance(Duration::from_secs(1));
     let begun = solo.started.len();
-    solo.node.on_state_read(&id("x"), 1, found.as_ref());
+    solo.node.on_state_read(&id("x"), 1, found);
     solo.answers_publish = true;
     let publish = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(publish, Answer::Done));
@@ -532,7 +532,7 @@ fn stale_read_does_not_restore_consumed_state() {
         // The restart creates a version that has never been ready.
         solo.request(Request::Restart(id("x")));
         solo.exit("x", ExitReason::Normal);
-        assert_eq!(restarted_beside_a_late_read(&mut solo, Some(state_of(1, "old"))), None);
+        assert_eq!(restarted_beside_a_late_read(&mut solo, Some(&state_of(1, "old"))), None);
     }
 }
 

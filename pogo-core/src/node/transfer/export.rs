@@ -61,7 +61,7 @@ impl Node {
         let is_checkpoint = local.state.has_checkpoint() || then == AfterExport::Idle;
         let content = if is_checkpoint { Content::Checkpoint } else { Content::Handover };
         if local.state.is_outdated() {
-            self.export_outdated(id, Write::new(state, Step::Fork(content)), then);
+            self.export_outdated(id, &Write::new(state, Step::Fork(content)), then);
         } else if let Some(to) = recipient.filter(|_| !self.has_winning_history(child, local)) {
             self.export_superseded(id, state, content, to);
         } else {
@@ -86,8 +86,8 @@ impl Node {
     }
 
     /// Retains the final state of an instance that must not replace the stored state.
-    fn export_outdated(&mut self, id: &ChildId, write: Write, then: AfterExport) {
-        if let Some(entry) = self.append(id, &write, None) {
+    fn export_outdated(&mut self, id: &ChildId, write: &Write, then: AfterExport) {
+        if let Some(entry) = self.append(id, write, None) {
             self.store_fork(id, &entry);
         }
         self.report_state_lost(id, OUTDATED);

@@ -6,7 +6,7 @@ use crate::{
     node::{
         Node,
         cluster::Child,
-        history::{Delivery, Entry, Life},
+        history::{Delivery, Entry, Life, Replica, Writer},
         runs::{Local, Phase, StopCause},
         session::Purpose,
         wire::{RecordError, state_key},
@@ -127,7 +127,7 @@ impl Node {
             return;
         };
         let life = child.life();
-        let has_copy = child.detail().state.replica().is_some_and(|it| it.has_copy());
+        let has_copy = child.detail().state.replica().is_some_and(Replica::has_copy);
         if is_responsible || has_copy {
             self.delete_state_if_ended(id);
         }
@@ -168,7 +168,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let local = child.local().filter(|it| it.is_instance() && it.attempt > 0);
         let Some((local, head)) = local.zip(child.state_head()) else { return };
-        let unused = Default::default();
+        let unused = Writer::default();
         let writer = local.state.progress().map_or(&unused, |it| &it.writer);
         let life = child.life_of(local);
         let may_continue =

@@ -188,7 +188,7 @@ impl Node {
     ) {
         match self.current_write(id, sequence).and_then(Option::take) {
             Some(write) if write.waiters.is_some() => {
-                self.fail_checkpoint(id, write, &error.to_string())
+                self.fail_checkpoint(id, write, &error.to_string());
             }
             Some(_) => self.on_export_lost(id, sequence, &error.to_string()),
             None => {}

@@ -315,7 +315,7 @@ impl World {
                         self.put(at, &winner, Expect::Newer);
                     }
                     next => {
-                        self.retained |= next.map_or(0, |(_, it)| bits(&Entry::read(&it).unwrap()))
+                        self.retained |= next.map_or(0, |(_, it)| bits(&Entry::read(&it).unwrap()));
                     }
                 }
             }
