@@ -170,7 +170,7 @@ impl<S> ChildContext<S> {
     /// Returns whether this run lacks the latest state that the child stored, for example because a store has lost
     /// data. [`inherited`](Self::inherited) then returns an older checkpoint or `None`, although the child is not new.
     pub fn has_lost_state(&self) -> bool {
-        self.run.control().has_lost_state()
+        self.run.control().has_lost_state
     }
 
     /// Reports that the child is running. Handed-over state is deleted once the child is ready and

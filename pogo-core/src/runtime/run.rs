@@ -99,12 +99,15 @@ pub(super) struct Run {
 
 /// The mutable state of a run.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct Control {
     pub(super) stop: Option<StopReason>,
     pub(super) abort: bool,
     /// The waker of the run's task, woken on every change.
     task: Option<Waker>,
     pub(super) finished: bool,
+    /// Whether the run lacks the latest state that was written before it.
+    pub(super) has_lost_state: bool,
     /// Allocated lazily, because most children are stateless.
     states: Option<Box<States>>,
     /// Allocated lazily, because most children never take a busy guard.
@@ -157,17 +160,11 @@ impl Control {
     pub(super) fn states(&mut self) -> &mut States {
         self.states.get_or_insert_default()
     }
-
-    pub(super) fn has_lost_state(&self) -> bool {
-        self.states.as_ref().is_some_and(|it| it.is_lost)
-    }
 }
 
 /// Application state that a run sends or receives.
 #[derive(Debug, Default)]
 pub(super) struct States {
-    /// Whether the run lacks the latest state that was written before it.
-    pub(super) is_lost: bool,
     /// States received from superseded instances.
     pub(super) absorbed: VecDeque<Bytes>,
     /// Whether the latest call to `hand_over` returned an error.

@@ -123,7 +123,7 @@ impl Runs {
         let guards = (fence, Arc::clone(&self.gate));
         let run = Run::new(start, member, guards, self.runtime.clone(), line);
         if self.without_state == Some(id) {
-            run.control().states().is_lost = true;
+            run.control().has_lost_state = true;
         }
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
