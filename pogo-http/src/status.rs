@@ -67,9 +67,7 @@ impl Problem {
     }
 
     fn of_fork(id: &ChildId) -> Self {
-        let reason =
-            "some of its state lost to another history and is retained: see `pogo state ID`"
-                .to_owned();
+        let reason = format!("a state that lost is retained; choose one with `pogo state {id}`");
         Self { child: Some(id.to_string()), member: None, status: "forked".to_owned(), reason }
     }
 

@@ -18,9 +18,6 @@ use super::{
 };
 use crate::text::duration;
 
-/// The start of a 0.1.0 agent's error for an unknown route. An unknown child has the same code.
-const UNKNOWN_ROUTE: &str = "there is no such path";
-
 /// How a command waits for its change. The variants of the public `ClientCommand` cannot gain fields.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct WaitOptions {
@@ -217,6 +214,11 @@ async fn send_all(
     Ok((answered, accepted))
 }
 
+/// Returns whether `error` is how an agent of any release refuses a route that it does not have.
+pub(super) fn is_unknown_route(error: &str) -> bool {
+    error.starts_with("unknown path") || error.starts_with("there is no such path")
+}
+
 async fn send(client: &Client, action: Action, id: &str) -> Result<Value, ClientError> {
     let (path, (name, _)) = (path_of(id)?, action.words());
     if action == Action::Stop {
@@ -224,7 +226,7 @@ async fn send(client: &Client, action: Action, id: &str) -> Result<Value, Client
     }
     match client.agent.request(Method::POST, &format!("{path}/{name}"), None).await {
         Err(ClientError::Refused { error, code })
-            if code == "not_found" && error.starts_with(UNKNOWN_ROUTE) =>
+            if code == "not_found" && is_unknown_route(&error) =>
         {
             let error = format!("the agent does not support `{name}`: upgrade every member first");
             Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })

@@ -30,7 +30,8 @@ pub(crate) enum SnapshotCommand {
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
     /// others. See docs/snapshots.md.
     ///
-    /// If the cluster has no children, an existing backup is kept as FILE.previous.
+    /// If the cluster has no children or checkpoints are missing, an existing backup is kept as
+    /// FILE.previous.
     Save {
         /// File to create or replace; - writes to standard output
         file: PathBuf,
@@ -93,13 +94,18 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
         io::stdout().write_all(&bytes)?;
         return Ok(io::stdout().flush()?);
     }
-    if summary.children == 0
+    if (summary.children == 0 || summary.missing_state > 0)
         && let Some(copy) = keep_earlier(file, &summary).map_err(|it| file_error(file, &it))?
     {
         let copy = printable(&copy.display().to_string());
+        let loss = if summary.children == 0 {
+            "the cluster has no children"
+        } else {
+            "checkpoints are missing"
+        };
         drop(writeln!(
             io::stderr(),
-            "pogo: warning: the cluster has no children, so the earlier backup is kept as {copy}"
+            "pogo: warning: {loss}, so the earlier backup is kept as {copy}"
         ));
     }
     replace(file, &bytes).map_err(|error| file_error(file, &error))?;
@@ -161,18 +167,21 @@ fn read(file: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Copies `file` if it has content that the `empty` snapshot lacks. Returns the path of the copy, which
+/// Returns whether the snapshot `new` shows a data loss that `earlier` does not.
+fn shows_loss(new: &SnapshotSummary, earlier: &SnapshotSummary) -> bool {
+    let is_emptied = earlier.children > 0 || (earlier.ended > 0 && new.ended == 0);
+    (new.children == 0 && is_emptied) || new.missing_state > earlier.missing_state
+}
+
+/// Copies `file` if it has content that the snapshot `new` has lost. Returns the path of the copy, which
 /// never replaces an earlier one.
-fn keep_earlier(file: &Path, empty: &SnapshotSummary) -> io::Result<Option<PathBuf>> {
+fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf>> {
     if !fs::metadata(file).is_ok_and(|it| it.is_file() && it.len() > 0) {
         return Ok(None);
     }
     let bytes = fs::read(file)?;
     // A file that cannot be decoded may be from a later release.
-    if let Ok(earlier) = ClusterSnapshot::from_bytes(&bytes).map(|it| it.summary())
-        && earlier.children == 0
-        && (earlier.ended == 0 || empty.ended > 0)
-    {
+    if ClusterSnapshot::from_bytes(&bytes).is_ok_and(|it| !shows_loss(new, &it.summary())) {
         return Ok(None);
     }
     let with_suffix = |suffix: &str| {
@@ -212,11 +221,17 @@ fn file_error(file: &Path, error: &impl ToString) -> ClientError {
 }
 
 fn describe_save(summary: &SnapshotSummary) -> String {
-    let SnapshotSummary { children, with_state, ended, running, cordons, .. } = *summary;
+    let SnapshotSummary { children, with_state, missing_state, ended, running, cordons, .. } =
+        *summary;
     let noun = if children == 1 { "child" } else { "children" };
     let saved = format!(
         "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n"
     );
+    if missing_state > 0 {
+        return format!(
+            "{saved}{missing_state} with a missing checkpoint, which this file cannot restore; see `pogo status`\n"
+        );
+    }
     if running == 0 {
         return saved;
     }
@@ -232,7 +247,8 @@ fn describe_restore(report: &RestoreReport) -> String {
         text.extend([printable(id.as_str()).as_str(), " skipped\n"]);
     }
     if !skipped.is_empty() {
-        text += "skipped children are running, or were changed or stopped after the save; --revive restores stopped ones\n";
+        text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\
+            if a saved state lost to the child's own, `pogo state ID` shows it as a fork\n";
     }
     format!("{text}{restored} restored, {unchanged} unchanged, {} skipped\n", skipped.len())
 }

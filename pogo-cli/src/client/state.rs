@@ -4,9 +4,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use humantime::format_rfc3339_seconds;
 use hyper::Method;
-use pogo::{ChildState, StateVersion};
+use pogo::{ChildState, StateChoice, StateVersion};
 
-use super::{Answered, Client, ClientError, Target, children::path_of, table::table};
+use super::{
+    Answered, Client, ClientError, Target, children::path_of, control::is_unknown_route,
+    table::table,
+};
 use crate::text::{printable, printable_name};
 
 /// The number of characters of a state that the table shows.
@@ -40,9 +43,26 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
         Some(name) => (Method::POST, format!("{path}/state?choose={name}")),
         None => (Method::GET, format!("{path}/state")),
     };
-    let state: ChildState = client.agent.request(method, &path, None).await?;
-    client.show(&state, to_text)?;
+    let state: ChildState = match client.agent.request(method, &path, None).await {
+        Err(ClientError::Refused { error, code })
+            if code == "not_found" && is_unknown_route(&error) =>
+        {
+            let error = "the agent does not support `state`: upgrade it first".to_owned();
+            Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })
+        }
+        result => result,
+    }?;
+    let confirmation = args.choose.as_deref().map(confirmation).unwrap_or_default();
+    client.show(&state, |state| confirmation + &to_text(state))?;
     Ok(Answered::Done)
+}
+
+fn confirmation(choice: &str) -> String {
+    match choice.into() {
+        StateChoice::Current => "the current state stays, and any forks are deleted\n".to_owned(),
+        StateChoice::Empty => "the child continues without state\n".to_owned(),
+        StateChoice::Fork(_) | _ => format!("the child continues with {choice}\n"),
+    }
 }
 
 fn to_text(state: &ChildState) -> String {
@@ -64,7 +84,7 @@ fn to_text(state: &ChildState) -> String {
     let table = if rows.is_empty() {
         String::new()
     } else {
-        table(["NAME", "CHECKPOINTS", "RETAINED", "STATE"], &rows)
+        table(["NAME", "CHECKPOINTS", "RETAINED SINCE", "STATE"], &rows)
     };
     format!("{summary}{table}{hint}")
 }

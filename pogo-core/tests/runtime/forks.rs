@@ -137,15 +137,19 @@ async fn after_data_loss(
     (b, snapshot)
 }
 
+async fn waits_for_its_checkpoint(member: &Supervisor) {
+    eventually("waits", || async {
+        let reason = member.lookup(&id("list/x")).await.unwrap().and_then(|it| it.waits_for);
+        reason.filter(|it| it.contains("checkpoint is missing")).ok_or(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn strict_child_waits_for_a_restore_or_an_operator() {
     let case = async |restores: bool| {
         let ((member, snapshot), x) = (after_data_loss(Exclusivity::Strict).await, id("list/x"));
-        eventually("waits", || async {
-            let reason = member.lookup(&x).await.unwrap().and_then(|it| it.waits_for);
-            reason.filter(|it| it.contains("checkpoint is missing")).ok_or(())
-        })
-        .await;
+        waits_for_its_checkpoint(&member).await;
         if restores {
             let report =
                 member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| ()).await;
@@ -157,6 +161,19 @@ async fn strict_child_waits_for_a_restore_or_an_operator() {
             .await;
     };
     tokio::join!(case(true), case(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checkpoint_is_still_missing_after_a_save_and_a_restore() {
+    let ((member, _), x) = (after_data_loss(Exclusivity::Strict).await, id("list/x"));
+    let choice = member.choose_state(&x, StateChoice::Current).await;
+    assert!(matches!(choice, Err(ChildStateError::Refused { .. })), "{choice:?}");
+    let file = member.save_snapshot().await.unwrap().to_bytes();
+    let snapshot = pogo_core::runtime::ClusterSnapshot::from_bytes(&file).unwrap();
+    assert_eq!((snapshot.summary().with_state, snapshot.summary().missing_state), (0, 1));
+    let other = ready(alone().kind(List)).await;
+    other.restore_snapshot(&snapshot, RestoreOptions::default(), |_| ()).await.unwrap();
+    waits_for_its_checkpoint(&other).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -44,6 +44,8 @@ pub struct SnapshotSummary {
     pub children: usize,
     /// Children with a checkpoint or handed-over state.
     pub with_state: usize,
+    /// Children that have had a checkpoint which could not be found. It is still missing after a restore.
+    pub missing_state: usize,
     /// Children that were stopped, have finished or have used their single start.
     pub ended: usize,
     /// Children that had an instance when the snapshot was saved. The snapshot has their
@@ -119,9 +121,12 @@ impl ClusterSnapshot {
     /// Counts the snapshot's content.
     pub fn summary(&self) -> SnapshotSummary {
         let children = self.children.iter().filter(|it| is_runnable(&it.spec)).count();
+        let missing_state = self.children.iter().filter(|it| it.is_state_missing()).count();
         SnapshotSummary {
             children,
-            with_state: self.children.iter().filter(|it| it.state.is_some()).count(),
+            with_state: self.children.iter().filter(|it| it.state.is_some()).count()
+                - missing_state,
+            missing_state,
             ended: self.children.len() - children,
             running: self.running,
             cordons: self.cordons.len(),

@@ -14,7 +14,7 @@ pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 use super::{
     Inspect, StartChildError,
-    history::{Entry, Life, SpecPosition},
+    history::{Content, Entry, Life, SpecPosition},
     wire::{EPOCH_KEY, SpecRecord, member_key, spec_key, state_key},
 };
 use crate::{
@@ -43,10 +43,10 @@ impl SavedChild {
         Self::keys(&self.id).iter().any(|key| keys.contains(key))
     }
 
-    /// Returns `None` if the child has no spec record. Omits state that no run can inherit.
+    /// Returns `None` if the child has no spec record. Omits a state record that cannot affect a start.
     pub(crate) fn new(id: ChildId, stored: Stored) -> Option<Self> {
         let spec = stored.spec?;
-        let state = stored.state.filter(|it| is_runnable(&spec) && is_inheritable(it, &spec));
+        let state = stored.state.filter(|it| is_runnable(&spec) && affects_starts(it, &spec));
         Some(Self { id, spec, state })
     }
 
@@ -54,6 +54,10 @@ impl SavedChild {
     pub(crate) fn runnable_spec(&self) -> Option<ChildSpec> {
         let value = self.spec.value.as_ref().filter(|_| is_runnable(&self.spec))?;
         Some(ChildSpec::clone(&SpecRecord::read(value).ok()?.spec))
+    }
+
+    pub(crate) fn is_state_missing(&self) -> bool {
+        self.state.as_ref().and_then(Entry::read).is_some_and(|it| it.content == Content::Missing)
     }
 
     /// Returns the size of the larger record in bytes.
@@ -73,8 +77,10 @@ fn life_of(spec: &Record) -> Life {
     Life { after: value.and_then(|it| it.last_end()), at: SpecPosition::of(spec.stamp.version) }
 }
 
-fn is_inheritable(state: &Record, spec: &Record) -> bool {
-    Entry::read(state).is_some_and(|it| it.has_state() && !life_of(spec).excludes(it.history.life))
+/// Returns whether a start would inherit the record `state`, or learn from it that its checkpoint is missing.
+fn affects_starts(state: &Record, spec: &Record) -> bool {
+    Entry::read(state)
+        .is_some_and(|it| it.content != Content::Empty && !life_of(spec).excludes(it.history.life))
 }
 
 /// Returns the JSON in a state record, if it has any.

@@ -49,7 +49,7 @@ pub struct StateVersion {
 pub enum StateChoice {
     /// The current state. This deletes the forks.
     Current,
-    /// The fork with this [name](StateVersion::name). The current state becomes a fork.
+    /// The fork with this [name](StateVersion::name). It becomes the current state, which becomes a fork.
     Fork(String),
     /// No state. This is possible only if the checkpoint is missing.
     Empty,
@@ -148,7 +148,7 @@ impl FoundStates {
             || (self.query.idle > sequence && content != Some(Content::Checkpoint))
     }
 
-    /// Returns the writes that apply `choice`, in order.
+    /// Returns the writes that apply `choice`, in order. If a conditional one fails, the rest must not be sent.
     ///
     /// # Errors
     /// Returns the reason if the choice is not possible.
@@ -159,13 +159,16 @@ impl FoundStates {
             record,
             expect: Expect::Newer,
         };
+        let deletion =
+            |(it, entry): &(Record, Entry)| fork(entry, Delivery::deletion(it.stamp, now));
         let chosen = match choice {
-            StateChoice::Current => {
-                let deletions = self.forks.iter();
-                return Ok(deletions
-                    .map(|(it, entry)| fork(entry, Delivery::deletion(it.stamp, now)))
-                    .collect());
+            StateChoice::Current if self.is_missing() => {
+                return Err(
+                    "its checkpoint is missing; restore a snapshot, or choose a fork or `empty`"
+                        .to_owned(),
+                );
             }
+            StateChoice::Current => return Ok(self.forks.iter().map(deletion).collect()),
             StateChoice::Empty if self.is_missing() => None,
             StateChoice::Empty => {
                 return Err("its checkpoint is not missing; to delete its state, stop it and start it again".to_owned());
@@ -173,7 +176,7 @@ impl FoundStates {
             StateChoice::Fork(name) => Some(self.fork(name)?),
         };
         let record = history::decide(
-            chosen,
+            chosen.map(|(_, entry)| entry),
             (self.stored, self.current.as_ref()),
             (kind.clone(), *life),
             (*boot, *announced),
@@ -183,22 +186,25 @@ impl FoundStates {
         let replaced = self.current.iter();
         let replaced =
             replaced.filter_map(|it| Some(fork(it, Delivery::REPORTED.record(it, None, now)?)));
-        Ok(replaced.chain([Put { key: state_key(id), record, expect }]).collect())
+        let decision = Put { key: state_key(id), record, expect };
+        Ok(replaced.chain([decision]).chain(chosen.map(deletion)).collect())
     }
 
-    fn fork(&self, name: &str) -> Result<&Entry, String> {
-        let forks = || self.forks.iter().map(|(_, entry)| entry);
-        let Some(entry) = forks().find(|it| Some(it.history.branch) == Branch::parse(name)) else {
-            let names: Vec<_> = forks().map(|it| it.history.branch.to_string()).collect();
-            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            return Err(format!(
-                "it has no fork {name:?} (forks: {names}); choose a fork, `current` or `empty`"
-            ));
+    fn fork(&self, name: &str) -> Result<&(Record, Entry), String> {
+        let branch = Branch::parse(name);
+        let Some(fork) = self.forks.iter().find(|(_, it)| Some(it.history.branch) == branch) else {
+            let names: Vec<_> =
+                self.forks.iter().map(|(_, it)| it.history.branch.to_string()).collect();
+            return Err(if names.is_empty() {
+                "it has no forks".to_owned()
+            } else {
+                format!("it has no fork {name:?}; choose {} or `current`", names.join(", "))
+            });
         };
-        if entry.kind != self.query.kind {
-            return Err(format!("the fork was written by the kind {:?}", entry.kind));
+        if fork.1.kind != self.query.kind {
+            return Err(format!("the fork was written by the kind {:?}", fork.1.kind));
         }
-        Ok(entry)
+        Ok(fork)
     }
 }
 

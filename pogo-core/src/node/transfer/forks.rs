@@ -64,7 +64,9 @@ impl Node {
         self.children.get(id).is_some_and(|child| {
             child.wanted().is_some()
                 && !child.life().excludes(fork.life)
-                && child.state_head().is_none_or(|it| it.history.has_diverged_from(fork))
+                && child.state_head().is_none_or(|it| {
+                    !it.history.descends_from(fork) && !it.history.life.excludes(fork.life)
+                })
         })
     }
 

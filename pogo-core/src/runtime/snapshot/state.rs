@@ -3,8 +3,11 @@
 use super::SnapshotError;
 use crate::{
     id::ChildId,
-    membership::MembershipError,
-    node::snapshot::{ChildState, FoundStates, StateChoice},
+    membership::{Expect, MembershipError},
+    node::{
+        Feature,
+        snapshot::{ChildState, FoundStates, StateChoice},
+    },
     runtime::{Stopped, Supervisor, SystemClock},
     time::Clock,
 };
@@ -68,7 +71,8 @@ impl<B> Supervisor<B> {
     ///
     /// # Errors
     /// Returns [`ChildStateError::Refused`] if there is no such fork, if the choice is `Empty` and the checkpoint is not
-    /// missing, or if a live member is too old. Other errors are as for [`child_state`](Self::child_state).
+    /// missing or `Current` and it is, or if a live member is too old.
+    /// Other errors are as for [`child_state`](Self::child_state).
     ///
     /// # Cancel safety
     /// If the future is dropped, the choice may or may not be applied.
@@ -78,23 +82,26 @@ impl<B> Supervisor<B> {
         choice: StateChoice,
     ) -> Result<(), ChildStateError> {
         let refused = |reason| ChildStateError::Refused { id: id.clone(), reason };
-        if !self.read(|node| node.all_support(crate::node::Feature::StateHistory)).await? {
-            return Err(refused(
-                "a member runs a release before 0.3.0; upgrade it first".to_owned(),
-            ));
+        let members = self.members().await?;
+        if let Some(old) = members.iter().find(|it| !it.supports(Feature::StateHistory)) {
+            return Err(refused(format!(
+                "the member {} is still joining, or runs 0.2.0 or earlier and must be upgraded",
+                old.id.name
+            )));
         }
-        for _ in 0..ATTEMPTS {
+        'attempts: for _ in 0..ATTEMPTS {
             let now = SystemClock::start_now().now().wall;
             let puts = self.read_states(id).await?.plan(&choice, now).map_err(refused)?;
-            let mut is_stored = true;
-            // The replaced state is retained before it is overwritten.
-            for put in puts.chunks(1) {
-                is_stored =
-                    self.retrying(|| self.put_records(put)).await.map_err(convert)?.is_empty();
+            // One at a time, so that no state is overwritten or deleted before it is stored elsewhere.
+            for put in puts {
+                let is_conditional = put.expect != Expect::Newer;
+                let put = [put];
+                let stale = self.retrying(|| self.put_records(&put)).await.map_err(convert)?;
+                if is_conditional && !stale.is_empty() {
+                    continue 'attempts;
+                }
             }
-            if is_stored {
-                return Ok(());
-            }
+            return Ok(());
         }
         Err(refused("the child keeps writing checkpoints; pause it and try again".to_owned()))
     }
