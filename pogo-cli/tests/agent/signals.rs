@@ -9,6 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+#[cfg(target_os = "linux")]
 use pogo_test_support::record_latency;
 use serde_json::json;
 

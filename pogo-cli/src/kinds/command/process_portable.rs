@@ -86,6 +86,7 @@ fn command(settings: &Settings) -> io::Result<Command> {
 }
 
 #[cfg(not(unix))]
+#[expect(clippy::unnecessary_wraps, reason = "the Unix version can fail")]
 fn command(settings: &Settings) -> io::Result<Command> {
     let mut command = Command::new(&settings.program);
     command.args(&settings.args).stdin(Stdio::null());
