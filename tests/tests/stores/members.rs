@@ -70,6 +70,7 @@ pub(crate) struct Observed {
     pub(crate) reasons: Vec<String>,
     /// For each `Reset`, whether the store was rolled back.
     pub(crate) resets: Vec<bool>,
+    /// The number of `Reset` events before the latest `Synced`. A new snapshot can replace one that is not synced yet.
     pub(crate) synced: usize,
     pub(crate) evicted: bool,
     pub(crate) ended: bool,
@@ -102,7 +103,7 @@ impl Observed {
     fn note(&mut self, event: Event) {
         match event {
             Event::Reset { rolled_back } => self.resets.push(rolled_back),
-            Event::Synced => self.synced += 1,
+            Event::Synced => self.synced = self.resets.len(),
             Event::MemberUp(member) => {
                 self.up.insert(member.id.name.clone(), member.id.boot);
             }

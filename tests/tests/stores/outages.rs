@@ -225,6 +225,8 @@ async fn member_fails_over_from_an_unresponsive_endpoint_at_any_position() {
 async fn compaction_under_live_feeds_is_not_noticed() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "compaction").await;
+    // etcd needs up to 100 ms to bring a new watch up to date, and a compaction in that time cancels it.
+    all_work(&members).await;
     for round in 0..10 {
         for member in &members {
             member.writes(&format!("round/{}", member.me.name), &round.to_string()).await;
