@@ -52,6 +52,8 @@ features! {
     Suspension => "suspension",
     /// State records name their life and ancestry, and losing state is retained.
     StateHistory => "state-history",
+    /// The specs from before a deploy are stored in the cluster, so that any client can roll it back.
+    DeployRecords => "deploy-records",
 }
 
 impl std::fmt::Display for Feature {

@@ -258,7 +258,7 @@ impl Node {
             SharedKey::State(id) => (id, 0),
             SharedKey::Crashes(id) => (id, 1),
             SharedKey::Spec(id) => (id, 2),
-            SharedKey::Fork(..) | SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Epoch => {
+            SharedKey::Fork(..) | SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Foreign => {
                 return None;
             }
         };

@@ -19,6 +19,7 @@
 //! # Ok::<(), pogo_core::id::IdError>(())
 //! ```
 
+mod budget;
 mod bulk;
 mod keys;
 mod max_load;
@@ -31,6 +32,7 @@ use std::cmp::Ordering;
 use crate::id::MemberName;
 
 pub use self::{
+    budget::disruption_budget,
     bulk::Lanes,
     keys::Keys,
     max_load::{MaxLoad, MaxLoadError},

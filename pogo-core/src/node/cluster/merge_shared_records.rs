@@ -31,7 +31,7 @@ impl Node {
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
             Ok(SharedKey::Set(name)) => self.merge_set(name, record),
-            Ok(SharedKey::Epoch) => Ok(()),
+            Ok(SharedKey::Foreign) => Ok(()),
             Err(garbage) => Err(garbage),
         };
         if let Err(garbage) = merged {
@@ -195,7 +195,7 @@ impl Node {
                 self.session.member_records.remove(&name);
                 self.failures.invalidate();
             }
-            Ok(SharedKey::Set(_) | SharedKey::Epoch) | Err(_) => {}
+            Ok(SharedKey::Set(_) | SharedKey::Foreign) | Err(_) => {}
         }
     }
 

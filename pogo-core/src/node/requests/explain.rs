@@ -4,15 +4,20 @@ use super::listing::Inspect;
 use crate::{
     id::{ChildId, MemberName},
     membership::{Durability, MemberStatus},
-    node::{Explanation, LeavePlan, Node, cluster::Member, wire::ReportPhase},
+    node::{Exclusion, Explanation, LeavePlan, Node, cluster::Member, wire::ReportPhase},
     placement::{ChildKey, owner, ranked},
-    spec::Exclusivity,
+    spec::{ChildSpec, Exclusivity},
 };
 
 impl Inspect<'_> {
     /// Explains a child's placement, or returns `None` if it is not listed.
     pub fn explain(&self, id: &ChildId) -> Option<Explanation> {
         self.node().explain(id)
+    }
+
+    /// Returns each live member, with the reason why it could not own a child with this spec, if there is one.
+    pub fn exclusions(&self, spec: &ChildSpec) -> Vec<(MemberName, Option<Exclusion>)> {
+        self.node().members.iter().map(|it| (it.info.id.name.clone(), it.exclusion(spec))).collect()
     }
 
     /// Returns where a member's children would move if it left, or `None` if no live member has

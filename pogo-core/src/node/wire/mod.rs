@@ -70,8 +70,8 @@ pub(super) enum SharedKey {
     Member(MemberName),
     /// `set/<name>`: the manifest of a declared set (R33).
     Set(SetName),
-    /// [`EPOCH_KEY`], which only snapshots use.
-    Epoch,
+    /// [`EPOCH_KEY`], which only snapshots use, or `deploy/<name>`, which only deploys use. The node ignores both.
+    Foreign,
 }
 
 impl SharedKey {
@@ -85,7 +85,8 @@ impl SharedKey {
                 Self::Fork(id.parse()?, Branch::parse(branch).ok_or(RecordError::Key)?)
             }
             "strikes" => Self::Crashes(rest.parse()?),
-            _ if key.as_str() == EPOCH_KEY => Self::Epoch,
+            "deploy" => Self::Foreign,
+            _ if key.as_str() == EPOCH_KEY => Self::Foreign,
             "set" => Self::Set(rest.parse()?),
             "member" => Self::Member(rest.parse()?),
             _ => return Err(RecordError::Key),
