@@ -74,7 +74,7 @@ options:
   --help      show this text
 
 A stage is never skipped because a program is missing. On systems other than Linux, a tier omits the stages that need
-Linux and names them in its summary. docs/testing.md lists what each stage needs.
+Linux and names them in its summary. docs/development/testing.md lists what each stage needs.
 TEXT
 }
 

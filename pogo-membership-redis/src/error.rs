@@ -63,7 +63,7 @@ impl Failure {
         let mentions = |part: &str| text.contains(part);
         if mentions("NOPERM") {
             return Self::Denied(format!(
-                "{who} lacks a required permission ({text}): see docs/redis.md for the `ACL SETUSER` command"
+                "{who} lacks a required permission ({text}): see docs/backends/redis.md for the `ACL SETUSER` command"
             ));
         }
         if mentions("NOAUTH") || mentions("Authentication required") {

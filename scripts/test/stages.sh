@@ -54,7 +54,7 @@ stage_doctest() {
 # source of the pogo crate.
 write_user_project() {
     local dependencies
-    dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/embedding.md | grep -v '^```')
+    dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/library/embedding.md | grep -v '^```')
     mkdir -p "$1/src/bin"
     cp examples/{hello,chat_service}.rs "$1/src/bin/"
     # With the workspace's versions and profile, cargo reuses the dependencies that other stages have built.

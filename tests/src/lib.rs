@@ -5,32 +5,32 @@
 
 pub mod cluster;
 
-/// Runs the example in `docs/evolving-children.md` as a doctest.
+/// Runs the example in `docs/library/evolving-children.md` as a doctest.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/evolving-children.md")]
+#[doc = include_str!("../../docs/library/evolving-children.md")]
 pub struct EvolvingChildren;
 
-/// Runs the examples in `docs/library.md` as doctests.
+/// Runs the examples in `docs/library/reference.md` as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/library.md")]
+#[doc = include_str!("../../docs/library/reference.md")]
 pub struct Library;
 
-/// Compiles the example in `docs/health.md` as a doctest.
+/// Compiles the example in `docs/production/health.md` as a doctest.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/health.md")]
+#[doc = include_str!("../../docs/production/health.md")]
 struct Health;
 
-/// Runs the example in `docs/moves.md` as a doctest.
+/// Runs the example in `docs/children/moves.md` as a doctest.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/moves.md")]
+#[doc = include_str!("../../docs/children/moves.md")]
 pub struct Moves;
 
-/// Compiles the example in `docs/sets.md` as a doctest.
+/// Compiles the example in `docs/children/sets.md` as a doctest.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/sets.md")]
+#[doc = include_str!("../../docs/children/sets.md")]
 pub struct Sets;
 
-/// Compiles the example in `docs/snapshots.md` as a doctest.
+/// Compiles the example in `docs/production/snapshots.md` as a doctest.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/snapshots.md")]
+#[doc = include_str!("../../docs/production/snapshots.md")]
 pub struct Snapshots;

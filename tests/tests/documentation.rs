@@ -23,16 +23,20 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(root().join(name)).unwrap_or_else(|e| panic!("{name}: {e}"))
 }
 
-/// Returns the paths of all files in `docs/`, including images.
-fn manual() -> Vec<String> {
-    let directory = std::fs::read_dir(root().join("docs")).expect("a readable directory");
-    let names = directory.map(|entry| entry.expect("a readable entry").file_name());
-    names.map(|name| format!("docs/{}", name.to_str().expect("a plain name"))).collect()
+/// Returns the paths of all files below `directory`, including images, relative to the workspace.
+fn files_in(directory: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(root().join(directory)).expect("a readable directory") {
+        let name = entry.expect("a readable entry").file_name();
+        let path = format!("{directory}/{}", name.to_str().expect("a plain name"));
+        if root().join(&path).is_dir() { found.extend(files_in(&path)) } else { found.push(path) }
+    }
+    found
 }
 
 fn pages() -> Vec<String> {
     let is_markdown = |name: &String| Path::new(name).extension().is_some_and(|it| it == "md");
-    PAGES.iter().map(|&name| name.to_owned()).chain(manual()).filter(is_markdown).collect()
+    PAGES.iter().map(|&name| name.to_owned()).chain(files_in("docs")).filter(is_markdown).collect()
 }
 
 /// Returns the link anchors of a page's headings.
@@ -94,7 +98,7 @@ fn every_link_resolves() {
 #[test]
 fn readme_links_to_every_manual_page() {
     let readme = page("README.md");
-    let manual = manual();
+    let manual = files_in("docs");
     assert!(manual.len() > 5, "only {manual:?}");
     for name in manual {
         assert!(readme.contains(&format!("]({name})")), "the README does not link to {name}");
@@ -199,7 +203,7 @@ const LOGS: &[&str] = &[
 
 #[test]
 fn every_log_statement_uses_a_documented_target() {
-    let library = page("docs/library.md");
+    let library = page("docs/library/reference.md");
     for target in ["pogo::supervisor", "pogo::gossip", "pogo::libp2p", "pogo::etcd", "pogo::redis"]
     {
         assert!(library.contains(&format!("| `{target}` |")), "{target} is not explained");
@@ -227,10 +231,14 @@ fn every_log_statement_uses_a_documented_target() {
 
 #[test]
 fn every_rule_that_the_code_cites_is_explained() {
-    let algorithm = page("docs/algorithm.md");
+    let algorithm = page("docs/development/algorithm/overview.md");
     let explained: BTreeSet<u32> =
         between(&algorithm, "### R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=34).collect(), "rules that docs/algorithm.md explains");
+    assert_eq!(
+        explained,
+        (1..=34).collect(),
+        "rules that docs/development/algorithm/overview.md explains"
+    );
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
@@ -252,7 +260,8 @@ fn backend_mutants_match_the_documented_table() {
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
     let code: String = files.iter().map(read).collect();
-    let (for_simulator, for_tests) = (page("pogo-sim/MUTANTS.md"), page("docs/planted-faults.md"));
+    let (for_simulator, for_tests) =
+        (page("pogo-sim/MUTANTS.md"), page("docs/development/mutation-tests.md"));
     let mut planted: BTreeSet<&str> = between(&code, "is_mutated(\"", '"').collect();
     planted.retain(|name| !for_simulator.contains(&format!("\n| {name} |")));
     let rows = for_tests.lines().filter(|line| line.ends_with("` |"));

@@ -23,7 +23,7 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// http, labels, weight), `[command]` (allow: absolute program paths; `allow_env`: variables that
 /// specs may set; `env_dirs`: directories of environment files), `[children]` (path: a file or
 /// directory of initial specs; retention), `[placement]` (`max_load`, `rebalance_delay`) and
-/// `[restart]` (backoff delays). See docs/settings.md for all keys.
+/// `[restart]` (backoff delays). See docs/agent/settings.md for all keys.
 ///
 /// Authentication: the HTTP API requires a bearer token unless it listens on loopback.
 ///

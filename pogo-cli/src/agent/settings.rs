@@ -1,7 +1,7 @@
 //! Merges the agent's flags, environment variables and configuration file, in that order of
 //! precedence.
 //!
-//! File values use the same parsers as flags. `docs/settings.md` lists every key.
+//! File values use the same parsers as flags. `docs/agent/settings.md` lists every key.
 
 use std::{
     collections::BTreeMap,

@@ -28,7 +28,7 @@ pub(crate) enum SnapshotCommand {
     ///
     /// Children keep running, and the file has their latest checkpoints. To include the state that
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
-    /// others. See docs/snapshots.md.
+    /// others. See docs/production/snapshots.md.
     ///
     /// If the cluster has no children or checkpoints are missing, an existing backup is kept as
     /// FILE.previous.

@@ -1,4 +1,4 @@
-//! Checks that the examples in `docs/settings.md` work and that the page lists every key.
+//! Checks that the examples in `docs/agent/settings.md` work and that the page lists every key.
 
 use std::{fs, path::Path};
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::process::{Agent, pogo};
 
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/settings.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/agent/settings.md");
     fs::read_to_string(path).unwrap()
 }
 

@@ -57,7 +57,7 @@ fn shell_output(dir: &Path, commands: &str) -> String {
 #[test]
 fn service_is_watched_by_the_commands_of_the_manual() {
     let dir = tempfile::tempdir().expect("a directory");
-    let blocks = blocks("docs/agent.md", "## Run it as a service");
+    let blocks = blocks("docs/agent/cli.md", "## Run it as a service");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let shell_output = shell_output(dir.path(), block);
     assert!(
@@ -69,10 +69,10 @@ fn service_is_watched_by_the_commands_of_the_manual() {
 #[test]
 fn schedule_of_the_manual_is_applied_as_a_file() {
     let dir = tempfile::tempdir().expect("a directory");
-    let page = "docs/operating.md";
+    let page = "docs/production/operating.md";
     let (applied, specs) = (
         blocks(page, "## Children as files"),
-        code("docs/schedules.md", "## Programs on a schedule", "json"),
+        code("docs/children/schedules.md", "## Programs on a schedule", "json"),
     );
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
     fs::create_dir(dir.path().join("children")).expect("a directory");
@@ -91,7 +91,7 @@ fn schedule_of_the_manual_is_applied_as_a_file() {
 #[test]
 fn job_of_the_manual_is_triggered_and_shows_its_history() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (page, section) = ("docs/schedules.md", "## Programs on a schedule");
+    let (page, section) = ("docs/children/schedules.md", "## Programs on a schedule");
     fs::write(dir.path().join("job.json"), code(page, section, "json").concat()).expect("a file");
     fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
     let commands = blocks(page, section).concat();
@@ -105,7 +105,7 @@ fn job_of_the_manual_is_triggered_and_shows_its_history() {
 #[test]
 fn encrypted_agent_answers_the_commands_of_the_manual() {
     let dir = tempfile::tempdir().expect("a directory");
-    let blocks = blocks("docs/operating.md", "## Access control");
+    let blocks = blocks("docs/production/operating.md", "## Access control");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let stop = "pogo stop hello --wait 10s --http https://127.0.0.1:7900 --http-ca cert.pem";
     let shell_output = shell_output(dir.path(), &format!("{block}{stop}\nkill %1\n"));
@@ -122,7 +122,8 @@ fn workers_are_deployed_and_rolled_back_by_the_commands_of_the_manual() {
         "## Manage a service by its name",
         "## Secrets",
     ];
-    let commands = headings.map(|heading| blocks("docs/deploys.md", heading).concat()).concat();
+    let commands =
+        headings.map(|heading| blocks("docs/agent/deploys.md", heading).concat()).concat();
     let output = shell_output(dir.path(), &commands);
     for expected in [
         "4 created",

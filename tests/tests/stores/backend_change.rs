@@ -1,4 +1,4 @@
-//! One program takes its children through all four backends, as `docs/snapshots.md` describes.
+//! One program takes its children through all four backends, as `docs/production/snapshots.md` describes.
 
 use std::{
     collections::BTreeMap,

@@ -119,7 +119,7 @@ fn children_outlive_a_stop_of_all_containers() {
 #[test]
 fn commands_of_the_manual_run_a_cluster_and_leave_nothing() {
     let project = three_services();
-    let blocks = documented_commands::blocks("docs/agent.md", "## In containers");
+    let blocks = documented_commands::blocks("docs/agent/cli.md", "## In containers");
     let [three, replicas] = &blocks[..] else { panic!("{blocks:?}") };
     let seen = project.paste(three);
     let listed: Vec<_> = seen.lines().filter(|line| line.starts_with("hello ")).collect();

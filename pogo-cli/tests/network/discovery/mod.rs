@@ -98,7 +98,7 @@ fn name(at: usize) -> String {
 fn commands_of_the_manual_form_a_cluster_over_ipv4() {
     let mut hosts = Hosts::new(2);
     fs::remove_file(hosts.key()).expect("the commands make one");
-    for block in documented_commands::blocks("docs/gossip.md", "## On several machines") {
+    for block in documented_commands::blocks("docs/backends/gossip.md", "## On several machines") {
         hosts.paste(&block);
         // The next machine needs the key that the first block generates.
         hosts.wait_for_members();

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The manual page that contains the required ACL rules.
-const RIGHTS: &str = include_str!("../../../../docs/redis.md");
+const RIGHTS: &str = include_str!("../../../../docs/backends/redis.md");
 
 async fn refused(config: RedisConfig) -> String {
     let error = refusal(&RedisMembership::new(config)).await;
