@@ -8,7 +8,7 @@
 //! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
 //! * [`shrink`] minimizes a failing plan.
 //!
-//! Comments cite invariants as S1, L1 and so on, and the rules of `docs/development/algorithm/overview.md` as R1 and so
+//! Comments cite invariants as S1, L1 and so on, and the rules of `docs/development/algorithm/` as R1 and so
 //! on.
 //!
 //! ```

@@ -7,7 +7,7 @@
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 //!
-//! Rule numbers in the backend documentation, such as R13, refer to `docs/development/algorithm/overview.md` in the
+//! Rule numbers in the backend documentation, such as R13, refer to `docs/development/algorithm/` in the
 //! repository.
 
 mod backends;

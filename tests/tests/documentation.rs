@@ -231,14 +231,14 @@ fn every_log_statement_uses_a_documented_target() {
 
 #[test]
 fn every_rule_that_the_code_cites_is_explained() {
-    let algorithm = page("docs/development/algorithm/overview.md");
+    let algorithm: String = files_in("docs/development/algorithm")
+        .iter()
+        .filter(|name| !name.ends_with("/proofs.md"))
+        .map(|name| page(name))
+        .collect();
     let explained: BTreeSet<u32> =
-        between(&algorithm, "### R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(
-        explained,
-        (1..=34).collect(),
-        "rules that docs/development/algorithm/overview.md explains"
-    );
+        between(&algorithm, "## R", ' ').filter_map(|it| it.parse().ok()).collect();
+    assert_eq!(explained, (1..=34).collect(), "rules in docs/development/algorithm");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
