@@ -8,8 +8,8 @@
 //! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
 //! * [`shrink`] minimizes a failing plan.
 //!
-//! Comments cite invariants as S1, L1 and so on, and the rules of `docs/development/algorithm/` as R1 and so
-//! on.
+//! Comments cite invariants as S1, L1 and so on, and the rules of
+//! `docs/development/algorithm/` as R1 and so on.
 //!
 //! ```
 //! use pogo_sim::{plan::Plan, world::run_plan};

@@ -7,8 +7,8 @@
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 //!
-//! Rule numbers in the backend documentation, such as R13, refer to `docs/development/algorithm/` in the
-//! repository.
+//! Rule numbers in the backend documentation, such as R13, refer to `docs/development/algorithm/`
+//! in the repository.
 
 mod backends;
 #[cfg(feature = "http")]

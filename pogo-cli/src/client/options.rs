@@ -306,8 +306,8 @@ pub struct StartArgs {
     /// The remaining spec fields
     #[command(flatten)]
     pub spec: SpecArgs,
-    /// JSON file with an array of specs or one spec per line (see docs/agent/settings.md); use - for
-    /// standard input
+    /// JSON file with an array of specs or one spec per line (see docs/agent/settings.md); use -
+    /// for standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["id", "kind"])]
     pub file: Option<PathBuf>,
     /// With --file, start no child if any spec is refused

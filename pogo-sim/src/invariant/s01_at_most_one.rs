@@ -5,7 +5,8 @@
 //! * One that blocks its thread and is reported as stuck (R16).
 //! * One that was started in another mode (R25).
 //!
-//! A backup restored under the store's old id must stay closed for one lease time (docs/backends/etcd.md).
+//! A backup restored under the store's old id must stay closed for one lease time
+//! (docs/backends/etcd.md).
 //! Otherwise it may grant a claim that is still in use, and for one lease time only fencing tokens
 //! protect the child.
 

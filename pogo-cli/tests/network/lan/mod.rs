@@ -41,8 +41,8 @@ impl Lan {
         lan
     }
 
-    /// Returns a machine's IPv4 address, matching docs/backends/gossip.md. LANs are isolated, so they reuse
-    /// the same addresses.
+    /// Returns a machine's IPv4 address, matching docs/backends/gossip.md. LANs are isolated,
+    /// so they reuse the same addresses.
     pub(crate) fn address(machine: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 0, 0, u8::try_from(machine + 1).expect("a small network"))
     }
