@@ -9,9 +9,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Some systems keep the network tools outside a user's PATH.
 PATH+=:/usr/sbin:/sbin
 
-QUICK_STAGES=(fmt rules scripts clippy pure test)
+QUICK_STAGES=(fmt rules links scripts clippy pure test)
 STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api alerts)
-SOAK_STAGES=("${STAGES[@]}" versions msrv semver platforms deny workflows)
+SOAK_STAGES=("${STAGES[@]}" versions msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.
 LINUX_STAGES="counts network wan stores containers browser alerts versions platforms latency"
 
@@ -38,6 +38,7 @@ tiers:
 stages:
 * fmt         formatting (cargo fmt --check)
 * rules       the conventions in CONTRIBUTING.md that a text search can check
+* links       the manual's links, anchors, paths and rule numbers, and that SUMMARY.md lists every page
 * scripts     linters for shell, Python and JavaScript files
 * clippy      clippy on every target
 * pure        clippy on pogo-core without its runtime (no tokio, clock or randomness)
@@ -64,6 +65,7 @@ soak tier only:
   platforms   clippy for macOS and Windows
   deny        the licences and sources of all dependencies are allowed by deny.toml
   workflows   actionlint on the GitHub Actions workflows
+  book        mdBook builds the manual without warnings
 
 benchmark, run only if named:
   latency     checks limits on real time, one test at a time; needs an idle machine

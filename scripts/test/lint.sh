@@ -96,6 +96,19 @@ stage_rules() {
     [[ $files -gt 0 && $broken -eq 0 ]]
 }
 
+# These tests need only the standard library, so this stage does not wait for a build of the workspace.
+stage_links() {
+    CARGO_MANIFEST_DIR=$PWD/tests rustc --edition 2024 --test tests/tests/documentation.rs -o "$TARGET/test-links"
+    "$TARGET/test-links" | count_passed
+}
+
+stage_book() {
+    conda_tool mdbook build --dest-dir "$TARGET/book" 2>&1 | tee "$LOGS/book.build"
+    # mdBook succeeds despite warnings, such as one about an unclosed HTML tag.
+    if grep -qE 'WARN|ERROR' "$LOGS/book.build"; then return 1; fi
+    echo "summary: $(grep -c '](' docs/SUMMARY.md) pages in $TARGET/book"
+}
+
 stage_clippy() {
     cargo clippy --locked --quiet --workspace --all-targets -- -D warnings
     # --all-targets omits targets with `test = false`.

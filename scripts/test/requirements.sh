@@ -30,7 +30,7 @@ REQUIREMENTS=(
     "openssl|command -v openssl|install_package openssl|network latency"
     "util-linux|command -v unshare && command -v setpriv|install_package util-linux|network wan latency"
     "network namespaces|with_network_privileges true|explain_namespaces|network wan latency"
-    "Python|command -v python3|install_package python3|wan"
+    "Python|command -v python3|install_package python3|wan book"
     "VDE|command -v vde_switch && command -v wirefilter|install_package vde-switch vde-wirefilter|wan"
     "etcd and Redis, or Docker to run them|store_servers_work|install_store_servers|stores latency"
     "current Valkey and Redis|current_servers_work|install_current_servers|versions"
@@ -47,6 +47,7 @@ REQUIREMENTS=(
     "cargo-semver-checks|semver_checks --version|install_semver_checks 0.51.0|semver"
     "cargo-deny|conda_tool cargo-deny --version|install_conda_tool cargo-deny 0.19.0|deny"
     "actionlint|conda_tool actionlint --version|install_conda_tool actionlint 1.7.12|workflows"
+    "mdBook|conda_tool mdbook --version|install_conda_tool mdbook 0.5.2|book"
 )
 
 as_root() {

@@ -1,5 +1,7 @@
 //! Checks the documentation against the code: links, file paths, rule numbers, log targets and
 //! mutants.
+//!
+//! `scripts/test.sh links` compiles this file alone, so it may use only the standard library.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -96,12 +98,13 @@ fn every_link_resolves() {
 }
 
 #[test]
-fn readme_links_to_every_manual_page() {
-    let readme = page("README.md");
-    let manual = files_in("docs");
+fn summary_lists_every_manual_page() {
+    let summary = page("docs/SUMMARY.md");
+    let manual = pages();
+    let manual: Vec<&str> = manual.iter().filter_map(|name| name.strip_prefix("docs/")).collect();
     assert!(manual.len() > 5, "only {manual:?}");
-    for name in manual {
-        assert!(readme.contains(&format!("]({name})")), "the README does not link to {name}");
+    for name in manual.into_iter().filter(|&name| name != "SUMMARY.md") {
+        assert!(summary.contains(&format!("]({name})")), "docs/SUMMARY.md does not list {name}");
     }
 }
 
