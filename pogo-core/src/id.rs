@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_in_the_order_of_their_texts() {
+    fn ids_sort_like_their_strings() {
         let ends = ["a", "b", "ab", "ba", "é", "abcdefgh", "bacdefgg"];
         let texts = (0..18).flat_map(|len| ends.map(|end| "a".repeat(len) + end));
         let ids: Vec<ChildId> = texts.map(|text| ChildId::new(text).unwrap()).collect();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn deserialising_a_text_id_checks_it() {
+    fn deserializing_a_string_id_validates_it() {
         assert!(serde_json::from_str::<ChildId>("\"\"").is_err());
         assert_eq!(serde_json::from_str::<ChildId>("\"a\"").unwrap().as_str(), "a");
     }

@@ -78,7 +78,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn short_and_long_texts_are_ordered_and_written_as_strings(
+        fn short_and_long_ids_sort_and_serialize_like_strings(
             head in "[aä/]{0,30}",
             one in "[abä]{0,10}",
             other in "[abä]{0,10}",

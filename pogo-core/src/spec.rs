@@ -655,14 +655,14 @@ mod tests {
     }
 
     #[test]
-    fn spec_survives_its_json_form() {
+    fn spec_round_trips_through_json() {
         let spec = spec().label("team", "net").require("disk", "v7").restart(Restart::Temporary);
         let text = serde_json::to_string(&spec).unwrap();
         assert_eq!(serde_json::from_str::<ChildSpec>(&text).unwrap(), spec);
     }
 
     #[test]
-    fn numbers_in_args_come_back_to_the_last_digit() {
+    fn numbers_in_args_round_trip_exactly() {
         for number in [0.1 + 0.2, 1.7e-310, 122.416_294_033_786_58, 1e23] {
             let mut spec = spec();
             spec.args = Args::from_value(&json!(number));

@@ -51,7 +51,7 @@ fn owner_name(child: ChildKey, weights: &Weights) -> Option<MemberName> {
 
 proptest! {
     #[test]
-    fn leave_moves_exactly_the_leavers_children(
+    fn leave_moves_exactly_the_children_of_the_leaving_member(
         before in members(), leaver in any::<Index>(), children in children(),
     ) {
         let leaver = pick(&before, leaver);
@@ -229,7 +229,7 @@ fn chi_square_in_thousandths(prefix: &str, children: u64, weights: &[u16]) -> u6
 const NAMES: [&str; 6] = ["node", "pogo.eu-west", "10.0.0", "worker", "a", "κόσμος"];
 
 #[test]
-fn children_spread_as_evenly_as_a_fair_draw() {
+fn children_spread_as_evenly_as_a_uniform_random_draw() {
     for prefix in NAMES {
         for (members, bound) in [(2_u16, 10_828), (3, 13_816), (10, 27_877), (100, 148_230)] {
             let weights = vec![1; usize::from(members)];

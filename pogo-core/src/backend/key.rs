@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn key_file_is_read_however_an_editor_saved_it() {
+    fn key_file_is_read_in_common_editor_formats() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let wide: Vec<u8> =
             format!("\u{feff}{HEX}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_however_an_editor_saved_it() {
+    fn text_is_read_in_common_editor_formats() {
         let units: Vec<u16> = "ä=1\n".encode_utf16().collect();
         let little: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
         let big: Vec<u8> = units.iter().flat_map(|unit| unit.to_be_bytes()).collect();

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_up_to_the_longest_and_start_over() {
+    fn delays_double_up_to_the_maximum_until_reset() {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
         let delays: Vec<_> = (0..5).map(|_| backoff.next_delay(u64::MAX - 1).as_millis()).collect();
         assert!(delays.windows(2).all(|w| w[1] + 1 >= w[0]), "{delays:?}");

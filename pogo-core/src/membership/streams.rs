@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn stream_reaches_the_member_that_it_asks_for_and_no_other() {
+    async fn stream_reaches_only_the_requested_member() {
         let board = Arc::new(Switchboard::default());
         let here = BootId::from_random(7);
         let mut streams = board.plug_in(here);

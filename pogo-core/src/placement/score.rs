@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_spell_their_purpose() {
+    fn seeds_match_their_ascii_labels() {
         assert_eq!(CHILD_SEED, u64::from_be_bytes(*b"child-v1"));
         assert_eq!(MEMBER_SEED, u64::from_be_bytes(*b"node--v1"));
     }

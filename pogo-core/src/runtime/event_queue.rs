@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reader_within_the_bound_gets_all_in_order_after_the_writer_is_gone() {
+    async fn reader_within_capacity_gets_all_events_in_order_after_the_writer_is_dropped() {
         for (events, children) in [(MIN_CAPACITY, 0), (10_000, 10_000)] {
             let mut reader = reader_behind(events, children);
             for number in 0..events {
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(
             Arc::into_inner(filter).map(|it| lock(&it).1),
             Some(last + 1),
-            "it goes with its reader"
+            "the filter is dropped with its reader"
         );
     }
 

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn child_of_a_session_that_ended_has_until_its_last_deadline_to_stop() {
+    fn fence_keeps_its_last_deadline_after_the_session_ends() {
         let manual_clock = Arc::<ManualClock>::default();
         manual_clock.lease.store(seconds(10), Ordering::SeqCst);
         let (presence, clock) =

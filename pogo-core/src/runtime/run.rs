@@ -505,7 +505,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_are_cut_between_characters() {
+    fn long_strings_are_truncated_at_a_char_boundary() {
         let text = shorten(format!("a{}", "ü".repeat(200)));
         assert_eq!(text.len(), REASON_BYTES - 1);
         assert_eq!(shorten("short".to_owned()), "short");

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn first_to_return_to_a_wiped_store_raises_the_highest_epoch_that_it_knows() {
+    fn first_member_to_rejoin_a_wiped_store_increments_its_highest_known_epoch() {
         assert_eq!(knows(1, 3).next(None, true, None), Some(raises(4)));
         assert_eq!(knows(1, 3).next(None, false, Some(9)), Some(raises(4)));
     }

@@ -135,7 +135,7 @@ mod tests {
                 return;
             }
         }
-        panic!("it grows for ever");
+        panic!("the log was never compacted");
     }
 
     #[test]

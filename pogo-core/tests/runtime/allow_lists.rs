@@ -83,7 +83,7 @@ async fn rejected_child_does_not_run_and_shows_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_of_restarts_are_checked() {
+async fn invalid_restart_settings_are_rejected() {
     let second = Duration::from_secs(1);
     for (builder, name) in [
         (alone().restart_delays(Duration::ZERO, second), "restart_delays"),

@@ -104,7 +104,7 @@ async fn add(supervisor: &Supervisor, id: &ChildId, number: u64) -> Result<u64, 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_asks_every_child_wherever_it_runs() {
+async fn every_member_can_call_local_and_remote_children() {
     let cluster = Cluster::new();
     let a = ready(summing(cluster.member("a"))).await;
     let b = ready(summing(cluster.member("b"))).await;
@@ -115,7 +115,7 @@ async fn every_member_asks_every_child_wherever_it_runs() {
         assert_eq!(sums, [1, 11]);
         a.cast::<Sum>(id, &Order::Add(100)).await.unwrap();
         b.cast::<Sum>(id, &Order::Add(1_000)).await.unwrap();
-        eventually("all told", || async {
+        eventually("all casts delivered", || async {
             let sum = add(&b, id, 0).await.unwrap();
             if sum == 1_111 { Ok(()) } else { Err(sum) }
         })
@@ -127,7 +127,7 @@ async fn every_member_asks_every_child_wherever_it_runs() {
         }
     }
     let on_a = a.which_children(Listing::Local).await.unwrap().len();
-    assert!(on_a > 0 && on_a < ids.len(), "{on_a} of them were asked here");
+    assert!(on_a > 0 && on_a < ids.len(), "{on_a} children run on a");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,7 +168,7 @@ async fn calls_reach_the_successor_and_each_is_counted_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn request_that_cannot_be_read_is_an_error_that_says_why() {
+async fn invalid_request_fails_with_the_cause() {
     let cluster = Cluster::new();
     let a = ready(summing(cluster.member("a"))).await;
     let b = ready(cluster.member("b").weight(0)).await;
@@ -188,11 +188,11 @@ async fn request_that_cannot_be_read_is_an_error_that_says_why() {
     let long = format!("\"{}\"", "x".repeat(limits::CALL_BYTES));
     let error = b.call_json(&id, &json(&long), WITHIN).await.unwrap_err();
     assert!(matches!(error, CallError::TooLarge { .. }), "{error:?}");
-    assert_eq!(add(&b, &id, 1).await.unwrap(), 1, "nothing else is harmed");
+    assert_eq!(add(&b, &id, 1).await.unwrap(), 1, "later calls must still work");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn child_that_does_not_read_is_busy_once_too_much_waits_for_it() {
+async fn child_that_does_not_read_is_busy_once_its_mailbox_is_full() {
     let cluster = Cluster::new();
     let a = ready(summing(cluster.member("a"))).await;
     let b = ready(cluster.member("b").weight(0)).await;
@@ -213,7 +213,7 @@ async fn child_that_does_not_read_is_busy_once_too_much_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn caller_that_gives_up_learns_whether_it_was_read() {
+async fn call_timeout_reports_whether_the_request_may_have_run() {
     let cluster = Cluster::new();
     let a = ready(summing(cluster.member("a"))).await;
     let b = ready(cluster.member("b").weight(0)).await;
@@ -247,7 +247,7 @@ async fn call_waits_for_a_child_that_is_about_to_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_are_cut_off_say_so_in_time() {
+async fn call_across_a_partition_fails_with_a_retryable_error() {
     let backend = Arc::new(pogo_core::memory::MemoryBackend::isolated());
     let member = |name: &str| {
         let backend = Arc::clone(&backend);
@@ -273,7 +273,7 @@ async fn members_that_are_cut_off_say_so_in_time() {
 }
 
 #[tokio::test]
-async fn stream_that_says_what_is_no_question_is_closed_and_the_next_is_heard() {
+async fn stream_with_an_invalid_frame_is_closed_and_the_listener_continues() {
     let mut runner = ChildRunner::new(ChildKinds::default(), Handle::current());
     let (streams, incoming) = mpsc::channel(1);
     runner.listen(incoming);
@@ -285,7 +285,10 @@ async fn stream_that_says_what_is_no_question_is_closed_and_the_next_is_heard() 
         assert!(streams.send(take_up).await.is_ok());
         ours.write_all(said).await.unwrap();
         let mut answer = Vec::new();
-        timeout(WITHIN, ours.read_to_end(&mut answer)).await.expect("it is closed").unwrap();
+        timeout(WITHIN, ours.read_to_end(&mut answer))
+            .await
+            .expect("the stream was not closed")
+            .unwrap();
         assert!(answer.is_empty(), "{said:?}: {answer:?}");
     }
 }

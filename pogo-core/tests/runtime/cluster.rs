@@ -58,7 +58,7 @@ pub(crate) fn alone() -> Builder {
 
 pub(crate) async fn ready(builder: Builder) -> Supervisor {
     let supervisor = builder.start().await.expect("did not start");
-    timeout(WITHIN, supervisor.ready()).await.expect("not ready").expect("stopped");
+    timeout(WITHIN, supervisor.ready()).await.expect("not ready").expect("the supervisor stopped");
     supervisor
 }
 
@@ -81,7 +81,9 @@ where
         again.tick().await;
         match look().await {
             Ok(found) => return found,
-            Err(seen) => assert!(start.elapsed() < WITHIN, "never {what}; last seen: {seen:?}"),
+            Err(seen) => {
+                assert!(start.elapsed() < WITHIN, "timed out: {what}; last seen: {seen:?}")
+            }
         }
     }
 }

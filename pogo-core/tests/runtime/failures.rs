@@ -31,7 +31,8 @@ async fn start(supervisor: &Supervisor, kind: &str, name: &str) {
 }
 
 async fn sibling_is_unharmed(supervisor: &Supervisor, runs: &Count) {
-    let sibling = supervisor.lookup(&id("sibling")).await.unwrap().expect("it is gone");
+    let sibling =
+        supervisor.lookup(&id("sibling")).await.unwrap().expect("the sibling is not listed");
     assert_eq!((sibling.status, sibling.restarts, runs.now()), (Status::Running, 0, 1));
 }
 
@@ -51,7 +52,7 @@ async fn shows(supervisor: &Supervisor, what: &str, expected: impl Fn(&Status) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn panicking_child_is_restarted_and_its_sibling_runs_on() {
+async fn panicking_child_is_restarted_and_its_sibling_keeps_running() {
     let runs = Count::default();
     let builder =
         with_sibling(alone(), &runs).kind_fn("bad", |(): (), cx: ChildContext| async move {
@@ -117,7 +118,7 @@ impl Child for Hanging {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn child_that_hangs_at_its_start_is_a_failed_start() {
+async fn child_that_hangs_during_startup_fails_to_start() {
     let (runs, dropped) = (Count::default(), Count::default());
     let builder = with_sibling(alone(), &runs)
         .start_timeout(Duration::from_millis(100))
@@ -134,7 +135,7 @@ async fn child_that_hangs_at_its_start_is_a_failed_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn child_that_ignores_its_stop_is_gone_after_its_grace() {
+async fn child_that_ignores_a_stop_is_removed_after_its_grace_period() {
     let (runs, dropped) = (Count::default(), Count::default());
     let drops = dropped.clone();
     let builder = with_sibling(alone(), &runs).kind_fn("bad", move |(): (), _cx: ChildContext| {

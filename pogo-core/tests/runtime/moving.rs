@@ -98,7 +98,7 @@ fn instances(child: &ChildInfo) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn drain_moves_every_child_and_says_which() {
+async fn drain_moves_and_lists_every_child() {
     let cluster = Cluster::new();
     let a = ready(counting(cluster.member("a"))).await;
     start(&a, 10).await;
@@ -108,7 +108,7 @@ async fn drain_moves_every_child_and_says_which() {
     // Wait until `a` has seen its earlier moves finish, or the drain result would include them.
     all_at_home(&a, 10).await;
     let name = MemberName::new("a").unwrap();
-    let plan = b.plan_leave(&name).await.unwrap().expect("it is a member");
+    let plan = b.plan_leave(&name).await.unwrap().expect("a is not a member");
     let drained = a.drain(&name, Duration::from_secs(20)).await.unwrap();
     let DrainOutcome::Drained(drained) = drained else { panic!("{drained:?}") };
     let of_a = before.iter().filter(|child| child.member.as_ref() == Some(&name));
@@ -124,7 +124,7 @@ async fn drain_moves_every_child_and_says_which() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_member_drains_when_it_is_asked_to() {
+async fn remote_member_drains_on_request() {
     let cluster = Cluster::new();
     let a = ready(counting(cluster.member("a"))).await;
     let b = ready(counting(cluster.member("b"))).await;
@@ -158,7 +158,7 @@ async fn cordoned_member_keeps_its_children_and_gets_no_new_ones() {
     let id = late.id.clone();
     a.start_child(late).await.unwrap();
     all_running(&a, 5).await;
-    let explained = a.explain(&id).await.unwrap().expect("it is listed");
+    let explained = a.explain(&id).await.unwrap().expect("the child is not listed");
     assert_eq!(explained.owner, None);
     a.uncordon(&name).await.unwrap();
     a.wait_running(&id, WITHIN).await.unwrap();

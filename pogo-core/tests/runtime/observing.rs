@@ -21,7 +21,10 @@ fn idle(builder: Builder) -> Builder {
 }
 
 async fn next(events: &mut Events) -> EventItem {
-    tokio::time::timeout(WITHIN, events.next()).await.expect("no event").expect("ended")
+    tokio::time::timeout(WITHIN, events.next())
+        .await
+        .expect("no event")
+        .expect("the event stream ended")
 }
 
 /// The list of children reconstructed from the event stream.
@@ -42,7 +45,7 @@ impl Fold {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn folding_the_stream_over_its_snapshot_gives_the_list() {
+async fn snapshot_plus_events_equals_the_child_list() {
     let supervisor = ready(idle(alone())).await;
     supervisor.start_child(child("idle", "early", &())).await.unwrap();
     let mut events = supervisor.events();
@@ -65,7 +68,7 @@ async fn folding_the_stream_over_its_snapshot_gives_the_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lagging_reader_is_told_and_gets_a_new_snapshot() {
+async fn lagging_reader_is_notified_and_gets_a_new_snapshot() {
     let supervisor = ready(idle(alone())).await;
     let mut events = supervisor.events();
     assert!(matches!(next(&mut events).await, EventItem::Snapshot(_)));
@@ -120,7 +123,7 @@ async fn filter_sees_every_event_once_even_if_its_reader_lags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_request_that_is_dropped_after_its_first_poll_is_carried_out_whole() {
+async fn large_request_dropped_after_its_first_poll_is_fully_applied() {
     let supervisor = ready(idle(alone())).await;
     let specs = (0..3_001).map(|n| child("idle", &format!("c{n}"), &()));
     // Exhaust tokio's cooperative budget, which makes future sets stop polling early.
@@ -164,7 +167,8 @@ async fn wait_timeout_includes_the_last_status() {
     let supervisor = ready(idle(alone())).await;
     supervisor.start_child(child("foreign", "a", &())).await.unwrap();
     let short = Duration::from_millis(50);
-    let error = supervisor.wait_running(&id("a"), short).await.expect_err("nobody offers it");
+    let error =
+        supervisor.wait_running(&id("a"), short).await.expect_err("no member offers the kind");
     let WaitError::Timeout { last: Some(last), .. } = &error else { panic!("{error:?}") };
     let why = PendingReason::NoMemberOffersKind { kind: Kind::new("foreign").unwrap() };
     assert_eq!(last.status, Status::Pending { why });
@@ -191,7 +195,7 @@ async fn lists_are_filtered_by_kind_and_labels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn closure_child_may_tell_its_address_once_it_runs() {
+async fn closure_child_can_publish_its_address_while_running() {
     let builder = alone().kind_fn("server", |(): (), cx: ChildContext| async move {
         tokio::task::yield_now().await;
         cx.ready_at("http://here");

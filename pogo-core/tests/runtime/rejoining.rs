@@ -61,7 +61,7 @@ impl Membership for Gate {
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        self.joins.acquire().await.expect("it is never closed").forget();
+        self.joins.acquire().await.expect("the semaphore is never closed").forget();
         self.backend.join(join).await
     }
 }
@@ -97,12 +97,12 @@ async fn run_through(backend: Arc<dyn Membership>, end_session: impl FnOnce()) {
     .await;
     supervisor.start_child(child("idle", "new", &())).await.unwrap();
     supervisor.wait_running(&id("new"), WITHIN).await.unwrap();
-    let old = supervisor.lookup(&id("old")).await.unwrap().expect("it is gone");
+    let old = supervisor.lookup(&id("old")).await.unwrap().expect("the child is not listed");
     assert_eq!((old.status, old.restarts, runs.now()), (Status::Running, 0, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn children_run_on_while_their_evicted_member_joins_again() {
+async fn children_keep_running_while_their_evicted_member_rejoins() {
     let backend = MemoryBackend::isolated();
     let cluster = ClusterName::new("pogo").unwrap();
     let faults = backend.faults(&cluster, &Scope::new("test").unwrap());
@@ -134,7 +134,7 @@ async fn counting(backend: Arc<dyn Membership>, starts: &Count, ends: &Count) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_whose_name_another_has_taken_runs_nothing_until_it_is_free() {
+async fn member_runs_no_children_while_another_process_has_its_name() {
     let backend = Arc::new(MemoryBackend::isolated());
     let gate = Arc::new(Gate { backend: Arc::clone(&backend), joins: Semaphore::new(1) });
     let (starts, ends) = (Count::default(), Count::default());
@@ -147,14 +147,14 @@ async fn member_whose_name_another_has_taken_runs_nothing_until_it_is_free() {
     faults.evict(&MemberName::new("a").unwrap());
     let new = counting(backend, &starts, &ends).await;
     new.wait_running(&id("x"), WITHIN).await.unwrap();
-    assert_eq!((starts.now(), ends.now()), (2, 0), "the old member knows of nothing yet");
+    assert_eq!((starts.now(), ends.now()), (2, 0), "the old member is unaware of its eviction");
 
     gate.joins.add_permits(10_000);
     ends.reaches(1).await;
     let refused = old.terminate_child(&id("x")).await;
     let Err(RequestError::Unavailable { source, .. }) = refused else { panic!("{refused:?}") };
     assert!(matches!(source, MembershipError::NameTaken { .. }), "{source}");
-    let there = new.lookup(&id("x")).await.unwrap().expect("it is gone");
+    let there = new.lookup(&id("x")).await.unwrap().expect("the child is not listed");
     assert_eq!((there.status, starts.now(), ends.now()), (Status::Running, 2, 1));
 
     new.shutdown().await;

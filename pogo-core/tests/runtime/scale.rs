@@ -39,7 +39,10 @@ async fn ten_thousand_starting_children_leave_the_driver_responsive() {
         if count == CHILDREN {
             break running;
         }
-        assert!(begin.elapsed() < Duration::from_secs(120), "{count} run after {reads} reads");
+        assert!(
+            begin.elapsed() < Duration::from_secs(120),
+            "{count} children running after {reads} reads"
+        );
     };
     println!("{} running after {:?}", running.len(), begin.elapsed());
     println!("{reads} lists meanwhile, the slowest in {slowest:?}");

@@ -39,7 +39,7 @@ async fn shutdown_waits_until_every_child_has_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn last_handle_dropped_stops_the_children_and_leaves() {
+async fn dropping_the_last_handle_stops_the_children_and_leaves() {
     let cluster = Cluster::new();
     let observer = ready(cluster.member("observer").weight(0)).await;
     let ended = Count::default();
@@ -92,7 +92,7 @@ async fn child_that_does_not_stop_delays_shutdown_by_its_grace_only() {
     let deaf = child("deaf", "c", &()).shutdown(Shutdown::Grace(Duration::from_millis(100)));
     supervisor.start_child(deaf).await.unwrap();
     supervisor.wait_running(&id("c"), WITHIN).await.unwrap();
-    timeout(WITHIN, supervisor.shutdown()).await.expect("it hangs");
+    timeout(WITHIN, supervisor.shutdown()).await.expect("shutdown timed out");
     assert_eq!(dropped.now(), 1);
 }
 

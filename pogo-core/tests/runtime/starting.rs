@@ -93,7 +93,7 @@ async fn batch_mode_decides_whether_one_invalid_spec_rejects_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn initial_children_start_once_and_a_terminated_one_stays_so() {
+async fn initial_children_start_once_and_stay_terminated() {
     let cluster = Cluster::new();
     let runs = Count::default();
     let initial = || [child("k", "kept", &1), child("k", "dropped", &2)];
@@ -114,8 +114,9 @@ async fn initial_children_start_once_and_a_terminated_one_stays_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_make_no_sense_are_refused_at_start() {
-    let refused = |builder: Builder| async { builder.start().await.expect_err("it started") };
+async fn invalid_settings_are_rejected_at_start() {
+    let refused =
+        |builder: Builder| async { builder.start().await.expect_err("start should fail") };
     let kind = |builder: Builder| counting(builder, &Count::default());
 
     let error = refused(Supervisor::builder("s")).await;
@@ -169,7 +170,7 @@ impl Membership for Unreachable {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strict_is_refused_where_claims_are_too_weak_and_both_are_named() {
+async fn strict_mode_with_weak_claims_is_rejected_naming_the_mode_and_backend() {
     let on = |claims| Supervisor::builder("s").name("a").membership(Arc::new(Unreachable(claims)));
     let strict = Exclusivity::Strict;
     let weak = [
@@ -179,7 +180,7 @@ async fn strict_is_refused_where_claims_are_too_weak_and_both_are_named() {
         on(Guarantee::None).children([child("k", "c", &()).exclusivity(strict)]),
     ];
     for builder in weak {
-        let error = builder.start().await.expect_err("it started");
+        let error = builder.start().await.expect_err("start should fail");
         let text = error.to_string();
         assert!(matches!(error, StartError::ClaimsTooWeak { .. }), "{text}");
         assert!(text.contains("strict") && text.contains("unreachable"), "{text}");
@@ -190,7 +191,7 @@ async fn strict_is_refused_where_claims_are_too_weak_and_both_are_named() {
         on(Guarantee::None),
     ];
     for builder in strong {
-        let error = builder.start().await.expect_err("it cannot be reached");
+        let error = builder.start().await.expect_err("the backend is unreachable");
         assert!(matches!(error, StartError::Join { .. }), "{error:?}");
     }
 }
@@ -198,6 +199,6 @@ async fn strict_is_refused_where_claims_are_too_weak_and_both_are_named() {
 #[test]
 fn start_outside_a_runtime_is_refused() {
     let Some(Err(StartError::NoRuntime)) = alone().start().now_or_never() else {
-        panic!("not refused")
+        panic!("expected NoRuntime")
     };
 }

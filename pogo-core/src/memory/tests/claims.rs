@@ -37,7 +37,7 @@ fn held() -> (Fixture, SessionId, SessionId, FencingToken) {
 }
 
 #[test]
-fn claim_has_one_holder_who_keeps_its_token() {
+fn claim_has_one_holder_and_a_stable_token() {
     let (mut fixture, a, b, first) = held();
     assert_eq!(token(&mut fixture, a), first);
     let ClaimOutcome::HeldBy { owner, token } = acquire(&mut fixture, b) else { panic!() };
@@ -71,7 +71,7 @@ fn leave_and_noticed_crash_free_claims_at_once() {
 }
 
 #[test]
-fn claim_of_a_silent_holder_is_free_when_its_lease_has_run_out() {
+fn claim_of_a_silent_holder_is_freed_when_its_lease_expires() {
     for fault in [
         |fixture: &mut Fixture, a| fixture.hub.crash(fixture.now, a, Crash::Silent),
         |fixture: &mut Fixture, _| fixture.hub.evict(fixture.now, &name("a")),
@@ -133,7 +133,7 @@ fn lowest_name_breaks_a_tie_between_equal_sides() {
 }
 
 #[test]
-fn tokens_grow_over_a_wipe_and_a_roll_back() {
+fn tokens_increase_across_a_wipe_and_a_rollback() {
     let (mut fixture, a, _, first) = held();
     let backup = fixture.hub.backup();
     release(&mut fixture, a);

@@ -176,7 +176,7 @@ proptest! {
             prop_assert_eq!(&named, &up);
             prop_assert_eq!(shared, &world.acknowledged);
             let me = members.keys().find(|id| seen.keys().all(|(owner, _)| owner != *id));
-            prop_assert!(me.is_some(), "one's own records never come back");
+            prop_assert!(me.is_some(), "a member's own records must not be echoed");
         }
         let now = world.fixture.now.mono;
         for ((id, at), value) in &owned {

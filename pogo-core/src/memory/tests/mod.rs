@@ -180,7 +180,7 @@ impl Replay {
     fn apply(&mut self, event: Event) {
         let gone = self.diff.observe(&event);
         let ClusterState { members, shared, owned, evicted } = &mut self.state;
-        assert!(!*evicted, "{event:?} after the end");
+        assert!(!*evicted, "{event:?} after the eviction");
         if let Some(gone) = gone {
             members.retain(|id, _| !gone.member(id.boot));
             shared.retain(|key, _| !gone.shared(key));
@@ -201,7 +201,7 @@ impl Replay {
             }
             Event::SharedGone(keys) => shared.retain(|key, _| !keys.contains(key)),
             Event::Owned(id, updates) => {
-                assert!(members.contains_key(&id), "{id:?} reports and is not up");
+                assert!(members.contains_key(&id), "{id:?} published a record but is not up");
                 for OwnedUpdate { key, value } in updates {
                     match value {
                         Some(value) => drop(owned.insert((id.clone(), key), value)),

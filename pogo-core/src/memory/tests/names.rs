@@ -6,7 +6,7 @@ fn exactly(text: &str) -> NameChoice {
 }
 
 #[test]
-fn newcomer_reads_a_snapshot_that_names_itself() {
+fn snapshot_of_a_new_member_includes_that_member() {
     let mut fixture = Fixture::new();
     let a = fixture.enter("a", 1);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
@@ -22,7 +22,7 @@ fn newcomer_reads_a_snapshot_that_names_itself() {
 }
 
 #[test]
-fn statuses_arrive_in_order_at_everybody() {
+fn statuses_reach_every_member_in_order() {
     let mut fixture = Fixture::with_delay(3, 50);
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     fixture.settle();
@@ -43,7 +43,7 @@ fn statuses_arrive_in_order_at_everybody() {
 }
 
 #[test]
-fn leaver_is_gone_once_and_its_name_is_free() {
+fn leave_is_reported_once_and_frees_the_name() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.events(a);
@@ -80,7 +80,7 @@ fn suffix_that_makes_a_name_too_long_is_refused() {
 }
 
 #[test]
-fn noticed_crash_is_known_at_once() {
+fn noticed_crash_is_reported_at_once() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.events(a);
@@ -90,7 +90,7 @@ fn noticed_crash_is_known_at_once() {
 }
 
 #[test]
-fn silent_crash_is_known_after_the_detection_window_at_the_latest() {
+fn silent_crash_is_reported_within_the_detection_window() {
     let mut fixture = Fixture::with_delay(7, 100);
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     fixture.settle();
@@ -114,7 +114,7 @@ fn snapshot_includes_a_crashed_member_until_detection() {
 }
 
 #[test]
-fn restart_before_detection_replaces_the_old_start() {
+fn restart_before_detection_replaces_the_old_incarnation() {
     let mut fixture = Fixture::new();
     let (a, old) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.publish(old, vec![set("x", "running")]);
@@ -123,11 +123,7 @@ fn restart_before_detection_replaces_the_old_start() {
     let events = fixture.events(a);
     assert_eq!(member_changes(&events), ["+b", "-b Replaced", "+b"]);
     fixture.pass(Duration::from_secs(60));
-    assert_eq!(
-        member_changes(&fixture.events(a)),
-        [""; 0],
-        "nobody is declared dead a second time"
-    );
+    assert_eq!(member_changes(&fixture.events(a)), [""; 0], "a failure must not be reported twice");
 }
 
 #[test]

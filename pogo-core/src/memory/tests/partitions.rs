@@ -36,7 +36,7 @@ fn newest_record_wins_after_a_heal() {
     let newer = record(2, 2, Some("b"));
     assert_eq!(shared(&fixture.events(a)), [(key("older"), newer.clone())]);
     let news = shared(&fixture.events(b));
-    assert_eq!(news, [(key("only-a"), record(1, 1, Some("a")))], "b's own write stays silent");
+    assert_eq!(news, [(key("only-a"), record(1, 1, Some("a")))], "b's own write is not echoed");
     assert_eq!(fixture.read(a, "older"), Some(newer));
     assert!(!fixture.hub.is_divided());
 }
@@ -102,7 +102,7 @@ fn leave_during_a_long_partition_looks_like_a_failure() {
 }
 
 #[test]
-fn restart_on_the_other_side_is_seen_whole_after_the_heal() {
+fn restart_during_a_partition_is_reported_as_a_replacement_after_the_heal() {
     let (mut fixture, a, b) = partitioned();
     fixture.hub.crash(fixture.now, a, Crash::Silent);
     fixture.join("a", 3);

@@ -2,7 +2,7 @@ use super::*;
 use crate::memory::Crash;
 
 #[test]
-fn write_reaches_the_others_and_does_not_come_back() {
+fn write_reaches_other_members_and_is_not_echoed() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.events(a);
@@ -22,7 +22,7 @@ fn stale_write_returns_the_current_record() {
     fixture.put(a, "spec/x", newer.clone());
     let outcome = fixture.put(a, "spec/x", record(1, 9, Some("old")));
     assert_eq!(outcome, PutOutcome::Stale { current: Some(newer.clone()) });
-    assert_eq!(fixture.put(a, "spec/x", newer), PutOutcome::Applied, "repeating is safe");
+    assert_eq!(fixture.put(a, "spec/x", newer), PutOutcome::Applied, "the write is idempotent");
     let tie = record(2, 2, Some("tie"));
     assert_eq!(fixture.put(a, "spec/x", tie), PutOutcome::Applied, "the writer breaks a tie");
 }
@@ -47,7 +47,7 @@ fn race_of_two_compare_and_sets_has_one_winner() {
     assert_eq!(absent(&mut fixture, a, &first), PutOutcome::Applied);
     let late = absent(&mut fixture, b, &record(2, 2, Some("late")));
     assert_eq!(late, PutOutcome::Stale { current: Some(first.clone()) });
-    assert_eq!(absent(&mut fixture, a, &first), PutOutcome::Applied, "repeating is safe");
+    assert_eq!(absent(&mut fixture, a, &first), PutOutcome::Applied, "the write is idempotent");
 
     let on_first = Expect::Exactly(first.stamp);
     let second = record(3, 2, Some("second"));
@@ -113,7 +113,7 @@ fn acknowledged_write_survives_its_writer() {
 }
 
 #[test]
-fn batches_of_one_author_arrive_in_order_and_whole_and_of_two_interleave() {
+fn batches_are_atomic_and_ordered_per_author_and_interleave_across_authors() {
     let mut orders = BTreeSet::new();
     for seed in 0..20 {
         let mut fixture = Fixture::with_delay(seed, 50);
@@ -134,7 +134,7 @@ fn batches_of_one_author_arrive_in_order_and_whole_and_of_two_interleave() {
             assert!(mine.iter().zip(0..).all(|((_, batch), n)| *batch == sent(n)), "{got:?}");
         }
         orders.insert(got.into_iter().map(|(from, _)| from).collect::<Vec<_>>());
-        assert_eq!(batches(&fixture.events(a)).len(), 5, "one's own batches do not come back");
+        assert_eq!(batches(&fixture.events(a)).len(), 5, "a's own batches are not echoed");
     }
     assert!(orders.len() > 5, "only {} orders in 20 seeds", orders.len());
 }
@@ -160,7 +160,7 @@ fn owned_records_end_with_their_member_and_can_be_read_directly() {
 }
 
 #[test]
-fn snapshot_and_what_follows_it_fit_together_under_concurrent_writes() {
+fn snapshot_and_later_events_are_consistent_under_concurrent_writes() {
     for seed in 0..50 {
         let mut fixture = Fixture::with_delay(seed, 50);
         let a = fixture.join("a", 1);

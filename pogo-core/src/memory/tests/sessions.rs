@@ -47,13 +47,13 @@ async fn join(backend: &MemoryBackend, name: &str, boot: u128) -> Result<Session
 async fn event<T>(session: &mut Session, pick: impl Fn(&Event) -> Option<T>) -> T {
     let found = async {
         loop {
-            let event = session.events.next().await.expect("the feed goes on");
+            let event = session.events.next().await.expect("the feed ended");
             if let Some(found) = pick(&event) {
                 return found;
             }
         }
     };
-    timeout(Duration::from_secs(60), found).await.expect("the event comes")
+    timeout(Duration::from_secs(60), found).await.expect("timed out waiting for the event")
 }
 
 async fn synced(session: &mut Session) {

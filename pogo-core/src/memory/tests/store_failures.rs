@@ -30,15 +30,15 @@ fn wipe_reports_a_rollback_only_to_existing_members() {
     let (a, reset) = first(&mut fixture, "a", 1);
     assert_eq!(reset, Event::Reset { rolled_back: true });
     let (_, reset) = first(&mut fixture, "c", 3);
-    assert_eq!(reset, Event::Reset { rolled_back: false }, "a new process knew nothing");
+    assert_eq!(reset, Event::Reset { rolled_back: false }, "a new process sees no rollback");
     fixture.hub.evict(fixture.now, &name("a"));
     fixture.events(a);
     let (_, reset) = first(&mut fixture, "a", 1);
-    assert_eq!(reset, Event::Reset { rolled_back: false }, "it was told once");
+    assert_eq!(reset, Event::Reset { rolled_back: false }, "a rollback is reported only once");
 }
 
 #[test]
-fn roll_back_brings_an_older_snapshot_and_ends_no_session() {
+fn rollback_sends_an_older_snapshot_and_ends_no_session() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
@@ -57,7 +57,7 @@ fn roll_back_brings_an_older_snapshot_and_ends_no_session() {
 }
 
 #[test]
-fn member_evicted_before_it_heard_of_a_roll_back_hears_of_it_at_its_rejoin() {
+fn member_evicted_before_a_rollback_event_receives_it_on_rejoin() {
     let mut fixture = Fixture::new();
     let a = fixture.enter("a", 1);
     let backup = fixture.hub.backup();
@@ -88,7 +88,7 @@ fn lost_events_become_a_snapshot_without_false_leaves() {
 }
 
 #[test]
-fn write_made_while_a_snapshot_is_on_its_way_is_not_lost_to_its_writer() {
+fn writer_keeps_a_write_made_while_its_snapshot_is_in_flight() {
     let mut fixture = Fixture::with_delay(4, 50);
     let a = fixture.join("a", 1);
     fixture.settle();
@@ -139,7 +139,7 @@ fn outage_delays_events_and_evicts_no_member() {
 }
 
 #[test]
-fn death_before_or_in_an_outage_is_found_a_full_window_after_it() {
+fn crash_before_or_during_an_outage_is_detected_a_full_window_after_the_outage() {
     let mut fixture = Fixture::new();
     let (a, b, c) = (fixture.enter("a", 1), fixture.enter("b", 2), fixture.enter("c", 3));
     for session in [a, b] {
@@ -159,13 +159,13 @@ fn death_before_or_in_an_outage_is_found_a_full_window_after_it() {
     gone.sort();
     assert_eq!(gone, ["-a Failed", "-c Failed"]);
     fixture.pass_millis(8_999);
-    assert_eq!(fixture.events(b), [], "leases have the full time again");
+    assert_eq!(fixture.events(b), [], "leases restart with their full TTL");
     fixture.pass_millis(1);
     assert_eq!(fixture.events(b), [Event::ClaimFree(vec![key("c")])]);
 }
 
 #[test]
-fn member_cut_off_for_a_moment_misses_nothing() {
+fn briefly_isolated_member_misses_no_events() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.events(a);
@@ -182,7 +182,7 @@ fn member_cut_off_for_a_moment_misses_nothing() {
 }
 
 #[test]
-fn member_cut_off_for_long_learns_of_its_eviction_when_it_is_back() {
+fn long_isolated_member_learns_of_its_eviction_on_reconnect() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
     fixture.events(a);

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn tombstone_is_put_back_at_its_stage() {
+    fn tombstone_round_trips_with_its_stage() {
         for stage in [Stage::Live, Stage::Done] {
             let (record, desired) = held(None, stage);
             assert_eq!((desired.to_record(), desired.written_spec()), (Some(record), None));

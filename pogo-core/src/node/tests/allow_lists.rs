@@ -65,7 +65,11 @@ fn disallowed_program_is_the_pending_reason() {
     let explained = solo.node.inspect().explain(&id("x")).unwrap();
     let refusal = Exclusion::NotAllowed { field, value };
     assert_eq!(explained.excluded, [(MemberName::new("a").unwrap(), refusal)]);
-    assert_eq!(solo.node.inspect().members()[0].kinds, metadata().kinds, "for people");
+    assert_eq!(
+        solo.node.inspect().members()[0].kinds,
+        metadata().kinds,
+        "the displayed kinds must match the metadata"
+    );
     // A new member allows the program.
     solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
     assert_eq!(owner(&solo, "x").as_deref(), Some("b"));
@@ -95,7 +99,7 @@ fn mixed_releases_neither_duplicate_nor_lose_children() {
         let (by_new, by_old) = (owner(&new, &child).unwrap(), owner(&old, &child).unwrap());
         let runs_there = by_old == "o" || allowed.contains(&(&*by_old, program));
         if runs_there {
-            assert_eq!(by_new, by_old, "it stays where it ran, and nobody else starts it");
+            assert_eq!(by_new, by_old, "both releases must keep the child on its member");
         } else {
             // The old owner rejects the program. An old member starts only children that it
             // believes it owns.
@@ -103,7 +107,7 @@ fn mixed_releases_neither_duplicate_nor_lose_children() {
             waits += u32::from(by_new == "o");
         }
     }
-    assert!((1..100).contains(&waits), "{waits} wait until the former release is gone");
+    assert!((1..100).contains(&waits), "{waits} children wait for the old release to leave");
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn many() -> Vec<ChildSpec> {
 }
 
 #[test]
-fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
+fn progressing_request_outlives_its_timeout_with_bounded_writes_in_flight() {
     let mut slow = Slow::asked_for(many(), true);
     while slow.writes(4) {
         assert!(slow.in_flight() <= 1_024);
@@ -70,14 +70,14 @@ fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
 }
 
 #[test]
-fn large_specs_go_few_at_a_time() {
+fn large_specs_reduce_the_writes_in_flight() {
     let args = Args::new(&"x".repeat(65_534)).unwrap();
     let large = many().into_iter().map(|spec| ChildSpec { args: args.clone(), ..spec });
     assert_eq!(Slow::asked_for(large.collect(), false).in_flight(), 32);
 }
 
 #[test]
-fn later_request_waits_its_turn_for_as_long_as_the_line_moves() {
+fn queued_request_does_not_time_out_while_the_queue_advances() {
     let mut slow = Slow::asked_for(many(), false);
     slow.after(0, Input::Client(RequestId::new(2), Request::Terminate(id("c9999"))));
     for seconds in [0, 1].into_iter().cycle() {
@@ -111,7 +111,7 @@ fn stalled_request_separates_applied_unknown_and_unsent_changes() {
             Err(StartChildError::Request(RequestError::Unavailable { .. }))
         ))
     );
-    assert_eq!(slow.in_flight(), unknown, "what was refused is never sent");
+    assert_eq!(slow.in_flight(), unknown, "rejected changes must not be sent");
     assert!(slow.solo.start(spec("next")).is_ok(), "the window is free again");
 }
 
@@ -124,7 +124,7 @@ fn shutdown_fails_queued_changes() {
 }
 
 #[test]
-fn large_request_for_all_or_nothing_leaves_nothing_where_its_last_is_refused() {
+fn large_all_or_nothing_batch_leaves_no_spec_if_its_last_is_rejected() {
     let mut solo = TestNode::new();
     solo.start(spec("c9999").label("an", "other")).unwrap();
     solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
@@ -154,7 +154,7 @@ fn whole_rollback_is_sent_even_if_the_backend_hangs() {
 }
 
 #[test]
-fn request_that_has_filled_the_window_keeps_its_whole_time() {
+fn queued_request_gets_its_full_timeout_once_it_enters_the_window() {
     let start = |from: usize| {
         let specs = many().into_iter().skip(from).take(512).collect();
         let request = Request::Start { specs, mode: StartMode::Start, all_or_nothing: false };
@@ -165,7 +165,7 @@ fn request_that_has_filled_the_window_keeps_its_whole_time() {
     slow.after(1, start(4_000));
     slow.open.drain(..2);
     slow.after(2, Input::Timeout);
-    assert_eq!(slow.solo.replies.len(), 1, "the first has made room for the third");
+    assert_eq!(slow.solo.replies.len(), 1, "only the first request should have timed out");
     // Another timeout frees capacity after more than half of the third request's time has passed.
     slow.open.drain(..2);
     slow.after(2, Input::Timeout);
@@ -175,11 +175,11 @@ fn request_that_has_filled_the_window_keeps_its_whole_time() {
 }
 
 #[test]
-fn all_or_nothing_begins_no_more_once_one_is_refused() {
+fn all_or_nothing_batch_stops_writing_after_a_rejection() {
     let mut solo = TestNode::new();
     solo.start(spec("c0").label("an", "other")).unwrap();
     solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
-    assert!(solo.puts.len() < MANY, "{} were written", solo.puts.len());
+    assert!(solo.puts.len() < MANY, "{} specs were written", solo.puts.len());
     assert_eq!(solo.node.inspect().specs().len(), 1);
     let Some((_, Reply::Started(results))) = solo.replies.pop() else { panic!("no reply") };
     assert!(matches!(results[0], Err(StartChildError::Conflict { .. })));

@@ -64,7 +64,11 @@ fn termination_deletes_the_checkpoint() {
     solo.exit("x", ExitReason::Normal);
     assert_eq!(solo.store.get(&state_key(&id("x"))).unwrap().value, None);
     solo.start(spec("x")).unwrap();
-    assert_eq!(solo.started.last().unwrap().inherited, None, "a new life");
+    assert_eq!(
+        solo.started.last().unwrap().inherited,
+        None,
+        "a new child must not inherit the old state"
+    );
 }
 
 /// Returns a newer state record from member `b`, addressed to `absorb_by` or else to the next
@@ -92,7 +96,7 @@ fn absorbed_state_does_not_replace_the_checkpoint() {
 }
 
 #[test]
-fn state_that_is_too_large_for_the_backend_is_refused_with_both_numbers() {
+fn oversized_checkpoint_is_rejected_with_its_size() {
     let mut solo = TestNode::new();
     let least = solo.node.session.capabilities.as_mut().unwrap();
     least.max_value_bytes = 3;
@@ -158,7 +162,7 @@ fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
     solo.answers_put = false;
     solo.event(event);
     solo.input(Input::Shutdown);
-    assert_eq!((solo.stops, losses(&solo)), (0, 0), "it waits for the write");
+    assert_eq!((solo.stops, losses(&solo)), (0, 0), "shutdown must wait for the write");
     solo.advance(Config::default().handover_timeout);
     assert_eq!((solo.stops, losses(&solo)), (1, 1));
 }

@@ -38,7 +38,7 @@ fn leaving_strict_mode_drops_the_token_and_releases_the_claim() {
     solo.ready("x");
     solo.replace("x", Exclusivity::Available);
     assert_eq!(solo.reasons(), [StopReason::Replaced]);
-    assert_eq!(solo.started.len(), 1, "the former run is still there");
+    assert_eq!(solo.started.len(), 1, "the previous run has not exited");
     solo.exit("x", ExitReason::Normal);
     assert_eq!(solo.tokens(), [Some(FencingToken::new(7)), None]);
     assert_eq!(solo.released, [claim("x")]);
@@ -52,14 +52,14 @@ fn child_that_becomes_strict_stops_and_then_starts_with_a_token() {
     solo.running("x");
     solo.replace("x", Exclusivity::Strict);
     assert_eq!(solo.reasons(), [StopReason::Replaced]);
-    assert_eq!(solo.started.len(), 1, "the former run is still there");
+    assert_eq!(solo.started.len(), 1, "the previous run has not exited");
     solo.exit("x", ExitReason::Normal);
     assert_eq!(solo.tokens(), [None, Some(FencingToken::new(7))]);
     assert!(solo.released.is_empty());
 }
 
 #[test]
-fn child_that_is_strict_again_before_its_claim_was_given_back_asks_for_another() {
+fn child_that_becomes_strict_again_during_a_claim_release_acquires_a_new_claim() {
     let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -70,7 +70,7 @@ fn child_that_is_strict_again_before_its_claim_was_given_back_asks_for_another()
     let release = solo.unanswered.take().unwrap();
     solo.replace("x", Exclusivity::Strict);
     solo.exit("x", ExitReason::Normal);
-    assert_eq!(solo.started.len(), 2, "what it holds is on its way back");
+    assert_eq!(solo.started.len(), 2, "the claim release is still in flight");
     solo.answers_claims = true;
     solo.claims = Some(held(8));
     solo.input(Input::Answer(release, Answer::Done));
@@ -78,7 +78,7 @@ fn child_that_is_strict_again_before_its_claim_was_given_back_asks_for_another()
 }
 
 #[test]
-fn claim_that_was_granted_anew_stops_the_instance_that_holds_the_former_token() {
+fn new_claim_token_stops_the_instance_with_the_old_token() {
     let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -110,7 +110,7 @@ fn claim_held_during_backoff_is_released_after_a_feed_gap() {
 
 /// Snapshots do not include claims, so a deletion during the gap would go unnoticed.
 #[test]
-fn claim_is_asked_for_again_after_a_gap_in_the_feed() {
+fn claim_is_reacquired_after_a_feed_gap() {
     let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -127,7 +127,7 @@ fn claim_is_asked_for_again_after_a_gap_in_the_feed() {
 }
 
 #[test]
-fn child_that_gets_no_claim_says_why_until_it_has_one() {
+fn child_shows_its_claim_error_until_the_claim_is_acquired() {
     let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.answers_claims = false;
@@ -170,7 +170,7 @@ fn strict_start_waits_until_its_claim_error_is_withdrawn() {
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     (solo.answers_claims, solo.claims, solo.answers_publish) = (true, Some(held(7)), false);
     solo.advance(Duration::from_secs(1));
-    assert!(solo.started.is_empty(), "it might kill its member without a strike");
+    assert!(solo.started.is_empty(), "a crash now would not be attributed to the child");
     let publish = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(publish, Answer::Done));
     assert_eq!(solo.tokens(), [Some(FencingToken::new(7))]);

@@ -71,7 +71,7 @@ impl TestNode {
 }
 
 #[test]
-fn evicted_member_that_sees_nobody_waits_a_window_before_it_takes_what_others_ran() {
+fn member_that_rejoins_alone_waits_a_detection_window_before_takeover() {
     for is_degraded_before in [true, false] {
         let (mut solo, child) = three_over_a_store();
         if is_degraded_before {
@@ -105,7 +105,7 @@ fn failures_before_an_eviction_count_towards_mass_loss() {
 
 /// A prepared start must not bypass the wait that follows the loss of most members.
 #[test]
-fn start_that_was_decided_before_an_eviction_is_decided_anew_after_it() {
+fn prepared_start_waits_after_an_eviction() {
     start_waits_after_an_eviction(None);
 }
 
@@ -138,7 +138,7 @@ fn start_waits_after_an_eviction(state: Option<Record>) {
 }
 
 #[test]
-fn member_that_was_evicted_alone_waits_for_nobody() {
+fn eviction_of_a_single_member_causes_no_mass_loss_wait() {
     let (mut solo, child) = three_over_a_store();
     solo.event(membership::Event::Evicted);
     solo.rejoin(&["b", "c"]);
@@ -163,7 +163,7 @@ fn consecutive_degradations_count_as_one() {
 }
 
 #[test]
-fn member_is_healthy_again_when_it_has_joined_again() {
+fn member_is_healthy_after_it_rejoins() {
     let (mut solo, _) = three_over_a_store();
     solo.event(membership::Event::Health(degraded()));
     solo.event(membership::Event::Evicted);

@@ -91,7 +91,7 @@ fn finished_or_temporary_child_completes_during_a_drain() {
 }
 
 #[test]
-fn failure_while_its_member_leaves_counts_for_nothing() {
+fn failure_during_a_drain_is_not_counted() {
     let (mut solo, child) = with(Restart::Permanent);
     solo.drain_me();
     solo.exit(&child, ExitReason::Failed("signal 15".into()));
@@ -116,7 +116,7 @@ fn child_can_be_restarted_or_terminated_before_its_completion_is_recorded() {
 }
 
 #[test]
-fn children_of_a_cordoned_member_are_asked_for_as_soon_as_it_drains() {
+fn handover_from_a_cordoned_member_is_requested_when_it_drains() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("b");
@@ -125,7 +125,7 @@ fn children_of_a_cordoned_member_are_asked_for_as_soon_as_it_drains() {
     let view = solo.node.members.view(1);
     solo.owned("b", &OwnedKey::View, Some(to_packed(&view).unwrap()));
     assert_eq!(solo.node.inspect().owner(&id(&child)).unwrap().name.as_str(), "a");
-    assert!(!solo.wants(&child), "a cordon keeps what is there");
+    assert!(!solo.wants(&child), "a cordon must not move running children");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
     assert!(solo.wants(&child));
 }
@@ -149,7 +149,7 @@ fn child_moves_if_a_member_becomes_eligible_while_it_stops() {
 
 /// Members that drain together must not wait for each other until the handover timeout.
 #[test]
-fn child_that_was_released_to_a_member_which_then_leaves_too_is_not_waited_for() {
+fn drain_does_not_wait_for_a_recipient_that_also_drains() {
     let (mut solo, child) = with(Restart::Permanent);
     solo.drain_me();
     solo.leaves(&child, b"41");

@@ -131,7 +131,7 @@ fn child_is_not_left_to_a_member_that_ignores_rejections() {
 }
 
 #[test]
-fn rejection_that_a_snapshot_lacks_is_forgotten() {
+fn rejection_missing_from_a_snapshot_is_dropped() {
     let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
     let owner = |solo: &TestNode| solo.node.inspect().owner(&id(&child)).unwrap().boot;
     solo.join("b");

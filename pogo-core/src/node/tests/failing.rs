@@ -30,7 +30,7 @@ fn reported(solo: &TestNode, child: &str) -> Report {
 }
 
 #[test]
-fn child_that_fails_more_often_than_is_allowed_is_quarantined_with_its_last_error() {
+fn child_that_exceeds_the_restart_limit_is_quarantined_with_its_last_error() {
     let mut solo = counting();
     solo.start(spec("x")).unwrap();
     for _ in 0..6 {
@@ -40,7 +40,7 @@ fn child_that_fails_more_often_than_is_allowed_is_quarantined_with_its_last_erro
     assert_eq!(solo.status("x"), Some(Status::Quarantined { last: "failed: no".into() }));
     assert_eq!(solo.started.len(), 6);
     solo.request(Request::Restart(id("x")));
-    assert_eq!(solo.started.len(), 7, "a restart asked for ends the quarantine");
+    assert_eq!(solo.started.len(), 7, "a requested restart ends the quarantine");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn taker(mut report: Report, config: &Config) -> TestNode {
 }
 
 #[test]
-fn quarantine_goes_with_a_child_and_says_why() {
+fn quarantine_moves_with_the_child_and_keeps_its_last_error() {
     let report = released_to_a(&no());
     for restart in [RestartPolicy::default(), RestartPolicy::counting(5, MINUTE)] {
         let solo = taker(report.clone(), &Config { restart, ..Config::default() });
@@ -162,7 +162,7 @@ fn quarantine_of_an_unstartable_child_does_not_move() {
 
 /// If a drain times out before the release, the next owner must still observe the quarantine.
 #[test]
-fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() {
+fn quarantine_persists_if_the_holder_leaves_before_the_release() {
     let moving = ReportPhase::Moving { to: MemberName::new("a").unwrap() };
     for phase in [ReportPhase::Quarantined { last: "no".to_owned() }, moving] {
         let report = Report { phase, ..released_after(&no()) };
@@ -175,7 +175,7 @@ fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() 
 }
 
 #[test]
-fn quarantine_goes_on_at_a_third_member_where_its_release_runs_out() {
+fn quarantine_persists_on_a_third_member_if_the_release_expires() {
     let phase = ReportPhase::Released { to: boot("c"), lineage: None };
     let solo = taker(Report { phase, ..released_after(&no()) }, &Config::default());
     assert!(solo.started.is_empty());
@@ -183,7 +183,7 @@ fn quarantine_goes_on_at_a_third_member_where_its_release_runs_out() {
 }
 
 #[test]
-fn quarantine_goes_on_where_the_member_that_was_to_take_it_dies() {
+fn quarantine_persists_if_the_recipient_fails() {
     let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
     solo.start(spec(&child)).unwrap();
     fail_until(&mut solo, &child, &no(), Timestamp::ZERO + MINUTE * 11);

@@ -16,7 +16,7 @@ fn drained(solo: &TestNode) -> Option<&Drained> {
 }
 
 #[test]
-fn start_first_child_of_a_draining_member_is_taken_over_while_it_runs_there() {
+fn start_first_child_starts_while_it_still_runs_on_the_draining_member() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("b");
@@ -30,7 +30,7 @@ fn start_first_child_of_a_draining_member_is_taken_over_while_it_runs_there() {
 }
 
 #[test]
-fn draining_member_gives_a_start_first_child_up_once_its_successor_runs() {
+fn draining_member_stops_a_start_first_child_once_its_successor_runs() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("a");
@@ -46,7 +46,7 @@ fn draining_member_gives_a_start_first_child_up_once_its_successor_runs() {
 }
 
 #[test]
-fn completion_that_a_terminate_overtook_does_not_hold_up_a_drain() {
+fn completion_superseded_by_a_termination_does_not_delay_a_drain() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
@@ -60,7 +60,7 @@ fn completion_that_a_terminate_overtook_does_not_hold_up_a_drain() {
 }
 
 #[test]
-fn state_of_a_child_that_nobody_may_run_is_kept_for_its_next_start() {
+fn drain_stores_the_state_of_a_child_with_no_eligible_member() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.drain_me();
@@ -70,7 +70,7 @@ fn state_of_a_child_that_nobody_may_run_is_kept_for_its_next_start() {
 }
 
 #[test]
-fn claim_that_was_denied_before_the_child_went_elsewhere_is_asked_for_again() {
+fn denied_claim_is_requested_again_when_ownership_returns() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");
     let token = FencingToken::new(1);

@@ -124,7 +124,7 @@ fn strict_run_stops_before_its_lease_ends_and_not_while_it_is_renewed() {
 }
 
 #[test]
-fn strict_run_that_is_stopped_late_has_only_what_is_left_until_its_deadline() {
+fn late_stop_of_a_strict_run_limits_its_grace_period_to_the_deadline() {
     for (paused, left) in [(8_400, 500), (8_700, 200), (9_500, 0)] {
         let mut solo = solo(true);
         solo.renew();
@@ -138,7 +138,7 @@ fn strict_run_that_is_stopped_late_has_only_what_is_left_until_its_deadline() {
 }
 
 #[test]
-fn strict_child_waits_for_a_lease_and_then_starts_with_a_claim_asked_for_anew() {
+fn strict_child_waits_for_a_lease_and_restarts_with_a_new_claim() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -156,7 +156,7 @@ fn strict_child_waits_for_a_lease_and_then_starts_with_a_claim_asked_for_anew() 
 }
 
 #[test]
-fn renewals_wake_nobody() {
+fn lease_is_not_polled_on_every_renewal() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -169,19 +169,19 @@ fn renewals_wake_nobody() {
     }
     assert!(
         solo.contact_reads - contact_reads <= 20,
-        "{} looks",
+        "{} lease reads",
         solo.contact_reads - contact_reads
     );
 }
 
 #[test]
-fn quorum_run_stops_when_too_few_have_answered_within_the_window() {
+fn quorum_run_stops_if_too_few_peers_respond_within_the_window() {
     let child = TestNode::child_of_then_a("a");
     let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW * 3, &["b", "c"]);
     assert_eq!(solo.started.len(), 1);
     solo.hear_for(WINDOW, &["b"]);
-    assert_eq!(solo.stopped.len(), 1, "c has not answered for the window");
+    assert_eq!(solo.stopped.len(), 1, "c has not responded for a full window");
     assert_eq!(solo.stopped[0].2, StopReason::OwnershipLost);
     solo.exit(&child, ExitReason::Normal);
     let why = PendingReason::NoQuorum { size: NonZeroU32::new(3).unwrap() };
@@ -189,7 +189,7 @@ fn quorum_run_stops_when_too_few_have_answered_within_the_window() {
 }
 
 #[test]
-fn prepared_start_whose_quorum_is_gone_is_listed_with_that_reason() {
+fn prepared_start_is_pending_with_no_quorum_after_quorum_loss() {
     let child = TestNode::child_of_then_a("a");
     let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW * 3, &["b", "c"]);
@@ -217,7 +217,7 @@ fn quorum_run_stops_in_time_whenever_a_member_leaves() {
 
 /// The run must stop immediately, not at the next lease check.
 #[test]
-fn quorum_run_stops_when_the_store_names_too_few() {
+fn quorum_run_stops_at_once_if_the_store_lists_too_few_members() {
     let child = TestNode::child_of("a");
     let mut solo = solo(true);
     solo.renew();
@@ -236,14 +236,14 @@ fn quorum_run_stops_when_the_store_names_too_few() {
 }
 
 #[test]
-fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
+fn takeover_waits_until_the_failed_member_must_have_stopped_the_child() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     solo.report("e", &child, ReportPhase::Running);
     let left = ["a", "b", "c", "d"];
     solo.down("e", DownReason::Failed);
     solo.hear_for(WINDOW * 5, &left);
-    assert!(solo.started.is_empty(), "the others still see it");
+    assert!(solo.started.is_empty(), "peers still see the failed member");
     assert!(matches!(solo.pending(&child), Some(PendingReason::HolderMayRun { .. })));
     solo.sees("b", &left);
     solo.sees("c", &left);
@@ -258,7 +258,7 @@ fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
 /// The returning member sees agreeing views immediately, so it may start children before others see
 /// it as active.
 #[test]
-fn lost_member_that_is_back_is_waited_for_while_it_joins() {
+fn takeover_waits_while_the_failed_member_rejoins() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     let all = ["a", "b", "c", "d", "e"];
@@ -269,12 +269,12 @@ fn lost_member_that_is_back_is_waited_for_while_it_joins() {
     solo.hear_for(WINDOW * 3, &all);
     assert!(matches!(solo.pending(&child), Some(PendingReason::HolderMayRun { .. })));
     solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
-    assert_eq!(solo.started.len(), 1, "it owns nothing, and runs nothing");
+    assert_eq!(solo.started.len(), 1, "a draining member owns and runs nothing");
 }
 
 /// Gossip may deliver a member's eviction and rejoin as one update.
 #[test]
-fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
+fn takeover_waits_for_a_rejoining_member_whose_eviction_was_not_observed() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     let all = ["a", "b", "c", "d", "e"];
@@ -285,7 +285,7 @@ fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
 }
 
 #[test]
-fn wait_begins_anew_where_a_member_sees_the_lost_one_again() {
+fn takeover_wait_restarts_if_a_peer_sees_the_failed_member_again() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     let left = ["a", "b", "c", "d"];
@@ -317,7 +317,7 @@ fn child_of_a_member_that_left_is_started_at_once() {
 }
 
 #[test]
-fn no_quorum_child_starts_among_more_members_than_its_quorum_is_a_majority_of() {
+fn quorum_child_does_not_start_if_its_quorum_is_not_a_majority() {
     let mut solo = solo(false);
     for name in ["b", "c", "d"] {
         solo.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
@@ -333,11 +333,11 @@ fn no_quorum_child_starts_among_more_members_than_its_quorum_is_a_majority_of() 
     assert!((0..20).any(|n| solo.pending(&format!("c{n}")) == Some(too_small.clone())));
     solo.down("d", DownReason::Failed);
     solo.hear_for(WINDOW * 5, &["b", "c"]);
-    assert!(solo.started.is_empty(), "a lost member may come back");
+    assert!(solo.started.is_empty(), "a failed member may return");
 }
 
 #[test]
-fn newcomer_waits_for_those_whom_it_cannot_see() {
+fn new_member_waits_for_possible_unknown_members() {
     let mut solo = solo(false);
     for name in ["b", "c", "d"] {
         solo.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
@@ -349,14 +349,14 @@ fn newcomer_waits_for_those_whom_it_cannot_see() {
         solo.start(quorum(&format!("c{n}"), 3)).unwrap();
     }
     solo.hear_for(Duration::from_millis(1_400), &["b", "c", "d"]);
-    assert!(solo.started.is_empty(), "a fifth may be there");
+    assert!(solo.started.is_empty(), "an unknown fifth member may exist");
     solo.hear_for(WINDOW, &["b", "c", "d"]);
     assert!(!solo.started.is_empty());
 }
 
 /// The cluster is at its maximum size, but the joining member has not published its reports yet.
 #[test]
-fn newcomer_waits_for_one_that_joins_with_it_and_may_run_something() {
+fn new_member_waits_for_a_joining_member_that_may_run_children() {
     let mut solo = solo(false);
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
     solo.agree("b");
@@ -365,11 +365,11 @@ fn newcomer_waits_for_one_that_joins_with_it_and_may_run_something() {
         solo.start(quorum(&format!("c{n}"), 2)).unwrap();
     }
     solo.hear_for(WINDOW / 2, &["b", "c"]);
-    assert!(solo.started.is_empty(), "{} are started", solo.started.len());
+    assert!(solo.started.is_empty(), "{} children started", solo.started.len());
 }
 
 #[test]
-fn session_that_ends_lets_a_quorum_run_go_on_for_the_window_only() {
+fn quorum_run_stops_one_window_after_an_eviction() {
     let child = TestNode::child_of_then_a("a");
     let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW, &["b", "c", "d", "e"]);
@@ -389,7 +389,7 @@ fn quorum_requires_a_bounded_shutdown_and_backend_support() {
 }
 
 #[test]
-fn claim_is_asked_for_again_where_the_lease_may_have_been_over() {
+fn claim_is_reacquired_if_the_lease_may_have_expired() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -402,11 +402,11 @@ fn claim_is_asked_for_again_where_the_lease_may_have_been_over() {
     let owner = member_id("b");
     solo.claims = Some(ClaimOutcome::HeldBy { owner, token: FencingToken::new(9) });
     solo.advance(WINDOW);
-    assert_eq!(solo.started.len(), 1, "another has the claim");
+    assert_eq!(solo.started.len(), 1, "another member holds the claim");
 }
 
 #[test]
-fn member_that_is_seen_again_may_still_run_what_it_ran_until_it_says_what_it_runs() {
+fn returning_member_blocks_takeover_until_it_publishes_its_reports() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW, &["b", "c", "d", "e"]);
@@ -440,7 +440,7 @@ fn stale_lease_reading_stops_no_child() {
 }
 
 #[test]
-fn claim_that_is_being_given_back_is_asked_for_only_after_that() {
+fn claim_is_reacquired_only_after_its_release_completes() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -457,14 +457,14 @@ fn claim_that_is_being_given_back_is_asked_for_only_after_that() {
     solo.answers_claims = true;
     solo.renew();
     solo.advance(WINDOW * 4);
-    assert_eq!(solo.started.len(), 1, "what is released after the start would be its claim");
+    assert_eq!(solo.started.len(), 1, "the pending release would free the new claim");
     solo.input(Input::Answer(released, Answer::Done));
     solo.advance(WINDOW);
     assert_eq!(solo.started[1].token, Some(FencingToken::new(8)));
 }
 
 #[test]
-fn run_that_ends_long_after_its_lease_leaves_no_token_to_the_next_one() {
+fn token_of_a_run_that_outlived_its_lease_is_not_reused() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -484,7 +484,7 @@ fn run_that_ends_long_after_its_lease_leaves_no_token_to_the_next_one() {
 }
 
 #[test]
-fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum() {
+fn child_stays_quarantined_when_its_member_regains_quorum() {
     let child = TestNode::child_of_then_a("a");
     let mut solo = TestNode::five(&child);
     solo.node.config.restart = RestartPolicy::counting(5, Duration::from_secs(60));
@@ -526,14 +526,14 @@ fn release_does_not_skip_the_takeover_wait_after_quorum_loss() {
         solo.agree(name);
     }
     solo.hear_for(Duration::from_millis(1_400), &["b", "c", "d"]);
-    assert!(solo.started.is_empty(), "who is lost may run it");
+    assert!(solo.started.is_empty(), "a failed member may still run the child");
     solo.hear_for(WINDOW, &["b", "c", "d"]);
     assert_eq!(solo.started.len(), 1);
 }
 
 /// Cancelling the prepared start must also invalidate its claim.
 #[test]
-fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
+fn eviction_invalidates_the_claim_of_a_prepared_start() {
     let mut solo = solo(true);
     solo.renew();
     solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(7) });
@@ -549,7 +549,7 @@ fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
 }
 
 #[test]
-fn release_is_taken_up_only_in_the_first_half_of_its_time() {
+fn release_is_accepted_only_in_the_first_half_of_its_timeout() {
     for (waited, report) in [(4, Some(ReportPhase::Starting)), (6, None)] {
         let child = TestNode::child_of_then_a("e");
         let mut solo = TestNode::five(&child);
@@ -565,7 +565,7 @@ fn release_is_taken_up_only_in_the_first_half_of_its_time() {
 }
 
 #[test]
-fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
+fn quorum_child_moves_only_after_a_failed_member_must_have_lost_quorum() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
     let left = ["a", "b", "c", "d"];
@@ -581,7 +581,7 @@ fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
 }
 
 #[test]
-fn taker_of_a_quorum_child_is_waited_for_a_window_however_soon_views_settle() {
+fn owner_waits_a_window_for_the_recipient_of_a_quorum_child_despite_zero_view_settle() {
     let child = TestNode::child_of_then_a("a");
     let mut solo = TestNode::five("other");
     solo.node.config.view_settle = Some(Duration::ZERO);

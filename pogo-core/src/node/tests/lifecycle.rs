@@ -29,7 +29,7 @@ fn failure_is_recent_until_the_child_has_run_for_the_restart_window() {
 }
 
 #[test]
-fn transient_child_that_ends_normally_is_done_for_the_whole_cluster() {
+fn normal_exit_completes_a_transient_child_cluster_wide() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
@@ -41,11 +41,11 @@ fn transient_child_that_ends_normally_is_done_for_the_whole_cluster() {
     assert_eq!(solo.published("x"), None);
     assert_eq!(solo.started.len(), 1);
     assert!(matches!(solo.start(spec("x").restart(Restart::Transient)), Ok(Started::Accepted)));
-    assert_eq!(solo.started.len(), 2, "a new start is a new life");
+    assert_eq!(solo.started.len(), 2, "a completed child can be started again");
 }
 
 #[test]
-fn completion_never_beats_a_newer_spec() {
+fn completion_does_not_override_a_newer_spec() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
@@ -54,11 +54,11 @@ fn completion_never_beats_a_newer_spec() {
     solo.request(Request::Start { specs: vec![changed], mode, all_or_nothing: false });
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Replaced);
     solo.exit("x", ExitReason::Normal);
-    assert_eq!(solo.started.len(), 2, "the end of a run that was told to stop completes nothing");
+    assert_eq!(solo.started.len(), 2, "an exit after a stop request is not a completion");
 }
 
 #[test]
-fn child_that_is_not_ready_in_time_failed_to_start() {
+fn child_that_is_not_ready_in_time_fails_to_start() {
     let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
     solo.advance(Duration::from_secs(30));
@@ -68,7 +68,7 @@ fn child_that_is_not_ready_in_time_failed_to_start() {
 }
 
 #[test]
-fn terminated_child_stops_and_is_listed_until_it_has() {
+fn terminated_child_is_listed_until_it_has_stopped() {
     let mut solo = TestNode::new();
     solo.running("x");
     assert_eq!(solo.terminate("x"), Terminated::Accepted);
@@ -80,7 +80,7 @@ fn terminated_child_stops_and_is_listed_until_it_has() {
 }
 
 #[test]
-fn stuck_child_is_reported_and_ends_when_it_does() {
+fn stuck_child_is_reported_until_it_exits() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.terminate("x");
@@ -92,7 +92,7 @@ fn stuck_child_is_reported_and_ends_when_it_does() {
 }
 
 #[test]
-fn child_that_ended_while_something_of_it_blocks_is_stuck_and_then_restarts() {
+fn stuck_child_backs_off_after_it_exits_with_a_failure() {
     let mut solo = TestNode::new();
     solo.running("x");
     let run = solo.run_of("x");
@@ -136,7 +136,7 @@ fn member_with_a_stuck_child_ends_without_leaving() {
     let run = solo.run_of("x");
     solo.input(Input::ChildStuck { child: id("x"), run });
     assert_eq!(solo.stops, 1);
-    assert_eq!(solo.leaves, 0, "its report stands until the session ends");
+    assert_eq!(solo.leaves, 0, "the report must stay until the session ends");
 }
 
 /// Without the release, the next owner could start the child before its state arrives.
@@ -155,7 +155,7 @@ fn shutdown_publishes_a_release_that_names_the_state() {
     solo.input(Input::Answer(export, Answer::Put(vec![PutOutcome::Applied])));
     let lineage = Some(crate::id::StateSequence::new(1));
     assert_eq!(solo.published("x"), Some(ReportPhase::Released { to: boot("b"), lineage }));
-    assert_eq!(solo.leaves, 1, "it waits for nobody");
+    assert_eq!(solo.leaves, 1, "shutdown must not wait for the recipient");
 }
 
 /// A zero interval must not cause an endless timer loop.

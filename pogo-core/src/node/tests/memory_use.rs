@@ -9,7 +9,7 @@ fn has_detail(solo: &mut TestNode, child: &str) -> bool {
 
 #[test]
 #[cfg(target_pointer_width = "64")]
-fn child_takes_32_bytes_in_place_beside_its_record() {
+fn child_row_takes_32_bytes_besides_its_record() {
     // With its columns and index entry, a child takes 58 bytes of a 64-byte budget.
     assert_eq!(size_of::<Child>() - size_of::<Desired>(), 32);
 }
@@ -47,7 +47,7 @@ fn crash_counts_are_freed_when_their_record_is_collected() {
 }
 
 #[test]
-fn one_pass_finds_each_report_of_each_member_in_the_order_of_ids() {
+fn by_reporter_groups_children_by_member_in_id_order() {
     let mut solo = TestNode::new();
     for name in ["b", "c"] {
         solo.join(name);

@@ -6,7 +6,10 @@ use super::*;
 fn only_members_of_older_releases_lack_features() {
     let mut solo = TestNode::new();
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
-    assert!(solo.node.members.all_support(Feature::LongAllowLists), "its records are in transit");
+    assert!(
+        solo.node.members.all_support(Feature::LongAllowLists),
+        "the records of b are still in transit"
+    );
     solo.upgrade("b");
     solo.agree("b");
     solo.join("old");

@@ -28,7 +28,7 @@ fn wanted(solo: &TestNode) -> Vec<String> {
 }
 
 #[test]
-fn quick_moves_go_few_at_a_time_until_all_are_done() {
+fn fast_moves_run_in_a_small_window_until_all_complete() {
     let mut solo = heir_to(200);
     for done in 0..200 {
         let open = wanted(&solo);
@@ -39,7 +39,7 @@ fn quick_moves_go_few_at_a_time_until_all_are_done() {
 }
 
 #[test]
-fn slow_moves_hold_others_back_only_at_the_limit() {
+fn slow_moves_widen_the_window_up_to_the_limit() {
     let mut solo = heir_to(400);
     solo.advance(Duration::from_millis(20));
     assert_eq!(wanted(&solo).len(), 64);

@@ -8,12 +8,12 @@ use crate::{
 };
 
 #[test]
-fn holder_releases_only_to_the_owner_that_wants_the_child() {
+fn holder_releases_a_child_only_when_the_owner_requests_it() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
-    assert!(solo.stopped.is_empty(), "nobody asked for it yet");
+    assert!(solo.stopped.is_empty(), "no handover has been requested yet");
     solo.want("b", &child);
     let to = MemberName::new("b").unwrap();
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Moving { to: to.clone() });
@@ -22,11 +22,11 @@ fn holder_releases_only_to_the_owner_that_wants_the_child() {
     let released = ReportPhase::Released { to: boot("b"), lineage: None };
     assert_eq!(solo.published(&child), Some(released));
     solo.report("b", &child, ReportPhase::Starting);
-    assert_eq!(solo.published(&child), None, "taken up");
+    assert_eq!(solo.published(&child), None, "the recipient has taken over");
 }
 
 #[test]
-fn child_stays_with_its_state_where_its_taker_was_cordoned_while_it_stopped() {
+fn child_restarts_locally_with_its_state_if_the_recipient_is_cordoned_during_the_stop() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");
     solo.running(&child);
@@ -55,7 +55,11 @@ fn release_covers_a_newer_version_while_its_recipient_is_alive() {
     assert_eq!(solo.started.len(), 1);
     solo.report("b", &child, ReportPhase::Starting);
     solo.advance(Duration::from_secs(20));
-    assert_eq!((solo.published(&child), solo.started.len()), (None, 1), "taken up");
+    assert_eq!(
+        (solo.published(&child), solo.started.len()),
+        (None, 1),
+        "the recipient has taken over"
+    );
 }
 
 #[test]
@@ -87,7 +91,7 @@ fn state_is_written_before_the_child_is_released() {
 }
 
 #[test]
-fn release_without_state_names_a_newer_one_only_where_the_mark_of_the_used_one_was_refused() {
+fn stateless_release_names_a_newer_sequence_only_if_the_consumed_marker_was_rejected() {
     for (is_refused, lineage) in [(false, None), (true, Some(StateSequence::new(2)))] {
         let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
         solo.running(&child);
@@ -107,7 +111,7 @@ fn release_without_state_names_a_newer_one_only_where_the_mark_of_the_used_one_w
 }
 
 #[test]
-fn owner_asks_the_holder_and_starts_with_its_state() {
+fn owner_requests_a_handover_and_starts_with_the_state() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("a");
@@ -141,7 +145,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
     let lineage = Some(StateSequence::new(4));
     solo.report_of("b", &child, version, ReportPhase::Released { to: boot("a"), lineage });
     assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"7"[..]));
-    assert!(!solo.wants(&child), "it has been taken up");
+    assert!(!solo.wants(&child), "the handover is complete");
     solo.ready(&child);
     assert_eq!(checkpoints::stored_state(&solo, &child), None, "the handover is consumed");
 }
@@ -157,7 +161,7 @@ fn only_the_lower_ranked_duplicate_stops() {
     solo.report("b", &mine, ReportPhase::Running);
     assert!(solo.stopped.is_empty());
     solo.report("b", &theirs, ReportPhase::Starting);
-    assert!(solo.stopped.is_empty(), "the better one does not run yet");
+    assert!(solo.stopped.is_empty(), "the higher-ranked instance is not running yet");
     solo.report("b", &theirs, ReportPhase::Running);
     let (child, _, reason) = solo.stopped.last().unwrap();
     assert_eq!((child.as_str(), reason), (theirs.as_str(), &StopReason::Superseded));
@@ -178,7 +182,7 @@ fn start_first_move_stops_the_old_one_when_the_new_one_runs() {
 }
 
 #[test]
-fn crash_of_the_holder_is_taken_over_without_waiting() {
+fn child_of_a_crashed_holder_is_taken_over_at_once() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("b");
@@ -215,24 +219,24 @@ fn released_past_the_heir() -> (TestNode, String) {
 fn owner_waits_for_the_recipient_after_a_release_disappears() {
     let (mut solo, child) = released_past_the_heir();
     solo.down("b", DownReason::Left);
-    assert!(solo.started.is_empty(), "its report may be on the way");
+    assert!(solo.started.is_empty(), "the recipient's report may be in flight");
     solo.report("c", &child, ReportPhase::Starting);
     solo.advance(Duration::from_secs(20));
-    assert!(solo.started.is_empty(), "it runs there");
+    assert!(solo.started.is_empty(), "the child runs on the recipient");
 
     let (mut solo, _child) = released_past_the_heir();
     solo.down("b", DownReason::Left);
     solo.advance(Duration::from_secs(1));
-    assert_eq!(solo.started.len(), 1, "nobody took it up");
+    assert_eq!(solo.started.len(), 1, "the recipient did not take over");
 
     let (mut solo, _child) = released_past_the_heir();
     solo.down("c", DownReason::Failed);
     solo.down("b", DownReason::Left);
-    assert_eq!(solo.started.len(), 1, "nobody else could");
+    assert_eq!(solo.started.len(), 1, "the recipient has failed");
 }
 
 #[test]
-fn child_released_to_another_is_not_an_orphan_while_that_lives() {
+fn child_released_to_another_live_member_is_not_an_orphan() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("a");
@@ -244,7 +248,7 @@ fn child_released_to_another_is_not_an_orphan_while_that_lives() {
     solo.terminate(&child);
     solo.input(Input::ChildExited { child: id(&child), run, end });
     solo.start(spec(&child)).unwrap();
-    assert_eq!(solo.started.len(), 1, "views settle");
+    assert_eq!(solo.started.len(), 1, "views have not settled yet");
     solo.report("b", &child, ReportPhase::Released { to: boot("c"), lineage: None });
     solo.advance(Duration::from_secs(9));
     assert_eq!(solo.started.len(), 1);
@@ -255,7 +259,7 @@ fn child_released_to_another_is_not_an_orphan_while_that_lives() {
 }
 
 #[test]
-fn drain_ends_when_every_child_was_taken_up() {
+fn drain_ends_when_every_child_has_been_taken_over() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
@@ -273,7 +277,7 @@ fn drain_ends_when_every_child_was_taken_up() {
 }
 
 #[test]
-fn drain_stops_at_once_what_nobody_else_may_run_and_reports_it() {
+fn drain_stops_and_reports_a_child_with_no_eligible_member_at_once() {
     let mut solo = TestNode::new();
     solo.running("x");
     let member = MemberName::new("a").unwrap();
@@ -285,7 +289,7 @@ fn drain_stops_at_once_what_nobody_else_may_run_and_reports_it() {
 }
 
 #[test]
-fn drain_names_what_was_left_behind_at_its_deadline() {
+fn drain_lists_the_children_left_behind_at_its_deadline() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
@@ -300,7 +304,7 @@ fn drain_names_what_was_left_behind_at_its_deadline() {
 }
 
 #[test]
-fn restart_asked_for_stays_on_a_cordoned_member() {
+fn requested_restart_stays_on_a_cordoned_member() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
@@ -331,7 +335,7 @@ fn returning_member_is_removed_from_the_crash_count() {
 }
 
 #[test]
-fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
+fn crash_that_the_first_member_did_not_record_is_recorded_with_the_next_crash() {
     use crate::node::wire::{CrashesRecord, crashes_key};
     let first = (0..1_000).map(|n| format!("m{n}")).find(|it| boot(it) < boot("a")).unwrap();
     let child = "x".to_owned();
@@ -351,7 +355,7 @@ fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
 }
 
 #[test]
-fn state_ends_with_its_child() {
+fn termination_discards_handed_over_state() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Client(RequestId::new(77), Request::Restart(id("x"))));
@@ -364,7 +368,11 @@ fn state_ends_with_its_child() {
     solo.exit("x", ExitReason::Aborted);
     solo.start(spec("x")).unwrap();
     assert_eq!(solo.started.len(), 3);
-    assert_eq!(solo.started.last().unwrap().inherited, None, "a new life");
+    assert_eq!(
+        solo.started.last().unwrap().inherited,
+        None,
+        "a new child must not inherit the old state"
+    );
 }
 
 /// Returns a handed-over state record with the sequence number `lineage`.
@@ -383,7 +391,7 @@ pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
 }
 
 #[test]
-fn later_attempt_is_given_what_was_handed_over_since() {
+fn retry_inherits_state_handed_over_since_the_last_attempt() {
     let mut solo = TestNode::new();
     let key = state_key(&id("x"));
     for (lineage, text) in [(1, "old"), (2, "new")] {
@@ -401,7 +409,7 @@ fn later_attempt_is_given_what_was_handed_over_since() {
 }
 
 #[test]
-fn used_state_that_an_older_copy_of_the_store_shows_is_removed_again() {
+fn consumed_state_is_removed_again_after_a_store_rollback() {
     let mut solo = TestNode::new();
     let key = state_key(&id("x"));
     solo.store.insert(key.clone(), state_of(1, "old"));
@@ -435,7 +443,7 @@ fn prepared_start_waits_for_a_stopping_or_stuck_instance() {
 }
 
 #[test]
-fn nothing_begins_beside_a_stuck_instance_of_an_older_version() {
+fn no_instance_starts_while_an_older_version_is_stuck() {
     let old = Version::of(1, boot("b"), Some(b"old"));
     for restart in [Restart::Permanent, Restart::Temporary] {
         let mut solo = TestNode::new();
@@ -455,7 +463,7 @@ fn nothing_begins_beside_a_stuck_instance_of_an_older_version() {
 }
 
 #[test]
-fn stuck_instance_beside_a_running_one_keeps_a_start_first_move_back() {
+fn stuck_duplicate_blocks_a_start_first_move() {
     let mut donor = TestNode::new();
     for n in 0..10 {
         donor.start(spec(&format!("c{n}")).handover(Handover::StartFirst)).unwrap();
@@ -477,7 +485,7 @@ fn stuck_instance_beside_a_running_one_keeps_a_start_first_move_back() {
 }
 
 #[test]
-fn time_of_a_release_counts_from_when_the_backend_has_it() {
+fn release_timeout_starts_when_the_backend_acknowledges_the_release() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");
     solo.running(&child);
@@ -537,13 +545,13 @@ fn stale_read_does_not_restore_consumed_state() {
 }
 
 #[test]
-fn read_that_nobody_waits_for_takes_no_state_away() {
+fn abandoned_read_does_not_discard_state() {
     let given = restarted_beside_a_late_read(&mut heir(), None);
     assert_eq!(given.as_deref(), Some(&b"old"[..]));
 }
 
 #[test]
-fn whole_score_decides_where_rough_ones_are_equal() {
+fn full_score_breaks_a_tie_of_rough_scores() {
     use crate::placement::{ChildKey, MemberKey, RoughScore, score};
     for (winner, loser) in [("a", "b"), ("b", "a")] {
         let child = (0..5_000_000).map(|n| format!("c{n}")).find(|it| {

@@ -8,7 +8,7 @@ fn displaced() -> TestNode {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.event(membership::Event::Evicted);
-    assert!(solo.stopped.is_empty(), "it may only have been slow (R15)");
+    assert!(solo.stopped.is_empty(), "the member may only have been slow (R15)");
     solo.input(Input::NameTaken);
     solo
 }
@@ -25,10 +25,10 @@ fn join_again(solo: &mut TestNode) {
 }
 
 #[test]
-fn member_whose_name_is_taken_stops_its_children_and_runs_them_again_once_it_is_free() {
+fn name_conflict_stops_children_until_the_name_is_free() {
     let mut solo = displaced();
     assert_eq!(solo.stopped, [(id("x"), solo.run_of("x"), StopReason::Superseded)]);
-    assert_eq!(solo.shutdown, Some(spec("x").shutdown), "it has its own grace");
+    assert_eq!(solo.shutdown, Some(spec("x").shutdown), "the child's grace period applies");
     assert!(matches!(solo.node.inspect().health(), Health::Degraded { .. }));
     solo.exit("x", ExitReason::Normal);
     solo.advance(Duration::from_secs(3_600));
@@ -41,7 +41,7 @@ fn member_whose_name_is_taken_stops_its_children_and_runs_them_again_once_it_is_
 }
 
 #[test]
-fn failed_child_is_not_tried_again_while_the_name_is_taken() {
+fn failed_child_is_not_retried_during_a_name_conflict() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.exit("x", ExitReason::Failed("oh".to_owned()));
@@ -55,7 +55,7 @@ fn failed_child_is_not_tried_again_while_the_name_is_taken() {
 
 /// The overdue restart must wait for the snapshot, which contains the tombstone.
 #[test]
-fn failed_child_that_was_terminated_while_the_name_was_taken_is_not_tried_again() {
+fn failed_child_terminated_during_a_name_conflict_is_not_retried() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.exit("x", ExitReason::Failed("oh".to_owned()));
@@ -79,7 +79,7 @@ fn state_is_reported_lost_during_a_name_conflict() {
         |event: &Event| matches!(event, Event::HandoverLost { id: it, .. } if *it == id("x"));
     assert_eq!(solo.events.iter().filter(|event| is_loss(event)).count(), 1);
     join_again(&mut solo);
-    assert!(!solo.store.contains_key(&Key::new("state/x")), "it is older than what others have");
+    assert!(!solo.store.contains_key(&Key::new("state/x")), "outdated state must not be written");
 }
 
 /// The new process has a lower incarnation because its clock went back. Both must not own the same
@@ -101,11 +101,11 @@ fn new_snapshot_replaces_a_member_despite_a_lower_incarnation() {
 }
 
 #[test]
-fn requests_through_a_member_whose_name_is_taken_are_answered_at_once() {
+fn requests_fail_at_once_during_a_name_conflict() {
     let mut solo = TestNode::new();
     solo.event(membership::Event::Evicted);
     let before = solo.request(Request::Terminate(id("x")));
-    assert!(solo.replies.is_empty(), "the next session may begin in a moment");
+    assert!(solo.replies.is_empty(), "the request must wait for the next session");
     solo.input(Input::NameTaken);
     let after = solo.request(Request::Terminate(id("x")));
     let cordon = solo.request(Request::Cordon(MemberName::new("a").unwrap()));
@@ -119,11 +119,11 @@ fn requests_through_a_member_whose_name_is_taken_are_answered_at_once() {
         assert!(matches!(source, MembershipError::NameTaken { .. }), "{source}");
     }
     join_again(&mut solo);
-    assert!(solo.store.is_empty(), "nobody is told that it failed and sees it done later");
+    assert!(solo.store.is_empty(), "a failed request must not be applied later");
 }
 
 #[test]
-fn member_whose_name_is_taken_drains_as_soon_as_its_children_have_stopped() {
+fn drain_during_a_name_conflict_ends_when_the_children_have_stopped() {
     let mut solo = TestNode::new();
     solo.start(spec("failing")).unwrap();
     solo.exit("failing", ExitReason::Failed("oh".to_owned()));
@@ -147,7 +147,7 @@ fn late_name_conflict_notice_is_ignored() {
 }
 
 #[test]
-fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
+fn leave_of_the_last_member_forgets_children_unless_the_backend_is_durable() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.start(spec("gone")).unwrap();
@@ -156,11 +156,11 @@ fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
     let forgotten = |solo: &TestNode| solo.node.inspect().forgotten_by_leaving();
     assert_eq!(forgotten(&solo), 1);
     solo.join("b");
-    assert_eq!(forgotten(&solo), 0, "the other keeps them");
+    assert_eq!(forgotten(&solo), 0, "b still stores the children");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
-    assert_eq!(forgotten(&solo), 1, "both leave");
+    assert_eq!(forgotten(&solo), 1, "both members are leaving");
     solo.event(membership::Event::Evicted);
-    assert_eq!(forgotten(&solo), 0, "others have ended its session");
+    assert_eq!(forgotten(&solo), 0, "the member was evicted");
 
     let mut solo = TestNode::joining(&Config::default());
     let kept = Capabilities { durability: Durability::Disk, ..capabilities() };
@@ -168,11 +168,11 @@ fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::Synced);
     solo.start(spec("x")).unwrap();
-    assert_eq!(forgotten(&solo), 0, "they are on disk");
+    assert_eq!(forgotten(&solo), 0, "the children are on disk");
 }
 
 #[test]
-fn member_whose_name_is_taken_takes_up_no_release() {
+fn name_conflict_cancels_the_start_of_a_released_child() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");
     solo.join("b");

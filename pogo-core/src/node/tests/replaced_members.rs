@@ -111,7 +111,7 @@ fn forgotten_member_counts_only_after_it_is_uncordoned() {
 }
 
 #[test]
-fn member_loses_its_quorum_when_a_peer_says_that_it_is_forgotten() {
+fn member_loses_its_quorum_when_a_peer_reports_it_as_forgotten() {
     let mut solo = cluster(false, &[], &["b"]);
     solo.hear_for(WAIT, &["b"]);
     let forgotten = [member_id("a").name].into();

@@ -7,7 +7,7 @@ use crate::{
 };
 
 #[test]
-fn same_spec_again_writes_nothing() {
+fn repeated_start_with_the_same_spec_writes_nothing() {
     let mut solo = TestNode::new();
     solo.running("x");
     let puts = solo.puts.len();
@@ -16,7 +16,7 @@ fn same_spec_again_writes_nothing() {
 }
 
 #[test]
-fn another_spec_is_a_conflict_unless_it_is_to_replace() {
+fn different_spec_conflicts_unless_the_mode_is_replace() {
     let mut solo = TestNode::new();
     solo.running("x");
     let other = with_other_args(spec("x"));
@@ -29,7 +29,7 @@ fn another_spec_is_a_conflict_unless_it_is_to_replace() {
 }
 
 #[test]
-fn replacing_what_is_absent_is_not_found() {
+fn replace_of_an_absent_child_returns_not_found() {
     let mut solo = TestNode::new();
     let mode = StartMode::Replace;
     solo.request(Request::Start { specs: vec![spec("x")], mode, all_or_nothing: false });
@@ -79,7 +79,7 @@ fn initial_child_keeps_the_existing_spec_and_reports_a_difference() {
 }
 
 #[test]
-fn id_twice_in_one_request_is_one_start_and_one_error() {
+fn duplicate_id_in_a_request_yields_one_start_and_one_error() {
     let mut solo = TestNode::new();
     let specs = vec![spec("x"), spec("x")];
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
@@ -89,7 +89,7 @@ fn id_twice_in_one_request_is_one_start_and_one_error() {
 }
 
 #[test]
-fn all_or_nothing_leaves_nothing_running_where_one_is_refused() {
+fn all_or_nothing_batch_leaves_nothing_running_if_one_spec_is_rejected() {
     let mut solo = TestNode::new();
     solo.running("taken");
     let specs = vec![spec("new"), spec("taken").label("v", "2")];
@@ -98,7 +98,7 @@ fn all_or_nothing_leaves_nothing_running_where_one_is_refused() {
     assert!(results.iter().all(Result::is_err));
     let runs = solo.started.iter().filter(|start| start.child == id("new")).count();
     let stops = solo.stopped.iter().filter(|(child, ..)| *child == id("new")).count();
-    assert_eq!(runs, stops, "what was started of it was stopped again");
+    assert_eq!(runs, stops, "every started child must be stopped");
     assert_eq!(solo.status("taken"), Some(Status::Running));
 }
 
@@ -215,7 +215,11 @@ fn record_from_a_live_member_is_not_replicated_again() {
     assert!(solo.puts.is_empty());
     solo.down("b", DownReason::Failed);
     assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
-    assert_eq!(solo.puts.pop().map(|put| put.record), Some(theirs), "its author is gone");
+    assert_eq!(
+        solo.puts.pop().map(|put| put.record),
+        Some(theirs),
+        "the record's author has failed"
+    );
 }
 
 #[test]
@@ -252,12 +256,12 @@ fn replication_stops_at_an_undecodable_newer_record() {
     };
     solo.overtaken = Some(written_by_b(&newer));
     assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
-    assert!(solo.overtaken.is_none(), "it was met");
+    assert!(solo.overtaken.is_none(), "the write must hit the newer record");
 }
 
 /// The second write must not be mistaken for a restart request.
 #[test]
-fn child_that_two_members_ask_for_at_one_moment_runs_once() {
+fn child_started_concurrently_by_two_members_runs_once() {
     let mut solo = without_cas();
     solo.running("x");
     let key = Key::new("spec/x");
@@ -269,7 +273,7 @@ fn child_that_two_members_ask_for_at_one_moment_runs_once() {
 }
 
 #[test]
-fn temporary_child_that_two_members_ask_for_at_one_moment_runs_once_and_is_complete() {
+fn temporary_child_started_concurrently_by_two_members_runs_once_and_completes() {
     use crate::{record::Stage, spec::Restart};
     let mut solo = without_cas();
     solo.start(spec("x").restart(Restart::Temporary)).unwrap();
@@ -287,20 +291,20 @@ fn temporary_child_that_two_members_ask_for_at_one_moment_runs_once_and_is_compl
 }
 
 #[test]
-fn termination_of_an_unknown_id_writes_a_tombstone_where_a_member_cannot_be_asked() {
+fn termination_of_an_unknown_id_writes_a_tombstone_if_a_member_is_unreachable() {
     let mut solo = without_cas();
     let reason = "a member does not answer".to_owned();
     solo.get_error = Some(MembershipError::Unavailable { backend: "test", reason });
     solo.request(Request::Terminate(id("x")));
     let Some((_, Reply::Terminated(outcome))) = solo.replies.last() else { panic!("no reply") };
     assert!(matches!(outcome, Ok(Terminated::Accepted)), "{outcome:?}");
-    let put = solo.puts.last().expect("a write");
+    let put = solo.puts.last().expect("no write");
     assert_eq!((put.key.as_str(), &put.record.value), ("spec/x", &None));
     assert!(put.record.stamp.version.hlc >= solo.now.wall.as_millis());
 }
 
 #[test]
-fn cordon_is_put_back_where_the_store_lost_it() {
+fn cordon_is_written_back_after_the_store_loses_it() {
     let mut solo = TestNode::new();
     solo.join("b");
     solo.request(Request::Cordon(MemberName::new("b").unwrap()));
@@ -351,7 +355,7 @@ fn child_awaiting_write_back_is_not_treated_as_terminated() {
 
 /// Waiting for the old backoff could delay a start until another member has started the child too.
 #[test]
-fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
+fn failed_write_is_retried_at_once_in_a_new_session() {
     let mut solo = TestNode::new();
     solo.answers_put = false;
     let (specs, mode) = (vec![spec("x")], StartMode::Start);
@@ -360,7 +364,7 @@ fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
     let failed = MembershipError::Unavailable { backend: "solo", reason };
     solo.answers_put = true;
     solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(failed)));
-    assert!(solo.puts.is_empty(), "it waits for its back-off");
+    assert!(solo.puts.is_empty(), "the retry must wait for its backoff");
     solo.event(membership::Event::Evicted);
     solo.input(Input::Joined { me: member_id("a"), capabilities: capabilities() });
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -370,7 +374,7 @@ fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
 
 /// The local copy is not authoritative: another member may restore a tombstone (R3, R15).
 #[test]
-fn start_of_a_child_that_the_store_has_lost_is_written_anew() {
+fn start_rewrites_a_spec_that_the_store_lost() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.store.clear();
@@ -393,7 +397,7 @@ fn termination_succeeds_if_the_store_lost_the_record() {
 
 /// Writing the start again would run the job twice for one request (R3, R5).
 #[test]
-fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
+fn start_with_a_lost_response_does_not_overwrite_its_own_completion() {
     let mut solo = TestNode::new();
     let (specs, mode) = (vec![spec("x")], StartMode::Start);
     solo.node.handle(

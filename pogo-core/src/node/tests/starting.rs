@@ -8,7 +8,7 @@ use crate::{
 };
 
 #[test]
-fn nobody_acts_before_the_first_snapshot() {
+fn node_does_not_act_before_the_first_snapshot() {
     let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
     let mut donor = TestNode::new();
@@ -44,7 +44,7 @@ fn start_waits_until_views_agree_after_a_join() {
 
 /// A member that sees the cordon late briefly considers itself the owner (R6).
 #[test]
-fn view_from_before_a_cordon_that_was_taken_back_is_no_agreement() {
+fn view_from_before_a_reverted_cordon_does_not_count_as_agreement() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("a");
     solo.join("b");
@@ -58,7 +58,7 @@ fn view_from_before_a_cordon_that_was_taken_back_is_no_agreement() {
 }
 
 #[test]
-fn start_goes_ahead_when_the_settling_time_is_over() {
+fn start_proceeds_after_the_view_settle_timeout() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("a");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
@@ -70,7 +70,7 @@ fn start_goes_ahead_when_the_settling_time_is_over() {
 }
 
 #[test]
-fn run_begins_only_after_its_report_is_with_the_backend() {
+fn run_starts_only_after_its_report_is_published() {
     let mut solo = TestNode::new();
     solo.answers_publish = false;
     solo.start(spec("x")).unwrap();
@@ -82,7 +82,7 @@ fn run_begins_only_after_its_report_is_with_the_backend() {
 }
 
 #[test]
-fn children_wait_for_the_least_number_of_members_once() {
+fn children_wait_for_min_members_only_once() {
     let min_members = std::num::NonZeroU32::new(2).unwrap();
     let mut solo = TestNode::with(&Config { min_members, ..Config::default() });
     let child = TestNode::child_of("a");
@@ -93,11 +93,11 @@ fn children_wait_for_the_least_number_of_members_once() {
     assert_eq!(solo.started.len(), 1);
     solo.down("b", DownReason::Failed);
     solo.start(spec("other")).unwrap();
-    assert_eq!(solo.started.len(), 2, "the number is latched");
+    assert_eq!(solo.started.len(), 2, "min_members applies only once");
 }
 
 #[test]
-fn temporary_child_is_marked_spent_before_it_starts_and_done_after() {
+fn temporary_child_gets_a_start_marker_before_its_run_and_a_completion_marker_after() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Temporary)).unwrap();
     assert_eq!(solo.started.len(), 1);
@@ -112,7 +112,7 @@ fn temporary_child_is_marked_spent_before_it_starts_and_done_after() {
 }
 
 #[test]
-fn temporary_child_spent_elsewhere_is_not_started_here() {
+fn temporary_child_with_a_start_marker_of_another_member_is_not_started() {
     let mut solo = TestNode::new();
     solo.join("b");
     let child = TestNode::child_of("b");
@@ -123,7 +123,7 @@ fn temporary_child_spent_elsewhere_is_not_started_here() {
     solo.down("b", DownReason::Failed);
     solo.advance(Duration::from_secs(20));
     assert!(solo.started.is_empty());
-    assert_eq!(solo.status(&child), None, "its one run is over");
+    assert_eq!(solo.status(&child), None, "the child has had its only run");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn strict_child_waits_while_its_claim_is_held_elsewhere() {
 }
 
 #[test]
-fn kind_that_nobody_offers_is_accepted_and_pending() {
+fn child_of_a_kind_that_no_member_offers_is_accepted_and_pending() {
     let mut solo = TestNode::new();
     let other = ChildSpec { kind: Kind::new("other").unwrap(), ..spec("x") };
     assert!(matches!(solo.start(other), Ok(Started::Accepted)));
@@ -185,7 +185,7 @@ fn child_whose_start_killed_three_members_is_quarantined() {
 }
 
 #[test]
-fn newcomer_starts_nothing_while_another_is_still_joining() {
+fn new_member_starts_nothing_while_another_is_still_joining() {
     let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
@@ -193,7 +193,7 @@ fn newcomer_starts_nothing_while_another_is_still_joining() {
     solo.event(membership::Event::Synced);
     let child = TestNode::child_of("a");
     solo.start(spec(&child)).unwrap();
-    assert!(solo.started.is_empty(), "it may have started there by now");
+    assert!(solo.started.is_empty(), "b may already have started the child");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
     assert!(solo.started.is_empty());
     solo.agree("b");
@@ -202,7 +202,7 @@ fn newcomer_starts_nothing_while_another_is_still_joining() {
 
 /// The crashed member's next process may start the child, and it does not know of the crash.
 #[test]
-fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
+fn member_crash_is_recorded_at_once_before_its_child_restarts() {
     for failover_delay in [Duration::ZERO, Duration::from_secs(3)] {
         let mut solo = TestNode::with(&Config { failover_delay, ..Config::default() });
         solo.join("b");
@@ -212,7 +212,7 @@ fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
         solo.answers_publish = false;
         solo.puts.clear();
         solo.down("b", DownReason::Failed);
-        assert!(solo.started.is_empty(), "nothing starts before it is told");
+        assert!(solo.started.is_empty(), "a start must wait for its report");
         assert_eq!(solo.puts[0].key, wire::crashes_key(&id(&child)));
     }
 }
@@ -235,7 +235,7 @@ fn placement_is_consistent_when_a_member_name_is_reused() {
 /// A successful publish must reset the backoff. Otherwise each failure would eventually delay
 /// starts by two seconds.
 #[test]
-fn report_that_failed_is_soon_sent_again_however_many_failed_long_before() {
+fn successful_publish_resets_the_report_backoff() {
     let mut solo = TestNode::new();
     solo.running("x");
     for round in 0..10 {

@@ -405,7 +405,7 @@ mod tests {
     use crate::spec::{FindingError, limits};
 
     #[test]
-    fn reports_survive_the_wire_and_garbage_does_not_pass() {
+    fn reports_round_trip_and_invalid_bytes_are_rejected() {
         let report = Report {
             version: Version::of(7, BootId::from_random(1), Some(b"x")),
             phase: ReportPhase::Released {
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_617b2b3_read_reports_that_say_more_and_are_read() {
+    fn extended_reports_are_compatible_with_early_0_1_0() {
         /// The report format of early 0.1.0.
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Former {
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn deepest_finding_is_read_and_a_deeper_one_refused() {
+    fn finding_is_accepted_up_to_the_depth_limit() {
         let finding = Some(Finding::new(&nested(limits::FINDING_DEPTH)).unwrap());
         let more = More { finding, ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_parse_back_and_reports_sort_before_the_view() {
+    fn keys_round_trip_and_reports_sort_before_the_view() {
         let id = ChildId::new("a/b").unwrap();
         assert_eq!(SharedKey::parse(&spec_key(&id)), Ok(SharedKey::Spec(id.clone())));
         assert_eq!(SharedKey::parse(&Key::new("other/x")), Err(RecordError::Key));

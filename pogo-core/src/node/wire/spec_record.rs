@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn args_are_accepted_exactly_as_deep_as_members_read_them() {
+    fn args_are_accepted_up_to_the_depth_that_members_can_decode() {
         for depth in [limits::ARGS_DEPTH, limits::ARGS_DEPTH + 1] {
             let (id, kind) = (ChildId::new("a").unwrap(), Kind::new("k").unwrap());
             let spec = ChildSpec::of_kind(id, kind, Args::from_value(&nested(depth)));

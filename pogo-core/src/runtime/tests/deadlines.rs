@@ -41,7 +41,7 @@ fn hold() -> (mpsc::Sender<()>, Arc<Mutex<mpsc::Receiver<()>>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
+async fn stuck_run_is_watched_until_its_renewed_deadline() {
     let (let_go, held) = hold();
     let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);
@@ -61,11 +61,11 @@ async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
     assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)));
 
     fixture.stop(Shutdown::Grace(Duration::from_secs(1)));
-    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)), "it was aborted already");
+    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)), "the run was already aborted");
 
     renew(&manual_clock, at(5_000));
     manual_clock.now.store(at(9_000).as_nanos(), Ordering::SeqCst);
-    assert!(fixture.runs.fire_alarms(at(9_000)).is_empty(), "it is told once");
+    assert!(fixture.runs.fire_alarms(at(9_000)).is_empty(), "a stuck run is reported only once");
     assert_eq!(fixture.runs.next_alarm(), Some(at(14_000)));
 
     let_go.send(()).unwrap();
@@ -76,7 +76,7 @@ async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
 /// Waiting for the full grace period could overlap with a successor that starts when the lease
 /// expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strict_run_that_stops_is_aborted_by_its_deadline_whatever_its_grace() {
+async fn stopping_strict_run_is_aborted_by_its_deadline_regardless_of_grace_period() {
     for shutdown in [Shutdown::Grace(Duration::from_secs(30)), Shutdown::Unbounded] {
         let mut fixture = Fixture::new(|_, cx| async move {
             cx.ready();
@@ -89,7 +89,7 @@ async fn strict_run_that_stops_is_aborted_by_its_deadline_whatever_its_grace() {
         assert_eq!(fixture.runs.next_alarm(), Some(at(8_900)));
         renew(&manual_clock, at(5_000));
         assert!(fixture.runs.fire_alarms(at(8_900)).is_empty());
-        assert_eq!(fixture.runs.next_alarm(), Some(at(13_900)), "a renewal puts it off");
+        assert_eq!(fixture.runs.next_alarm(), Some(at(13_900)), "a renewal extends the deadline");
         assert!(fixture.runs.fire_alarms(at(13_900)).is_empty());
         assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     }
@@ -116,7 +116,7 @@ async fn exited_run_with_a_pending_notice_is_not_stuck() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tied_task_that_blocks_a_strict_run_is_noticed_by_its_deadline() {
+async fn blocked_task_of_a_strict_run_is_reported_stuck_by_its_deadline() {
     let (let_go, held) = hold();
     let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);

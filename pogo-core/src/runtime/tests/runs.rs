@@ -134,7 +134,7 @@ impl Drop for SetOnDrop {
 }
 
 #[tokio::test]
-async fn results_of_a_child_become_reasons() {
+async fn child_results_map_to_exit_reasons() {
     let mut normal = Fixture::new(|_, _| async { Ok(()) });
     normal.start();
     assert_eq!(normal.end().await.reason, ExitReason::Normal);
@@ -179,7 +179,7 @@ async fn panic_while_a_child_is_dropped_is_caught() {
 }
 
 #[tokio::test]
-async fn closure_child_is_ready_once_and_may_tell_its_address_later() {
+async fn closure_child_can_publish_its_address_after_it_is_ready() {
     let mut fixture = Fixture::new(|_, cx| async move {
         cx.ready();
         tokio::task::yield_now().await;
@@ -248,7 +248,7 @@ async fn state_above_the_limit_is_refused_and_unit_state_is_no_state() {
 }
 
 #[tokio::test]
-async fn child_that_ignores_its_stop_is_aborted_when_its_grace_is_over() {
+async fn child_that_ignores_a_stop_is_aborted_after_its_grace_period() {
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&dropped);
     let mut fixture = Fixture::new(move |_, _| {
@@ -272,7 +272,7 @@ async fn child_that_ignores_its_stop_is_aborted_when_its_grace_is_over() {
 }
 
 #[tokio::test]
-async fn second_stop_only_tightens_the_first() {
+async fn second_stop_can_only_shorten_the_grace_period() {
     let mut fixture = Fixture::new(|_, _| pending());
     fixture.start();
     fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
@@ -285,7 +285,7 @@ async fn second_stop_only_tightens_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn child_that_blocks_is_stuck_a_second_after_its_abort_and_exits_once_it_lets_go() {
+async fn blocked_child_is_stuck_a_second_after_its_abort_and_exits_when_unblocked() {
     let (let_go, held) = std_mpsc::channel::<()>();
     let held = Arc::new(std::sync::Mutex::new(held));
     let mut fixture = Fixture::new(move |_, cx| {
@@ -331,7 +331,7 @@ async fn spawned_tasks_are_dropped_before_the_exit_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tied_task_that_blocks_makes_its_run_stuck() {
+async fn blocked_spawned_task_makes_its_run_stuck() {
     let (let_go, held) = std_mpsc::channel::<()>();
     let held = Arc::new(std::sync::Mutex::new(held));
     let mut fixture = Fixture::new(move |_, cx| {

@@ -241,7 +241,7 @@ async fn rejoin_retries_and_reports_a_name_conflict_once() {
 
 /// A backend may forget its peers when its last session is dropped.
 #[tokio::test(start_paused = true)]
-async fn session_that_has_ended_is_held_until_the_next_begins() {
+async fn ended_session_is_not_dropped_until_the_next_begins() {
     let fake = Fake::new(Vec::new());
     let mut sessions = sessions(&fake).await;
     let is_dropped = || fake.feeds.lock().unwrap()[0].is_closed();
@@ -254,7 +254,7 @@ async fn session_that_has_ended_is_held_until_the_next_begins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn first_join_waits_out_an_outage_but_not_a_refusal() {
+async fn first_join_retries_after_an_outage_but_not_after_a_rejection() {
     let fake = Fake::new(vec![unavailable(), unavailable()]);
     assert!(joiner(&fake).first().await.is_ok());
 
@@ -264,6 +264,6 @@ async fn first_join_waits_out_an_outage_but_not_a_refusal() {
 
     let fake = Fake::new(vec![unavailable(); 1_000]);
     let Err(StartError::JoinTimeout { last: Some(_), .. }) = joiner(&fake).first().await else {
-        panic!("joined")
+        panic!("expected a join timeout")
     };
 }
