@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_at_once_and_unanswered_ones_leave_it_open() {
+    fn concurrent_or_unanswered_changes_leave_the_outcome_open() {
         let mut oracle = Oracle::new(Duration::ZERO, Duration::from_secs(9));
         change(&mut oracle, A, Some(ChildPlan::default()), 1, 4);
         change(&mut oracle, B, None, 2, 3);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_through_two_members_are_in_order_once_both_know() {
+    fn changes_through_two_members_are_ordered_after_the_replication_lag() {
         let lag = Duration::from_secs(2);
         let mut oracle = Oracle::new(Duration::ZERO, Duration::ZERO).lagging(lag);
         change(&mut oracle, A, Some(ChildPlan::default()), 1, 2);
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_counts_as_what_it_wrote() {
+    fn restart_counts_as_a_write_of_the_spec_that_it_used() {
         let mut oracle = Oracle::default();
         let once =
             ChildPlan { restart: pogo_core::spec::Restart::Temporary, ..ChildPlan::default() };
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn change_that_was_lost_and_comes_back_above_a_later_one_leaves_it_open() {
+    fn lost_change_that_may_return_above_a_later_one_leaves_the_outcome_open() {
         let mut oracle = Oracle::default();
         let ended = oracle.asked(at(1), &child(), A, None);
         let answer = |at, stamp| Outcome::Accepted { at, stamp: Some(stamp) };
@@ -455,14 +455,14 @@ mod tests {
         oracle.lost_data(at(4));
         assert_eq!(oracle.expected(&child()), Expected::Open);
         oracle.answered(&child(), start, answer(at(6), stamp(16)));
-        assert_eq!(oracle.expected(&child()), present, "it was written above");
+        assert_eq!(oracle.expected(&child()), present, "the start has the higher stamp");
         oracle.answered(&child(), start, answer(at(6), stamp(15)));
-        assert_eq!(oracle.expected(&child()), Expected::Open, "it was back before the answer");
+        assert_eq!(oracle.expected(&child()), Expected::Open, "the tombstone returned first");
         let done = Stamp { stage: pogo_core::record::Stage::Done, ..stamp(15) };
         oracle.answered(&child(), start, answer(at(6), done));
-        assert_eq!(oracle.expected(&child()), Expected::Open, "it was back, and complete");
+        assert_eq!(oracle.expected(&child()), Expected::Open, "the completion returned first");
         oracle.answered(&child(), ended, Outcome::Unknown);
-        assert_eq!(oracle.expected(&child()), Expected::Open, "nobody knows where it stands");
+        assert_eq!(oracle.expected(&child()), Expected::Open, "the stop's stamp is unknown");
     }
 
     #[test]
@@ -477,14 +477,14 @@ mod tests {
         assert_eq!(oracle.expected(&child()), present);
         oracle.heard(&child(), start, Heard::UpTo(Some((stamp(5), true))));
         assert_eq!(oracle.expected(&child()), Expected::Open);
-        assert!(!oracle.may_not_know(&child(), start), "it had the child");
+        assert!(!oracle.may_not_know(&child(), start), "the member knew the child");
         oracle.heard(&child(), start, Heard::UpTo(Some((stamp(15), false))));
-        assert_eq!(oracle.expected(&child()), present, "it had heard of the end");
+        assert_eq!(oracle.expected(&child()), present, "the member had seen the stop");
         assert!(oracle.may_not_know(&child(), start));
     }
 
     #[test]
-    fn sides_of_a_partition_are_in_no_order() {
+    fn changes_on_different_sides_of_a_partition_are_unordered() {
         let mut oracle = Oracle::default();
         change(&mut oracle, A, Some(ChildPlan::default()), 1, 2);
         oracle.cut(at(3));

@@ -10,7 +10,7 @@ fn batch(runs: u64) -> Coverage {
 }
 
 #[test]
-fn state_that_is_never_reached_fails_a_large_batch_and_is_named() {
+fn unreached_state_is_listed_as_missing_in_a_large_batch() {
     assert_eq!(batch(ENOUGH - 1).missing(), [""; 0]);
     let mut coverage = batch(ENOUGH);
     let missing = coverage.missing();
@@ -20,7 +20,7 @@ fn state_that_is_never_reached_fails_a_large_batch_and_is_named() {
 }
 
 #[test]
-fn state_of_one_backend_or_mode_counts_if_that_one_ran() {
+fn backend_or_mode_specific_state_is_required_only_if_that_backend_or_mode_ran() {
     let mut coverage = batch(ENOUGH);
     assert!(!coverage.missing().contains(&REFUTED));
     assert!(!coverage.missing().contains(&"release lost"));
@@ -66,7 +66,7 @@ const THREE: &str =
     "seed 1\n0 boot m0\n0 boot m1\n0 boot m2\n3000 start m0 c0,c1,c2,c3,c4,c5,c6,c7";
 
 #[test]
-fn calm_plan_reaches_a_planned_join_and_nothing_that_goes_wrong() {
+fn fault_free_plan_covers_a_planned_join_and_no_fault_states() {
     let coverage = coverage_of(&format!("{THREE}\n20000 boot m3\n"));
     assert!(has(&coverage, "planned join in steady state"));
     for name in ["two owners at once", "same name twice", "drain during a partition"] {
@@ -77,7 +77,7 @@ fn calm_plan_reaches_a_planned_join_and_nothing_that_goes_wrong() {
 }
 
 #[test]
-fn partition_gives_a_child_two_owners_on_both_sides() {
+fn partition_covers_two_owners_of_one_child() {
     let asked = "40000 start m0 d0\n40000 start m1 d0";
     let coverage =
         coverage_of(&format!("{THREE}\n15000 evict m2\n20000 cut m0|m1,m2\n{asked}\n50000 heal\n"));
@@ -92,7 +92,7 @@ fn partition_gives_a_child_two_owners_on_both_sides() {
 }
 
 #[test]
-fn crash_of_a_member_that_drains_is_seen_as_such() {
+fn crash_during_a_drain_is_covered() {
     let slow = "start=20ms stop=900ms";
     let text =
         format!("{THREE} {slow}\n20000 drain m1 9000ms\n20100 crash m1 noticed\n20200 boot m1\n");
@@ -104,7 +104,7 @@ fn crash_of_a_member_that_drains_is_seen_as_such() {
 }
 
 #[test]
-fn loss_of_a_store_and_late_renewals_are_seen() {
+fn store_data_loss_and_late_renewals_are_covered() {
     let store = "set backend=store\nset lease-ttl=3000ms";
     let text = THREE.replacen("seed 1", &format!("seed 1\n{store}"), 1);
     let lossy = coverage_of(&format!("{text}\n20000 store wipe\n"));
@@ -120,7 +120,7 @@ fn loss_of_a_store_and_late_renewals_are_seen() {
 }
 
 #[test]
-fn moves_above_their_bound_are_seen_to_wait() {
+fn moves_delayed_by_the_move_limit_are_covered() {
     let narrow = THREE.replacen("seed 1", "seed 1\nset max-moves=1", 1);
     let name = "moves held back";
     assert!(has(&coverage_of(&format!("{narrow},c8,c9,c10,c11\n20000 boot m3\n")), name));

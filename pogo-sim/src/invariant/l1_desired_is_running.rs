@@ -164,19 +164,19 @@ mod tests {
     }
 
     #[test]
-    fn child_that_nobody_runs_is_a_violation() {
+    fn child_without_a_running_instance_is_a_violation() {
         let mut world = world();
         assert!(world.rests().is_err());
         world.starts("a", 1).unwrap();
-        assert!(world.rests().is_err(), "it is not ready");
+        assert!(world.rests().is_err(), "the instance is not ready");
         world.readies("a", 1).unwrap();
         world.rests().unwrap();
         world.starts("b", 1).unwrap();
-        assert!(world.rests().is_err(), "two run it");
+        assert!(world.rests().is_err(), "two instances are running");
     }
 
     #[test]
-    fn nobody_need_run_it_if_all_are_cordoned() {
+    fn child_need_not_run_if_all_members_are_cordoned() {
         let mut world = world();
         for node in world.nodes.values_mut() {
             node.known.get_mut(&child()).unwrap().owner = None;
@@ -193,7 +193,7 @@ mod tests {
         ] {
             world.nodes.get_mut(&name("a")).unwrap().children.get_mut(&child()).unwrap().status =
                 status;
-            assert!(world.rests().is_err(), "it is about to begin");
+            assert!(world.rests().is_err(), "the child is not pending");
         }
     }
 
@@ -211,12 +211,12 @@ mod tests {
     }
 
     #[test]
-    fn temporary_child_whose_one_start_is_over_need_not_run() {
+    fn temporary_child_with_a_start_marker_need_not_run() {
         let mut world = world();
         assert!(world.rests().is_err());
         let spent = Stamp { stage: Stage::Spent(boot("z")), ..stamp(5) };
         world.all_know(Some((spent, true)), "a");
-        assert!(world.rests().is_err(), "they still list it");
+        assert!(world.rests().is_err(), "members still list the child");
         world.nodes.values_mut().for_each(|node| node.children.clear());
         world.rests().unwrap();
     }
@@ -228,7 +228,7 @@ mod tests {
         world.readies("b", 1).unwrap();
         assert!(world.rests().is_err());
         world.nodes.values_mut().for_each(|node| node.cordoned = [boot("b")].into());
-        assert!(world.rests().is_err(), "they list another holder");
+        assert!(world.rests().is_err(), "members list another holder");
         world.all_know(Some((stamp(5), true)), "b");
         world.rests().unwrap();
         world.nodes.get_mut(&name("a")).unwrap().children.clear();
@@ -239,7 +239,7 @@ mod tests {
     fn unwanted_instance_or_listing_is_a_violation() {
         let mut world = world();
         world.all_know(Some((stamp(6), false)), "a");
-        assert!(world.rests().is_err(), "it is still listed");
+        assert!(world.rests().is_err(), "the child is still listed");
         world.nodes.values_mut().for_each(|node| node.children.clear());
         world.rests().unwrap();
         world.starts("a", 1).unwrap();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn failing_child_is_held_to_one_instance_only() {
+    fn failing_child_need_not_run_but_must_not_run_twice() {
         let mut world = world();
         let then = Then::Fails(std::time::Duration::from_millis(1));
         world.accepts(Some(ChildPlan { then, ..ChildPlan::default() }), stamp(5));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_was_late_twice_has_to_run_unless_the_patience_lay_between() {
+    fn child_with_two_start_timeouts_must_run_unless_they_span_the_quarantine_threshold() {
         for (patience, apart, jump, is_excused) in [
             (Some(60), 59, 0, false),
             (Some(60), 60, 0, true),
@@ -277,12 +277,16 @@ mod tests {
                 world.see(&Fact::StopAsked { host, child, run, reason: "restarted" }).unwrap();
                 world.exits("a", number).unwrap();
             }
-            assert_eq!(world.rests().is_ok(), is_excused, "{apart} s apart, of {patience:?}");
+            assert_eq!(
+                world.rests().is_ok(),
+                is_excused,
+                "{apart} s apart, threshold {patience:?}"
+            );
         }
     }
 
     #[test]
-    fn child_that_nobody_asked_for_is_a_violation() {
+    fn unrequested_child_is_a_violation() {
         let mut world = World::of(DesiredIsRunning, &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());

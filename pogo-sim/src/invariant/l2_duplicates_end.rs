@@ -299,16 +299,16 @@ mod tests {
     }
 
     #[test]
-    fn instance_that_yields_to_none_that_runs_is_a_violation() {
+    fn superseded_stop_without_a_running_survivor_is_a_violation() {
         let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
         world.starts("b", 1).unwrap();
-        assert!(yields(&mut world, "a").is_err(), "the other only starts");
+        assert!(yields(&mut world, "a").is_err(), "the other instance is still starting");
         world.readies("b", 1).unwrap();
         yields(&mut world, "a").unwrap();
-        assert!(yields(&mut world, "b").is_err(), "both give way");
+        assert!(yields(&mut world, "b").is_err(), "both instances are superseded");
     }
 
     #[test]
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_is_refused_its_name_yields_to_nobody_in_particular() {
+    fn member_with_a_name_conflict_may_stop_instances_without_a_survivor() {
         let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
@@ -345,7 +345,7 @@ mod tests {
 
     /// The report of a stopped instance may still be in flight.
     #[test]
-    fn instance_that_has_ended_is_still_reported_late() {
+    fn exited_instance_counts_as_a_survivor_until_its_exit_is_known() {
         let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
         let mut world = World::of(law, &["a", "b", "c"]);
         for host in ["a", "b"] {
@@ -357,11 +357,11 @@ mod tests {
         world.exits("c", 1).unwrap();
         yields(&mut world, "a").unwrap();
         world.at(10);
-        assert!(yields(&mut world, "b").is_err(), "all know that it has ended");
+        assert!(yields(&mut world, "b").is_err(), "all members know of the exit");
     }
 
     #[test]
-    fn instance_that_has_ended_in_a_partition_is_still_reported_after_it() {
+    fn instance_that_exited_in_a_partition_counts_as_a_survivor_at_the_heal() {
         for is_divided in [true, false] {
             let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
@@ -386,7 +386,7 @@ mod tests {
 
     /// Two instances yield to a third one, because a slow event stream delays the news of its exit.
     #[test]
-    fn instance_that_has_ended_is_still_reported_when_the_feed_is_fast_again() {
+    fn exited_instance_counts_as_a_survivor_until_a_slow_feed_catches_up() {
         for (second, is_late) in [(30, true), (90, false)] {
             let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_that_failed_during_a_partition_is_still_reported_as_that_ends() {
+    fn instance_that_failed_in_a_partition_counts_as_a_survivor_only_briefly_after_the_heal() {
         for (second, is_late) in [(10, true), (30, false)] {
             let mut world =
                 World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn duplicate_that_blocks_its_thread_is_not_waited_for() {
+    fn duplicate_that_blocks_its_thread_is_exempt() {
         let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         for host in ["a", "b"] {
             world.starts(host, 1).unwrap();

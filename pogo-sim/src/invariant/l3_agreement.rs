@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_starts_or_stops_is_a_violation() {
+    fn starting_or_stopping_child_in_steady_state_is_a_violation() {
         let mut world = World::of(Agreement, &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_member_that_all_still_list_is_a_violation() {
+    fn dead_member_listed_by_all_members_is_a_violation() {
         let mut world = World::of(Agreement, &["a", "b"]);
         world.all_know(None, "a");
         world.crashes("b");

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_that_a_live_member_held_and_nobody_knows_is_a_violation() {
+    fn losing_a_spec_that_a_live_member_held_is_a_violation() {
         let mut world = lost();
         world.all_know(Some((stamp(5), true)), "a");
         world.rests().unwrap();

@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_in_steady_state_while_a_change_is_on_its_way() {
+    fn steady_state_is_not_reached_while_a_change_is_in_flight() {
         let mut world = World::of(Quiet::new(Duration::from_secs(1), knowledge(0, 5)), &["a"]);
         world.asks(None).unwrap();
         assert!(world.rests().is_err());
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn failing_child_may_go_on_failing() {
+    fn failing_child_may_keep_failing() {
         let then = Then::Fails(Duration::from_millis(1));
         let mut world = quiet(ChildPlan { then, ..ChildPlan::default() });
         world.exits("a", 1).unwrap();

@@ -102,12 +102,12 @@ mod tests {
     }
 
     #[test]
-    fn response_by_somebody_else_is_a_violation() {
+    fn response_from_another_member_is_a_violation() {
         assert!(world().see(&replied("b")).is_err());
     }
 
     #[test]
-    fn response_that_does_not_come_is_a_violation_unless_the_member_ended() {
+    fn missing_response_is_a_violation_unless_the_member_ended() {
         let mut world = world();
         world.at(9);
         assert!(world.see(&Fact::Healed).is_err());

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn observer_who_was_told_of_a_child_that_is_not_shown_sees_the_difference() {
+    fn observer_detects_a_mismatch_between_events_and_listed_children() {
         let mut observer = Observer::default();
         assert_eq!(observer.difference(&[], &[]), None);
         let info: ChildInfo = serde_json::from_value(serde_json::json!({

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn paused_instance_counts_again_a_while_after_it_resumed() {
+    fn paused_instance_counts_again_shortly_after_it_resumes() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         world.see(&Fact::Paused { host: name("a") }).unwrap();
@@ -151,23 +151,26 @@ mod tests {
 
     /// The instance is not polled after its deadline, but the slow process notices its exit late.
     #[test]
-    fn instance_of_a_slow_process_may_end_late_by_twice_that() {
+    fn instance_of_a_slow_process_may_exit_late_by_twice_the_delay() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
-        assert!(world.see(&strict("b", 1)).is_err(), "it was not told to stop");
+        assert!(world.see(&strict("b", 1)).is_err(), "no stop was requested");
         let mut world = self::world();
         world.see(&strict("a", 1)).unwrap();
         world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
         world.stops("a", 1).unwrap();
         world.see(&strict("b", 1)).unwrap();
         world.at(20);
-        assert!(world.law.on_picture(world.now, &world.picture).is_err(), "it has not ended");
+        assert!(
+            world.law.on_picture(world.now, &world.picture).is_err(),
+            "the instance has not exited"
+        );
     }
 
     /// The exit is still in the backlog of the formerly slow process.
     #[test]
-    fn process_that_is_fast_again_has_yet_to_catch_up() {
+    fn formerly_slow_process_is_exempt_until_it_catches_up() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
@@ -175,11 +178,14 @@ mod tests {
         world.see(&Fact::Slowed { host: name("a"), by: Duration::ZERO }).unwrap();
         world.see(&strict("b", 1)).unwrap();
         world.at(4);
-        assert!(world.law.on_picture(world.now, &world.picture).is_err(), "it has caught up");
+        assert!(
+            world.law.on_picture(world.now, &world.picture).is_err(),
+            "the process has caught up"
+        );
     }
 
     #[test]
-    fn instance_that_is_said_to_be_stuck_does_not_count() {
+    fn instance_reported_as_stuck_does_not_count() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         let run = pogo_core::id::RunId::new(1);
@@ -188,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn full_recount_finds_what_was_missed_on_the_way() {
+    fn full_recount_detects_an_overlap_that_incremental_checks_missed() {
         let mut world = world();
         world.picture.apply(world.now, &strict("a", 1));
         world.picture.apply(world.now, &strict("b", 1));

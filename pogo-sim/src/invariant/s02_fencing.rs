@@ -144,13 +144,16 @@ mod tests {
     }
 
     #[test]
-    fn token_that_does_not_grow_is_a_violation() {
+    fn non_increasing_token_is_a_violation() {
         let mut world = world();
         world.see(&granted("a", 1, Some(5))).unwrap();
         world.exits("a", 1).unwrap();
         world.see(&granted("a", 2, Some(5))).unwrap();
         world.exits("a", 2).unwrap();
-        assert!(world.see(&granted("b", 1, Some(5))).is_err(), "it is another's");
+        assert!(
+            world.see(&granted("b", 1, Some(5))).is_err(),
+            "the token belongs to another member"
+        );
         world.see(&granted("b", 1, Some(6))).unwrap();
         world.exits("b", 1).unwrap();
         assert!(world.see(&granted("a", 3, Some(5))).is_err());
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_that_is_behind_writes_only_after_a_pause() {
+    fn write_with_a_stale_token_is_allowed_only_after_a_pause() {
         let mut world = world();
         world.see(&granted("a", 1, Some(5))).unwrap();
         world.see(&writes("a")).unwrap();

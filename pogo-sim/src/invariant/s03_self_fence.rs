@@ -128,12 +128,12 @@ mod tests {
     }
 
     #[test]
-    fn instance_that_nobody_told_to_stop_before_its_deadline_is_a_violation() {
+    fn abort_at_the_deadline_without_a_prior_stop_is_a_violation() {
         assert!(aborted(&mut world()).is_err());
     }
 
     #[test]
-    fn instance_has_its_time_to_stop_before_the_deadline() {
+    fn instance_must_get_time_to_stop_before_the_deadline() {
         let mut world = world();
         told(&mut world);
         assert!(aborted(&mut world).is_err());
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn process_that_was_paused_is_excused() {
+    fn paused_process_is_exempt() {
         let mut world = world();
         world.see(&Fact::Paused { host: name("a") }).unwrap();
         world.at(40);

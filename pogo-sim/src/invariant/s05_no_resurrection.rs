@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn terminated_child_that_is_there_in_steady_state_is_a_violation() {
+    fn terminated_child_present_in_steady_state_is_a_violation() {
         let mut world = World::of(NoResurrection::default(), &["a", "b"]);
         world.accepts(None, stamp(9));
         world.all_know(Some((stamp(9), false)), "a");
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_was_paused_may_start_it_again_only_if_it_was_declared_failed() {
+    fn paused_member_may_repeat_a_temporary_child_only_if_declared_failed() {
         for is_held_dead in [true, false] {
             let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
             world.at(10);

@@ -93,18 +93,18 @@ mod tests {
     use crate::trace_event::Started;
 
     #[test]
-    fn start_of_what_nobody_asked_for_is_a_violation() {
+    fn unrequested_start_is_a_violation() {
         let mut world = World::of(NoPhantom::default(), &["a"]);
         assert!(world.starts("a", 1).is_err());
         world.asks(Some(ChildPlan::default())).unwrap();
         world.starts("a", 1).unwrap();
         let plan = ChildPlan { value: 1, ..ChildPlan::default() };
         let other = Started { plan, ..World::<NoPhantom>::start_of("a", 2) };
-        assert!(world.see(&Fact::Started(other)).is_err(), "they asked for another spec");
+        assert!(world.see(&Fact::Started(other)).is_err(), "a different spec was requested");
     }
 
     #[test]
-    fn spec_that_was_changed_on_the_way_is_a_violation() {
+    fn start_with_an_altered_spec_is_a_violation() {
         let mut world = World::of(NoPhantom::default(), &["a"]);
         world.asks(Some(ChildPlan::default())).unwrap();
         let garbled = Started { exact: false, ..World::<NoPhantom>::start_of("a", 1) };
@@ -121,6 +121,6 @@ mod tests {
         world.oracle.answered(&child(), change, Outcome::Refused);
         assert!(world.rests().is_err());
         world.exits("a", 1).unwrap();
-        assert!(world.rests().is_err(), "it must not run even briefly");
+        assert!(world.rests().is_err(), "the child must not run even briefly");
     }
 }

@@ -272,13 +272,13 @@ mod tests {
         world.starts("a", 1).unwrap();
         assert!(world.starts("b", 1).is_err());
         world.stops("a", 1).unwrap();
-        assert!(world.starts("b", 1).is_err(), "the old one has not ended");
+        assert!(world.starts("b", 1).is_err(), "the old instance has not exited");
         world.exits("a", 1).unwrap();
         world.starts("b", 1).unwrap();
     }
 
     #[test]
-    fn successor_starts_beside_one_that_runs_if_the_child_asks_for_it() {
+    fn start_first_successor_may_overlap_a_ready_instance() {
         let mut world = world();
         world.at(20);
         let begins = |host: &str| {
@@ -287,7 +287,7 @@ mod tests {
             Fact::Started(started)
         };
         world.see(&begins("a")).unwrap();
-        assert!(world.see(&begins("b")).is_err(), "it is not ready");
+        assert!(world.see(&begins("b")).is_err(), "the old instance is not ready");
         world.readies("a", 1).unwrap();
         world.see(&begins("b")).unwrap();
     }
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_moves_on_while_a_partition_is_not_noticed() {
+    fn duplicate_may_move_while_a_partition_is_undetected() {
         for (stopped_at, taken_at, holds) in [(3, 3, true), (3, 9, false), (30, 30, false)] {
             let mut world = world();
             world.starts("a", 1).unwrap();
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn eviction_explains_an_overlap_until_the_member_has_tried_to_join_again() {
+    fn eviction_explains_an_overlap_until_the_member_tries_to_rejoin() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.see(&Fact::Evicted { host: name("a") }).unwrap();
@@ -369,14 +369,14 @@ mod tests {
 
     /// With a `view_settle` of zero, the new owner does not wait for the other views.
     #[test]
-    fn views_that_need_not_settle_explain_an_overlap_while_a_member_is_new() {
+    fn zero_view_settle_explains_an_overlap_after_a_join() {
         for (settle, is_legal) in [(0, true), (1, false)] {
             let settle = Duration::from_secs(settle);
             let law = Overlap::new(settle, knowledge(2, 10));
             let mut world = World::of(law, &["a", "b"]);
             world.starts("a", 1).unwrap();
             world.at(30);
-            assert!(world.starts("b", 1).is_err(), "all have long agreed");
+            assert!(world.starts("b", 1).is_err(), "the views agreed long ago");
             world.boots("c");
             for host in ["a", "b"] {
                 world.sees(host, "c");
@@ -408,7 +408,7 @@ mod tests {
 
     /// The other member is uncordoned, and `view_settle` is zero.
     #[test]
-    fn slow_member_starts_what_one_that_was_uncordoned_has_started() {
+    fn slow_member_may_duplicate_a_child_of_a_just_uncordoned_member() {
         for (uncordoned, is_legal) in [("a", true), ("c", false)] {
             let law = Overlap::new(Duration::ZERO, knowledge(0, 10));
             let mut world = World::of(law, &["a", "b", "c"]);
@@ -424,7 +424,7 @@ mod tests {
 
     /// The instance blocks its thread, and another process has taken its member's name.
     #[test]
-    fn instance_that_does_not_heed_its_stop_is_waited_for_only_if_it_is_seen() {
+    fn instance_that_ignores_a_stop_may_overlap_only_if_its_member_was_evicted() {
         for (is_evicted, is_told, is_legal) in
             [(true, true, true), (true, false, false), (false, true, false)]
         {
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn views_that_settled_apart_explain_an_overlap() {
+    fn divergent_views_explain_an_overlap() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.crashes("c");
@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn feed_is_slow_until_what_was_on_its_way_is_answered() {
+    fn feed_counts_as_slow_until_in_flight_requests_complete() {
         let mut world = world();
         world.see(&Fact::Delayed(Duration::from_secs(2))).unwrap();
         world.see(&Fact::Delayed(Duration::ZERO)).unwrap();
@@ -488,7 +488,7 @@ mod tests {
             world.sees("b", "a");
             world.starts("a", 1).unwrap();
             world.at(at);
-            assert_eq!(world.starts("b", 1).is_ok(), holds, "way of {way} s, at {at} s");
+            assert_eq!(world.starts("b", 1).is_ok(), holds, "latency {way} s, at {at} s");
         }
     }
 
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn newcomer_that_was_cut_off_may_start_what_began_meanwhile_only_as_it_catches_up() {
+    fn isolated_new_member_may_start_a_duplicate_only_until_it_catches_up() {
         for (second, holds) in [(5, true), (16, false)] {
             let mut world = world();
             world.boots("d");

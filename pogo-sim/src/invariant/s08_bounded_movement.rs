@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn leaver_and_crashed_member_give_children_up() {
+    fn children_may_move_from_a_leaving_or_crashed_member() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.see(&Fact::Leaving { host: name("a"), deadline: None }).unwrap();
@@ -226,7 +226,7 @@ mod tests {
 
     /// The two sides of a partition take turns retrying a failing child.
     #[test]
-    fn attempts_elsewhere_do_not_make_a_holder_a_new_one() {
+    fn retries_on_other_members_do_not_reset_the_holder() {
         let mut world = World::of(law(), &["a", "b", "c"]);
         world.at(10);
         world.starts("a", 1).unwrap();
@@ -266,11 +266,11 @@ mod tests {
         world.picture.last.clear();
         world.picture.ended.clear();
         world.at(17);
-        assert!(world.see(&stray).is_err(), "its view was the same for long");
+        assert!(world.see(&stray).is_err(), "the view has long been stable");
     }
 
     #[test]
-    fn cordoned_member_tries_what_it_has_in_quarantine() {
+    fn cordoned_member_may_retry_a_quarantined_child() {
         for (dies, is_legal) in [(true, true), (false, false)] {
             let mut world = world();
             world.starts("a", 1).unwrap();
@@ -302,7 +302,7 @@ mod tests {
 
     /// The member decided to start before it was cordoned, and no peer acknowledged its report.
     #[test]
-    fn start_that_waits_for_an_response_from_across_a_cut_begins_late() {
+    fn start_blocked_by_a_partition_may_begin_late() {
         let mut world = world();
         world.see(&Fact::Cut(Vec::new())).unwrap();
         world.at(12);
@@ -313,6 +313,6 @@ mod tests {
         world.picture.last.clear();
         world.picture.ended.clear();
         world.at(17);
-        assert!(world.see(&stray).is_err(), "who does not answer for so long is dead");
+        assert!(world.see(&stray).is_err(), "an unresponsive peer would have failed by now");
     }
 }

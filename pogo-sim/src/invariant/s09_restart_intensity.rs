@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn quarantine_and_another_view_count_afresh() {
+    fn quarantine_and_view_change_reset_the_restart_count() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         for run in 1..=5 {
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_fails_for_long_and_is_tried_at_the_usual_pace_is_a_violation() {
+    fn long_failing_child_retried_at_the_normal_rate_is_a_violation() {
         let mut world = of(RestartPolicy::default());
         world.starts("a", 1).unwrap();
         for run in 1..=17 {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_fails_for_ever_and_is_not_said_to_be_quarantined_is_a_violation() {
+    fn always_failing_child_not_reported_as_quarantined_is_a_violation() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         for run in 1..=5 {

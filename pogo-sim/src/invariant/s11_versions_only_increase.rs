@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn view_of_two_starts_under_one_name_is_a_violation() {
+    fn view_with_two_incarnations_of_one_name_is_a_violation() {
         let mut world = World::of(Monotone::default(), &["a", "b"]);
         world.see(&Fact::Booted { host: name("b"), boot: boot("later") }).unwrap();
         let views = |members| Fact::Views { host: name("a"), members };

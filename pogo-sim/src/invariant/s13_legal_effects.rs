@@ -112,10 +112,10 @@ mod tests {
     #[test]
     fn start_before_the_first_snapshot_or_while_leaving_is_a_violation() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
-        assert!(world.starts("b", 1).is_err(), "it is down");
+        assert!(world.starts("b", 1).is_err(), "the member is down");
         let boot = BootId::from_random(9);
         world.see(&Fact::Booted { host: name("b"), boot }).unwrap();
-        assert!(world.starts("b", 1).is_err(), "it has read nothing");
+        assert!(world.starts("b", 1).is_err(), "the member has no snapshot");
         world.see(&Fact::Leaving { host: name("a"), deadline: None }).unwrap();
         assert!(world.starts("a", 1).is_err());
         world.picture.apply(world.now, &Fact::Started(World::<LegalEffects>::start_of("a", 1)));
@@ -125,13 +125,13 @@ mod tests {
 
     /// A partition delays the start marker until the member is draining.
     #[test]
-    fn temporary_child_whose_start_is_taken_begins_on_a_draining_member() {
+    fn temporary_child_with_a_start_marker_may_start_on_a_draining_member() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
         let mut start = World::<LegalEffects>::start_of("a", 1);
         let deadline = Some(Duration::from_secs(5));
         world.see(&Fact::Leaving { host: name("a"), deadline }).unwrap();
         start.plan.restart = Restart::Temporary;
-        assert!(world.see(&Fact::Started(start.clone())).is_err(), "it is not spent");
+        assert!(world.see(&Fact::Started(start.clone())).is_err(), "no start marker");
         let stage = Stage::Spent(boot("a"));
         start.record = Some((pogo_core::record::Stamp { stage, ..stamp(5) }, true));
         world.law.on_fact(world.now, &Fact::Started(start.clone()), &world.picture).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_of_a_run_that_is_not_there_or_stops_already_is_a_violation() {
+    fn stop_of_an_absent_or_stopping_run_is_a_violation() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
         assert!(world.stops("a", 1).is_err());
         world.starts("a", 1).unwrap();

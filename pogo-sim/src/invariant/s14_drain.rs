@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_the_drain_does_not_name_is_a_violation() {
+    fn child_missing_from_the_drain_result_is_a_violation() {
         let mut world = world();
         world.stops("a", 1).unwrap();
         world.exits("a", 1).unwrap();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn termination_from_before_the_drain_excuses_only_if_it_was_held_up_until_then() {
+    fn termination_before_the_drain_exempts_a_child_only_if_still_pending() {
         for (answered, holds) in [(Some(1), false), (Some(4), true), (None, true)] {
             let law = Drain::new(Duration::from_secs(10), Duration::ZERO);
             let mut world = World::of(law, &["a", "b"]);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_leaver_is_paused_does_not_count() {
+    fn paused_time_does_not_count_towards_the_leave_deadline() {
         let mut world = world();
         world.at(20);
         world.see(&Fact::Paused { host: name("a") }).unwrap();

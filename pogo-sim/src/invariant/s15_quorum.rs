@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn minority_has_the_time_of_an_election_more() {
+    fn minority_gets_extra_time_for_a_store_election() {
         let mut world = world();
         world.see(&starts("a")).unwrap();
         world.see(&Fact::Disturbed("the store")).unwrap();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn majority_and_a_minority_that_is_whole_again_run_on() {
+    fn majority_and_a_quickly_healed_minority_may_keep_running() {
         let mut world = world();
         world.see(&starts("a")).unwrap();
         world.see(&cut("b")).unwrap();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn jump_of_either_clock_excuses_for_a_window_and_the_grace() {
+    fn clock_jump_on_either_member_allows_an_overlap_for_a_window_plus_grace_period() {
         for (jumps, second, holds) in
             [("a", 2, true), ("b", 2, true), ("c", 2, false), ("a", 30, false)]
         {
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_began_early_by_a_jump_may_be_handed_on() {
+    fn child_started_early_by_a_clock_jump_may_be_handed_over() {
         for (second, holds) in [(3, true), (30, false)] {
             let mut world = world();
             world.see(&starts("a")).unwrap();

@@ -346,7 +346,7 @@ mod tests {
 
     /// A slow member is declared failed while it stops its children.
     #[test]
-    fn successor_that_holds_a_slow_member_to_be_dead_need_not_have_its_state() {
+    fn successor_needs_no_state_from_a_slow_member_that_it_declared_failed() {
         let slow = |millis| Fact::Slowed { host: name("a"), by: Duration::from_millis(millis) };
         let mut world = world();
         world.see(&slow(400)).unwrap();
@@ -358,15 +358,18 @@ mod tests {
         world.see(&slow(400)).unwrap();
         world.at(20);
         hands_over(&mut world, "a", 1, 7);
-        assert!(begins(&mut world, "b", 1, None).is_err(), "it is seen");
+        assert!(
+            begins(&mut world, "b", 1, None).is_err(),
+            "the slow member was not declared failed"
+        );
         let mut world = self::world();
         hands_over(&mut world, "a", 1, 7);
         world.loses("b", "a");
-        assert!(begins(&mut world, "b", 1, None).is_err(), "it left in order");
+        assert!(begins(&mut world, "b", 1, None).is_err(), "the member was not slow");
     }
 
     #[test]
-    fn restart_in_place_keeps_its_state_only_against_one_that_began_beside_it() {
+    fn restart_in_place_may_keep_its_state_only_against_a_concurrent_instance() {
         for (decided, holds) in [(25, true), (15, false)] {
             let mut world = world();
             hands_over(&mut world, "a", 1, 7);
@@ -394,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn state_that_nobody_handed_over_is_a_violation() {
+    fn state_that_was_never_handed_over_is_a_violation() {
         let mut world = world();
         world.exits("a", 1).unwrap();
         assert!(begins(&mut world, "b", 1, Some(9)).is_err());
@@ -421,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn of_states_that_are_handed_over_at_once_each_newer_one_needs_its_loss_told() {
+    fn concurrent_handovers_need_a_loss_report_for_each_newer_state() {
         for (reporters, holds) in [(["b", "c"], true), (["c", "c"], false)] {
             let law = HandedOver::new(knowledge(1, 5));
             let mut world = World::of(law, &["a", "b", "c", "d"]);
@@ -458,11 +461,11 @@ mod tests {
         begins(&mut world, "a", 2, Some(7)).unwrap();
         let mut world = self::world();
         ended(&mut world);
-        assert!(begins(&mut world, "a", 2, Some(8)).is_err(), "it was handed over by nobody");
+        assert!(begins(&mut world, "a", 2, Some(8)).is_err(), "the state was never handed over");
     }
 
     #[test]
-    fn state_that_was_used_is_not_given_again() {
+    fn consumed_state_must_not_be_inherited_again() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         begins(&mut world, "b", 1, Some(7)).unwrap();
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_excuses_what_was_handed_over_before_it() {
+    fn fault_excuses_the_loss_of_earlier_handovers() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         world.crashes("a");
@@ -482,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn start_beside_another_instance_is_owed_its_state_once_that_can_be_known() {
+    fn start_must_inherit_the_state_of_a_duplicate_once_it_can_be_known() {
         for (second, holds) in [(11, true), (12, false)] {
             let mut world = world();
             world.starts("b", 1).unwrap();
@@ -494,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn start_may_miss_a_short_run_elsewhere_as_a_cordon_changes_and_views_do_not_settle() {
+    fn start_may_miss_a_short_remote_run_during_a_cordon_change_with_zero_view_settle() {
         for (cordoned_at, settle, holds) in [(20, 0, true), (15, 0, false), (20, 1, false)] {
             let mut world = world();
             world.law.view_settle = Duration::from_secs(settle);
@@ -509,7 +512,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_member_hears_later_that_a_state_was_used_beside_it() {
+    fn slow_member_may_reuse_consumed_state_within_its_lag() {
         for (second, holds) in [(24, true), (25, false)] {
             let mut world = world();
             world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
@@ -530,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn state_of_an_instance_that_yielded_is_for_no_start() {
+    fn state_of_a_superseded_instance_must_not_be_inherited() {
         for (given, holds) in [(7, true), (8, false)] {
             let mut world = world();
             world.starts("b", 1).unwrap();
@@ -541,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn state_of_a_temporary_child_is_owed_only_to_its_replacement() {
+    fn state_of_a_temporary_child_is_required_only_for_its_replacement() {
         for (reason, holds) in [("supervisor stopped", true), ("replaced", false)] {
             let law = HandedOver::new(knowledge(1, 5));
             let mut world = World::of(law, &["a", "b"]);

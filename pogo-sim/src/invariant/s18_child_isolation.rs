@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn causes_of_its_own_explain_a_stop() {
+    fn restart_termination_and_replacement_explain_a_stop() {
         let mut world = world();
         world.see(&told("restarted")).unwrap();
         world.asks(None).unwrap();
@@ -188,7 +188,7 @@ mod tests {
 
     /// The member that completed the quorum had been draining, so its exit changes no view.
     #[test]
-    fn member_that_is_gone_explains_a_quorum_that_is_lost() {
+    fn member_loss_explains_a_quorum_loss() {
         let mut world = world();
         assert!(world.see(&told("ownership lost")).is_err());
         let mut world = self::world();
@@ -198,7 +198,7 @@ mod tests {
 
     /// A slow network delays the replace, and the old version starts meanwhile.
     #[test]
-    fn change_explains_a_stop_once_it_is_answered() {
+    fn change_explains_a_stop_once_it_is_acknowledged() {
         let mut world = world();
         world.asks(Some(ChildPlan { value: 1, ..ChildPlan::default() })).unwrap();
         world.at(30);
@@ -210,14 +210,14 @@ mod tests {
             run: pogo_core::id::RunId::new(2),
             reason: "replaced",
         };
-        assert!(world.see(&told).is_err(), "it began after that change");
+        assert!(world.see(&told).is_err(), "the run started after the change");
         world.answers().unwrap();
         world.see(&told).unwrap();
     }
 
     /// The move queues behind another move, and the child restarts meanwhile.
     #[test]
-    fn restart_in_place_leaves_a_move_its_cause() {
+    fn cause_of_a_move_survives_a_restart_in_place() {
         let mut world = world();
         world.views("a", &["a", "b", "c"]);
         world.exits("a", 1).unwrap();
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn causes_of_the_cluster_explain_a_stop() {
+    fn view_change_leave_and_duplicate_explain_a_stop() {
         let mut world = world();
         world.views("a", &["a", "b", "c"]);
         world.see(&told("moving")).unwrap();

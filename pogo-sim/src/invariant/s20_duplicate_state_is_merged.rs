@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn state_that_the_survivor_never_has_is_a_violation() {
+    fn state_that_never_reaches_the_survivor_is_a_violation() {
         let absorbed =
             |state| Fact::Absorbed { host: name("b"), child: child(), run: RunId::new(1), state };
         assert!(!is_kept_after(&mut superseded()));
@@ -187,12 +187,12 @@ mod tests {
     fn reported_loss_or_stopped_survivor_needs_no_delivery() {
         let mut world = superseded();
         world.see(&Fact::HandoverLost { host: name("a"), child: child() }).unwrap();
-        assert!(is_kept_after(&mut world), "its loss was told");
+        assert!(is_kept_after(&mut world), "the loss was reported");
         let mut world = superseded();
         world.stops("b", 1).unwrap();
         assert!(is_kept_after(&mut world), "the survivor stops");
         let mut world = superseded();
         world.crashes("b");
-        assert!(is_kept_after(&mut world), "its member is gone");
+        assert!(is_kept_after(&mut world), "the survivor's member crashed");
     }
 }

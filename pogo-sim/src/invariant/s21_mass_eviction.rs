@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn start_that_was_decided_among_enough_members_may_begin_late() {
+    fn start_decided_with_enough_members_may_begin_late() {
         for (decided, holds) in [(1, false), (3, true), (5, false)] {
             let mut world = back_first(&["a", "c"]);
             world.at(11);
@@ -226,12 +226,16 @@ mod tests {
             world.at(14);
             let decided = Duration::from_secs(decided);
             let started = Started { decided, ..World::<MassLoss>::start_of("a", 1) };
-            assert_eq!(world.see(&Fact::Started(started)).is_ok(), holds, "{decided:?} ago");
+            assert_eq!(
+                world.see(&Fact::Started(started)).is_ok(),
+                holds,
+                "decided {decided:?} ago"
+            );
         }
     }
 
     #[test]
-    fn release_counts_while_its_giver_is_seen() {
+    fn release_counts_while_the_releasing_member_is_visible() {
         for (is_seen, holds) in [(true, true), (false, false)] {
             let law = MassLoss::new(Duration::from_secs(5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c", "d", "e"]);
@@ -252,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn release_counts_if_the_other_began_before_the_giver_had_stopped() {
+    fn release_counts_if_another_instance_started_before_the_releasing_one_stopped() {
         for (begins, holds) in [(2, true), (4, false)] {
             let law = MassLoss::new(Duration::from_secs(5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c", "d", "e"]);
@@ -272,7 +276,7 @@ mod tests {
             world.sees("a", "a");
             world.sees("a", "c");
             world.see(&Fact::Synced { host: name("a") }).unwrap();
-            assert_eq!(world.starts("a", 1).is_ok(), holds, "it began at {begins} s");
+            assert_eq!(world.starts("a", 1).is_ok(), holds, "b started at {begins} s");
         }
     }
 }

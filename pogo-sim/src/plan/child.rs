@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn every_behaviour_has_a_text() {
+    fn every_behaviour_has_a_text_form() {
         for text in [
             "start=panic:7ms then=panic:8ms stop=fail:9ms",
             "start=hang stop=block",

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_and_backends_take_turns() {
+    fn seeds_cycle_through_modes_and_backends() {
         let all = cases(Source::Cluster, None, None);
         let mut seen: Vec<_> = (0..all.kinds.len() as u64)
             .map(|seed| (all.case(seed).mode, all.case(seed).plan.options.backend.to_string()))

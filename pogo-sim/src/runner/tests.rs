@@ -29,7 +29,7 @@ fn batch(settings: &Settings, case: &(dyn Fn(u64) -> Case + Sync)) -> Batch {
 }
 
 #[test]
-fn every_seed_runs_once_whatever_the_threads() {
+fn every_seed_runs_once_for_any_thread_count() {
     let one = batch(&settings(5..25, 1), &calm);
     let four = batch(&settings(5..25, 4), &calm);
     assert_eq!((one.seeds, one.violations), (20, 0));
@@ -76,7 +76,7 @@ fn nondeterminism_is_detected() {
 }
 
 #[test]
-fn one_seed_in_a_hundred_is_repeated_and_all_where_asked() {
+fn one_seed_in_a_hundred_is_repeated_or_all_on_request() {
     let sparse = settings(0..10_000, 1);
     let repeated = (0..10_000).filter(|seed| is_repeated(&sparse, *seed)).count();
     assert!((60..140).contains(&repeated), "{repeated}");

@@ -39,7 +39,7 @@ fn has(plan: &Plan, words: &[&str]) -> bool {
 }
 
 #[test]
-fn only_what_a_failure_needs_is_left() {
+fn shrinking_keeps_only_what_the_failure_needs() {
     let plan = busy();
     let violation = breaks(Some("c7"), "2 instances");
     let fails = |plan: &Plan| {
@@ -59,7 +59,7 @@ fn only_what_a_failure_needs_is_left() {
     assert!(!lines[0].contains("value") && !lines[0].contains("ignore"), "{small}");
     assert_eq!(draft.options, [""; 0], "{small}");
     assert!(draft.lines.iter().all(|line| line.at == 0), "{small}");
-    assert!(has(&small, &["set settle=90000ms"]), "the harness keeps its time: {small}");
+    assert!(has(&small, &["set settle=90000ms"]), "the settle time must not shrink: {small}");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn shrinking_keeps_the_start_of_the_affected_child() {
 }
 
 #[test]
-fn strict_and_healthy_children_stay_so() {
+fn shrinking_keeps_a_strict_child_strict() {
     let start = "2 start m0 c1 start=20ms stop=5ms exclusivity=strict\n";
     let plan = plan(&format!("seed 1\n1 boot m0\n{start}"));
     let violation = breaks(Some("c1"), "2 instances");
@@ -105,7 +105,7 @@ fn strict_and_healthy_children_stay_so() {
 }
 
 #[test]
-fn times_and_probabilities_are_halved_as_far_as_it_fails() {
+fn shrinking_halves_times_and_probabilities_while_the_plan_still_fails() {
     let plan = plan("seed 1\nset lost-replies=800\n4000 boot m0\n8000 drain m0 9000ms\n");
     let violation = breaks(None, "a member does not end its leave");
     let mut run = |plan: &Plan| {
@@ -132,5 +132,5 @@ fn shrinking_stops_at_its_deadline() {
     };
     let small = shrink(&plan, &violation, &mut run, &mut || runs.get() >= 1);
     assert_eq!(runs.get(), 1);
-    assert!(small.ops.len() < plan.ops.len(), "what was found by then counts");
+    assert!(small.ops.len() < plan.ops.len(), "the best plan so far must be returned");
 }

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_shows_a_deadline_as_soon_as_it_is_due_and_no_sooner() {
+    fn world_time_is_the_first_instant_at_which_a_local_deadline_is_due() {
         for drift in [-1_000, -1, 0, 1, 999] {
             for jumped in [Duration::ZERO, Duration::from_secs(3)] {
                 let clock = HostClock { drift, jumped, started: at(77), ..HostClock::default() };
@@ -188,9 +188,9 @@ mod tests {
         assert_eq!(clock.read(second).mono, second);
         let fast = HostClock { drift: 1_000, ..clock };
         let fast = fast.jumping(at(900_000_000), Duration::from_secs(2));
-        assert_eq!(fast.local_time(at(800_000_000)), at(800_800_000), "that was before it");
+        assert_eq!(fast.local_time(at(800_000_000)), at(800_800_000), "before the jump");
         assert_eq!(fast.read(second).mono, at(3_001_000_000));
         assert_eq!(fast.read(second).wall, clock.read(second).wall);
-        assert_eq!(fast.world_time(at(5), second), second, "that is over");
+        assert_eq!(fast.world_time(at(5), second), second, "a past deadline is due now");
     }
 }

@@ -42,7 +42,7 @@ fn search(exclusivity: Exclusivity, faults: &[Fault], branches: usize) -> usize 
             let taken = next.take(step);
             assert!(taken.is_ok(), "{}\nafter {way:#?}", taken.unwrap_err());
             if seen.insert(next.fingerprint()) {
-                assert!(seen.len() < MOST, "the search does not end");
+                assert!(seen.len() < MOST, "the search exceeded its state limit");
                 open.push((next, way));
             }
         }
@@ -52,14 +52,14 @@ fn search(exclusivity: Exclusivity, faults: &[Fault], branches: usize) -> usize 
 }
 
 #[test]
-fn strict_handover_never_doubles_nor_loses_the_child_whoever_crashes_when() {
+fn strict_handover_never_duplicates_or_loses_the_child_at_any_crash_point() {
     let states = search(Exclusivity::Strict, &[Fault::Crash(0), Fault::Crash(1)], usize::MAX);
     println!("{states} states");
     assert!(states > 1_000, "{states} states");
 }
 
 #[test]
-fn available_handover_never_doubles_nor_loses_the_child_whoever_crashes_when() {
+fn available_handover_never_duplicates_or_loses_the_child_at_any_crash_point() {
     let states = search(Exclusivity::Available, &[Fault::Crash(0), Fault::Crash(1)], usize::MAX);
     println!("{states} states");
     assert!(states > 1_000, "{states} states");

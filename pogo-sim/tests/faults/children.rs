@@ -20,7 +20,7 @@ fn hows(child: &str, then: &str) -> Vec<String> {
 }
 
 #[test]
-fn panic_is_a_failure_that_is_tried_again() {
+fn panic_counts_as_a_failure_and_is_retried() {
     let ended = hows("then=panic:100ms", "3000 heal\n");
     assert!(ended.len() > 2 && ended.iter().all(|how| how == "panicked: as planned"), "{ended:?}");
     let ended = hows("start=panic:100ms", "3000 heal\n");
@@ -28,7 +28,7 @@ fn panic_is_a_failure_that_is_tried_again() {
 }
 
 #[test]
-fn child_that_blocks_is_aborted_then_stuck_and_ends_in_the_end() {
+fn blocking_child_is_reported_stuck_and_then_exits_as_aborted() {
     let child = "stop=block:4000ms grace=500ms";
     let ended = ends(child, "3000 replace m0 c0 value=1\n30000 heal\n");
     let hows: Vec<&str> = ended.iter().map(|(_, how)| how.as_str()).collect();
@@ -37,7 +37,7 @@ fn child_that_blocks_is_aborted_then_stuck_and_ends_in_the_end() {
 }
 
 #[test]
-fn child_that_blocks_for_ever_does_so_until_all_is_healed() {
+fn indefinitely_blocking_child_is_stuck_until_the_heal() {
     let ended = ends("stop=block grace=500ms", "3000 replace m0 c0 value=1\n30000 heal\n");
     let hows: Vec<&str> = ended.iter().map(|(_, how)| how.as_str()).collect();
     assert_eq!(hows, ["stuck", "aborted"]);
@@ -45,7 +45,7 @@ fn child_that_blocks_for_ever_does_so_until_all_is_healed() {
 }
 
 #[test]
-fn failed_export_loses_the_state_and_no_child() {
+fn failed_export_loses_the_state_but_not_the_child() {
     assert_eq!(
         hows("stop=fail:10ms", "3000 replace m0 c0 value=1\n5000 heal\n"),
         ["failed: as planned"]

@@ -45,7 +45,7 @@ fn firewalled_member_stays_alive_while_one_peer_reaches_it() {
             assert!(runs_once(&outcome, child, 12_000), "{child}, refuse{how}");
         }
         let started = starts(&outcome).iter().filter(|(it, _)| *it < at(20_000)).count();
-        assert_eq!(started, 11, "none runs twice, refuse{how}");
+        assert_eq!(started, 11, "a child started twice, refuse{how}");
     }
 }
 
@@ -60,7 +60,7 @@ fn half_open_stream_is_detected_in_time() {
         let outcome = run(&format!(
             "{plan}{CHILDREN}{forgotten}5100 start m0 d0,d1,d2,d3\n8000 start m1 e0,e1,e2,e3\n20000 heal\n"
         ));
-        assert_eq!(losses(&outcome, "m0"), [], "{forgotten}: datagrams pass");
+        assert_eq!(losses(&outcome, "m0"), [], "{forgotten}: datagrams still arrive");
         assert!(accepted(&outcome).iter().any(|it| (at(8_000)..at(8_500)).contains(it)));
         for child in ["d0", "d1", "d2", "d3", "e0", "e1", "e2", "e3"] {
             assert!(runs_once(&outcome, child, 9_000), "{forgotten}: {child}");
@@ -78,7 +78,7 @@ fn cluster_wide_clock_step_delays_nothing() {
         let soon = accepted(&outcome).into_iter().filter(|it| (at(8_000)..at(8_500)).contains(it));
         assert_eq!(soon.count(), 2, "{step}: {:?}", accepted(&outcome));
         assert!(runs_once(&outcome, "d2", 15_000), "{step}");
-        assert!(!runs_once(&outcome, "d1", 15_000), "{step}: it was terminated");
+        assert!(!runs_once(&outcome, "d1", 15_000), "{step}: d1 was terminated");
         for reader in ["m0", "m1", "m2"] {
             assert_eq!(losses(&outcome, reader), [], "{step}");
         }
@@ -97,7 +97,10 @@ fn member_whose_name_was_taken_over_stops_its_children_until_the_name_is_free() 
         for (child, hosts) in &taken {
             assert!(hosts.len() == 1 && hosts[0] != "m1", "{away}: {child} on {hosts:?}");
         }
-        assert!(taken.iter().any(|(_, hosts)| hosts == &["twin0"]), "{away}: it is a member");
+        assert!(
+            taken.iter().any(|(_, hosts)| hosts == &["twin0"]),
+            "{away}: twin0 must run a child"
+        );
         let joins =
             times(&outcome, |fact| matches!(fact, Fact::Joined { host } if *host == name("m1")));
         assert!(joins.last().is_some_and(|it| *it >= at(40_000) && *it < at(45_000)), "{joins:?}");

@@ -12,7 +12,7 @@ fn links_are_blocked_and_healed_per_direction() {
     assert!(gone.filter(|it| *it > at(2_000) && *it < at(20_000)).count() > 0);
     let both = "2000 cut-link m0>m1\n2000 cut-link m1>m0\n";
     let outcome = run(&format!("{plan}{both}20000 heal\n"));
-    assert_eq!(losses(&outcome, "m0"), [], "m2 reaches both and can ask for them");
+    assert_eq!(losses(&outcome, "m0"), [], "indirect probes through m2 must succeed");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn tail_latency_option_changes_the_run() {
 }
 
 #[test]
-fn core_is_healed_alone() {
+fn heal_applies_only_to_the_core_members() {
     for backend in ["hub", "gossip", "store"] {
         for seed in 0..6 {
             let plan = three(backend, "set core=m0,m2\nset lease-ttl=2000ms\n");

@@ -5,7 +5,7 @@ use pogo_sim::fact::Fact;
 use super::*;
 
 #[test]
-fn paused_member_handles_nothing_and_then_everything_late() {
+fn paused_member_handles_its_inputs_only_after_it_resumes() {
     for backend in ["hub", "gossip", "store"] {
         let plan = three(backend, "set lease-ttl=20000ms\n");
         let outcome =
@@ -17,14 +17,17 @@ fn paused_member_handles_nothing_and_then_everything_late() {
                 && !matches!(fact, Fact::Paused { .. } | Fact::Resumed { .. })
         });
         assert_eq!(during.count(), 0, "{backend}");
-        assert!(losses(&outcome, "m0").iter().all(|it| *it < at(2_000)), "{backend}: too short");
+        assert!(
+            losses(&outcome, "m0").iter().all(|it| *it < at(2_000)),
+            "{backend}: a short pause must not cause a failure"
+        );
         assert_eq!(times(&outcome, |fact| matches!(fact, Fact::Resumed { .. })), [at(2_300)]);
         assert_eq!(starts(&outcome).iter().filter(|(it, _)| *it < at(4_000)).count(), 3);
     }
 }
 
 #[test]
-fn long_pause_looks_like_death_and_ends_in_one_instance() {
+fn long_pause_is_treated_as_a_failure_and_converges_to_one_instance() {
     for backend in ["hub", "gossip", "store"] {
         let plan = three(backend, "set lease-ttl=2000ms\nset detection=3000ms\n");
         let outcome = run(&format!("{plan}2000 pause m1 30000ms\n40000 heal\n"));
@@ -37,13 +40,13 @@ fn long_pause_looks_like_death_and_ends_in_one_instance() {
 fn paused_process_answers_no_probe_though_its_streams_stay_open() {
     let plan = three("gossip", "");
     let short = run(&format!("{plan}2000 pause m1 100ms\n6000 heal\n"));
-    assert_eq!(losses(&short, "m0"), [], "nobody gives a member up so soon");
+    assert_eq!(losses(&short, "m0"), [], "a short pause must not cause a failure");
     let long = run(&format!("{plan}2000 pause m1 20000ms\n30000 heal\n"));
     assert!(!losses(&long, "m0").is_empty());
 }
 
 #[test]
-fn crash_of_a_paused_process_is_a_crash() {
+fn crash_of_a_paused_process_ends_the_pause() {
     for backend in ["hub", "gossip", "store"] {
         let plan = three(backend, "set lease-ttl=2000ms\n");
         let outcome = run(&format!(
@@ -56,13 +59,13 @@ fn crash_of_a_paused_process_is_a_crash() {
                     && *it > at(2_600)
                     && matches!(fact, Fact::Synced { host } if *host == name("m1"))
             }),
-            "{backend}: it is not held up by the pause of the one before"
+            "{backend}: the new process must not inherit the pause"
         );
     }
 }
 
 #[test]
-fn slow_member_does_the_same_later() {
+fn slow_member_responds_late() {
     for backend in ["hub", "store"] {
         let took = |by: u64| {
             let plan = three(backend, "set latency=0ms\n");
@@ -88,7 +91,7 @@ fn slow_member_handles_inputs_in_order() {
 }
 
 #[test]
-fn second_process_of_a_living_name_is_refused_until_the_name_is_free() {
+fn second_process_with_the_name_of_a_live_member_is_refused_until_the_name_is_free() {
     for backend in ["hub", "gossip", "store"] {
         let plan = three(backend, "set lease-ttl=2000ms\nset detection=3000ms\n");
         let refused =
@@ -108,7 +111,7 @@ fn second_process_of_a_living_name_is_refused_until_the_name_is_free() {
 }
 
 #[test]
-fn jump_and_drift_move_deadlines_of_one_member() {
+fn clock_jump_and_drift_move_the_deadlines_of_a_member() {
     // The start timeout of a child that never becomes ready runs on the member's own clock.
     let given_up = |jump: &str, settings: &str| {
         let settings = format!("set start-timeout=10000ms\n{settings}");

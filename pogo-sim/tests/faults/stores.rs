@@ -12,7 +12,7 @@ fn strict() -> String {
 }
 
 #[test]
-fn children_of_members_at_a_server_that_hangs_stay_where_they_are() {
+fn hung_store_server_moves_no_children() {
     let plan = strict();
     let outcome = run(&format!("{plan}10000 store hang m0\n10000 store hang m1\n20000 heal\n"));
     assert_eq!(starts(&outcome).iter().filter(|(it, _)| *it < at(20_000)).count(), 6);

@@ -91,7 +91,7 @@ fn check_calls(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
                 }
                 Err(error) => assert!(
                     readers == 0 || error.may_have_run(),
-                    "seed {seed}: {number} was read, and the caller heard {error}"
+                    "seed {seed}: {number} was read, but the caller got {error}"
                 ),
             }
         }
@@ -100,7 +100,7 @@ fn check_calls(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
 }
 
 #[test]
-fn request_is_read_once_at_most_while_members_crash_drain_and_are_cut_off() {
+fn request_is_delivered_at_most_once_under_crashes_drains_and_partitions() {
     let mut replies = 0;
     for seed in 0..5 {
         replies += check_calls(seed, |cluster| {
@@ -133,6 +133,6 @@ fn call_returns_the_reply_or_not_found() {
     assert_eq!(cluster.call::<Responder>("m0", "desk/x", &1).unwrap(), 1);
     assert_eq!(cluster.call::<Responder>("m1", "desk/x", &2).unwrap(), 2);
     let missing = cluster.call::<Responder>("m1", "desk/y", &3).unwrap_err();
-    let source = std::error::Error::source(&missing).expect("why");
+    let source = std::error::Error::source(&missing).expect("the error has no source");
     assert!(matches!(source.downcast_ref(), Some(CallError::NotFound { .. })), "{missing}");
 }

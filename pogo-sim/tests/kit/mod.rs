@@ -91,7 +91,7 @@ fn state_is_handed_over_when_a_member_drains() {
     cluster.settle().unwrap();
     assert_eq!(cluster.holders("counter/0").unwrap(), []);
     let count = count.load(Ordering::Relaxed);
-    assert!((600..=700).contains(&count), "it counts on where it moves: {count}");
+    assert!((600..=700).contains(&count), "the count must continue across moves: {count}");
 }
 
 /// A child that checkpoints a counter and publishes the last acknowledged value.
@@ -163,7 +163,7 @@ fn same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn child_that_does_not_stop_is_aborted_when_its_grace_is_over() {
+fn child_that_does_not_stop_is_aborted_after_its_grace_period() {
     let kinds = || {
         ChildKinds::default().kind_fn("deaf", async |(): (), _cx: ChildContext| {
             std::future::pending::<()>().await;

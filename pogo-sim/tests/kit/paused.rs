@@ -78,7 +78,7 @@ fn short_pause_moves_no_child() {
 }
 
 #[test]
-fn end_of_a_child_that_fails_can_be_read() {
+fn last_end_returns_the_error_of_a_failing_child() {
     let kinds = || {
         ChildKinds::default()
             .kind_fn("bad", async |(): (), _cx: ChildContext| -> Exit { Err("no bread".into()) })

@@ -34,7 +34,7 @@ fn crash_of_each_member_over_gossip_loses_no_child() {
 }
 
 #[test]
-fn members_that_form_over_gossip_end_with_each_child_once() {
+fn cluster_formation_over_gossip_runs_each_child_once() {
     holds_under("forming", 40);
 }
 
@@ -49,17 +49,17 @@ fn completed_child_never_comes_back_over_gossip() {
 }
 
 #[test]
-fn poison_child_over_gossip_takes_no_more_members_down() {
+fn poison_child_over_gossip_crashes_a_bounded_number_of_members() {
     holds_under("poison", 40);
 }
 
 #[test]
-fn calm_cluster_over_gossip_moves_and_starts_nothing_for_an_hour() {
+fn idle_cluster_over_gossip_moves_and_starts_nothing_for_an_hour() {
     holds_under("calm", 1);
 }
 
 #[test]
-fn gossip_runs_the_same_under_the_same_seed() {
+fn gossip_is_deterministic_for_a_seed() {
     let scenario = scenario::find("netsplit").unwrap();
     let hash = |seed| run_seed(scenario, BackendKind::Gossip, seed).trace_hash;
     assert_eq!(hash(7), hash(7));

@@ -61,7 +61,7 @@ fn crash_of_each_member_in_turn_loses_no_child() {
 }
 
 #[test]
-fn poison_child_takes_three_members_down_and_no_more() {
+fn poison_child_crashes_at_most_three_members() {
     holds_under("poison", 100);
 }
 
@@ -80,7 +80,7 @@ fn quorum_survives_the_replacement_and_return_of_a_machine() {
 }
 
 #[test]
-fn terminated_child_stays_gone_through_cut_and_crash() {
+fn terminated_child_stays_gone_through_a_partition_and_a_crash() {
     holds_under("terminated", 200);
 }
 
@@ -90,12 +90,12 @@ fn completed_child_never_comes_back_while_every_member_is_replaced() {
 }
 
 #[test]
-fn members_that_form_and_ask_for_the_same_children_end_with_each_once() {
+fn cluster_formation_with_duplicate_requests_runs_each_child_once() {
     holds_under("forming", 100);
 }
 
 #[test]
-fn calm_cluster_moves_and_starts_nothing_for_an_hour() {
+fn idle_cluster_moves_and_starts_nothing_for_an_hour() {
     holds_under("calm", 10);
 }
 
@@ -106,7 +106,7 @@ fn rolling_update_moves_each_child_twice_at_most() {
 }
 
 #[test]
-fn rolling_updates_over_gossip_make_no_second_cluster() {
+fn rolling_updates_over_gossip_do_not_split_the_cluster() {
     holds_on(BackendKind::Gossip, "rolling", 0..100);
 }
 
@@ -135,7 +135,7 @@ fn member_that_cannot_renew_stops_before_its_claims_are_free() {
 }
 
 #[test]
-fn member_that_slept_through_its_lease_takes_its_children_back_with_new_claims() {
+fn member_paused_past_its_lease_restarts_its_children_with_new_claims() {
     holds_under("long-pause", 100);
     holds_on(BackendKind::Store, "long-pause", 0..100);
 }

@@ -34,7 +34,7 @@ fn crash_of_each_member_over_a_store_loses_no_child() {
 }
 
 #[test]
-fn members_that_form_over_a_store_end_with_each_child_once() {
+fn cluster_formation_over_a_store_runs_each_child_once() {
     holds_under("forming", 20);
 }
 
@@ -49,12 +49,12 @@ fn completed_child_never_comes_back_over_a_store() {
 }
 
 #[test]
-fn poison_child_over_a_store_takes_no_more_members_down() {
+fn poison_child_over_a_store_crashes_a_bounded_number_of_members() {
     holds_under("poison", 40);
 }
 
 #[test]
-fn calm_cluster_over_a_store_moves_and_starts_nothing_for_an_hour() {
+fn idle_cluster_over_a_store_moves_and_starts_nothing_for_an_hour() {
     holds_under("calm", 10);
 }
 
@@ -69,7 +69,7 @@ fn store_faults_satisfy_the_invariants() {
 }
 
 #[test]
-fn store_runs_the_same_under_the_same_seed() {
+fn store_is_deterministic_for_a_seed() {
     let scenario = scenario::find("swarm").unwrap();
     let hash = |seed| run_seed(scenario, BackendKind::Store, seed).trace_hash;
     assert_eq!(hash(7), hash(7));

@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn strict_mode_is_for_backends_with_claims() {
+    fn strict_mode_is_used_only_on_backends_with_claims() {
         let strict = |backend| Shape { mode: Exclusivity::Strict, ..shape(backend, 5) };
         assert_eq!(plan(strict(BackendKind::Hub), 1).options.mode, Exclusivity::Strict);
         for seed in 0..20 {

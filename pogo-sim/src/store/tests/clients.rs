@@ -11,13 +11,13 @@ fn renewals_extend_the_lease_deadline() {
     let b = fixture.join("b", 2);
     fixture.events(b);
     fixture.run(60_000);
-    assert!(fixture.events(b).is_empty(), "nobody is reported as failed");
+    assert!(fixture.events(b).is_empty(), "no member should be reported as failed");
     let renewed = fixture.store.renewed(fixture.now, a).unwrap();
     assert!(fixture.now.since(renewed) <= TTL / 4);
 }
 
 #[test]
-fn idle_cluster_costs_a_step_for_each_renewal_and_no_more() {
+fn idle_cluster_steps_only_for_renewals_and_expiry_checks() {
     let mut fixture = Fixture::new();
     fixture.join("a", 1);
     fixture.join("b", 2);
@@ -33,7 +33,7 @@ fn idle_cluster_costs_a_step_for_each_renewal_and_no_more() {
 }
 
 #[test]
-fn crashed_member_fails_within_its_lease_and_a_second() {
+fn crash_is_detected_within_the_lease_ttl_plus_a_second() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     let b = fixture.join("b", 2);
@@ -42,7 +42,7 @@ fn crashed_member_fails_within_its_lease_and_a_second() {
     fixture.store.crash(a);
     fixture.events(b);
     fixture.run(u64::try_from(TTL.as_millis()).unwrap() * 3 / 4 - 10);
-    assert!(fixture.events(b).is_empty(), "its lease is still there");
+    assert!(fixture.events(b).is_empty(), "the lease has not expired yet");
     fixture.run(2_010);
     assert_eq!(fixture.events(b), [Event::MemberDown(gone, DownReason::Failed)]);
 }
@@ -62,11 +62,14 @@ fn leave_is_reported_at_once_and_deletes_owned_keys() {
     assert!(fixture.store.claims().is_empty());
     assert!(!fixture.store.is_open(a));
     let events = fixture.events(a);
-    assert!(!events.contains(&Event::Evicted), "who left is not evicted: {events:?}");
+    assert!(
+        !events.contains(&Event::Evicted),
+        "a member that left must not be evicted: {events:?}"
+    );
 }
 
 #[test]
-fn feed_begins_with_a_snapshot_and_goes_on_with_every_change_in_order() {
+fn feed_sends_a_snapshot_and_then_every_change_in_order() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     fixture.ask(a, owned("k", "1"));
@@ -90,7 +93,7 @@ fn feed_begins_with_a_snapshot_and_goes_on_with_every_change_in_order() {
 }
 
 #[test]
-fn compare_and_set_has_one_winner_and_repeating_it_is_safe() {
+fn compare_and_set_has_one_winner_and_is_idempotent() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     assert_eq!(fixture.put(a, "s", 2, Expect::Absent), PutOutcome::Applied);
@@ -109,7 +112,7 @@ fn compare_and_set_has_one_winner_and_repeating_it_is_safe() {
 }
 
 #[test]
-fn batch_sees_what_it_wrote_itself() {
+fn batch_sees_its_own_writes() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     let batch = vec![put("s", 2, Expect::Absent), put("s", 1, Expect::Newer)];
@@ -124,10 +127,10 @@ fn lost_reply_is_ambiguous_and_the_retry_is_idempotent() {
     fixture.store.config.lost_replies = 1_000;
     let lost = fixture.ask(a, MembershipRequest::Acquire(vec![Key::new("c")]));
     assert!(matches!(lost, Answer::Failed(MembershipError::Ambiguous { .. })), "{lost:?}");
-    assert_eq!(fixture.store.claims().len(), 1, "it was applied");
+    assert_eq!(fixture.store.claims().len(), 1, "the request was applied");
     fixture.store.config.lost_replies = 0;
     let token = fixture.token(a, "c");
-    assert_eq!(fixture.token(a, "c"), token, "holding it gives the same token");
+    assert_eq!(fixture.token(a, "c"), token, "a retry must return the same token");
 }
 
 #[test]
@@ -144,7 +147,7 @@ fn lock_release_notifies_only_waiting_members() {
 }
 
 #[test]
-fn outage_fails_requests_kills_nobody_and_ends_by_itself() {
+fn outage_fails_requests_but_evicts_no_member() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     fixture.run(3_000);
@@ -156,7 +159,7 @@ fn outage_fails_requests_kills_nobody_and_ends_by_itself() {
     let refused = fixture.ask(a, MembershipRequest::Get(Vec::new()));
     assert!(matches!(refused, Answer::Failed(MembershipError::Unavailable { .. })));
     let before = fixture.store.renewed(fixture.now, a);
-    assert!(fixture.now.since(before.unwrap()) > TTL, "the deadline stands still");
+    assert!(fixture.now.since(before.unwrap()) > TTL, "the lease must not be renewed in an outage");
     fixture.store.set_outage(fixture.now, false);
     fixture.run(10_000);
     assert_eq!(fixture.events(a), [Event::Health(Health::Healthy)]);
@@ -180,12 +183,12 @@ fn request_in_flight_during_a_disconnect_is_ambiguous() {
     assert_eq!(
         fixture.store.record(&Key::new("s")),
         None,
-        "nothing of a broken connection runs later"
+        "a request on a broken connection must not be applied later"
     );
 }
 
 #[test]
-fn member_that_is_cut_off_is_evicted_when_it_is_back_too_late() {
+fn isolated_member_is_evicted_if_it_reconnects_too_late() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     fixture.run(1_000);
@@ -195,7 +198,7 @@ fn member_that_is_cut_off_is_evicted_when_it_is_back_too_late() {
     fixture.store.set_cut_off(fixture.now, &name("a"), false);
     fixture.run(2_000);
     fixture.events(a);
-    assert!(fixture.store.is_open(a), "a second is nothing");
+    assert!(fixture.store.is_open(a), "one second of isolation must not evict");
     fixture.store.set_cut_off(fixture.now, &name("a"), true);
     fixture.events(b);
     fixture.run(6_000);
@@ -207,7 +210,7 @@ fn member_that_is_cut_off_is_evicted_when_it_is_back_too_late() {
 }
 
 #[test]
-fn member_without_access_is_denied_and_told_why() {
+fn member_without_access_is_denied_with_the_reason() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     fixture.store.set_denied(fixture.now, &name("a"), true);
@@ -297,7 +300,7 @@ fn lease_is_renewed_as_soon_as_a_slow_store_recovers() {
     fixture.run(u64::try_from(TTL.as_millis()).unwrap() / 2);
     assert!(
         fixture.now.since(fixture.store.renewed(fixture.now, a).unwrap()) > TTL / 4,
-        "it is held up"
+        "the renewal should be delayed"
     );
     fixture.store.set_slow(fixture.now, 1);
     let then = fixture.now;

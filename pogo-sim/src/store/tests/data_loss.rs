@@ -57,13 +57,16 @@ fn wiped_store_grants_no_lock_until_the_epoch_is_bumped() {
     assert!(matches!(fixture.acquire(b, "c"), Err(MembershipError::Unavailable { .. })));
     fixture.store.bump_epoch(fixture.now);
     let waits = fixture.acquire(b, "c");
-    assert!(matches!(waits, Err(MembershipError::Unavailable { .. })), "others may hold it yet");
+    assert!(
+        matches!(waits, Err(MembershipError::Unavailable { .. })),
+        "another member may still hold the claim"
+    );
     fixture.run(5_000);
     assert!(fixture.token(b, "c") > before);
 }
 
 #[test]
-fn newcomer_to_an_old_backup_is_granted_no_claim_before_somebody_knows_the_epoch() {
+fn restored_backup_grants_no_claim_until_a_member_that_knows_the_epoch_rejoins() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     fixture.store.back_up();
@@ -131,7 +134,7 @@ fn failover_of_a_best_effort_store_loses_its_last_writes_and_tokens_grow() {
 }
 
 #[test]
-fn lease_that_ends_before_its_time_frees_claims_and_evicts() {
+fn early_lease_expiry_frees_claims_and_evicts_the_member() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     let before = fixture.token(a, "c");

@@ -60,7 +60,7 @@ async fn sessions_see_each_other_and_a_dropped_one_is_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_is_renewed_though_nobody_reads_the_feed_and_ends_when_cut_off() {
+async fn lease_is_renewed_without_a_feed_reader_and_expires_in_isolation() {
     let store = store();
     let (cluster, scope) = place();
     let mut a = join(&store, "a", 1).await;
@@ -76,7 +76,7 @@ async fn lease_is_renewed_though_nobody_reads_the_feed_and_ends_when_cut_off() {
     while let Some(event) = a.events.next().await {
         last = Some(event);
     }
-    assert_eq!(last, Some(Event::Evicted), "and the feed ends with that");
+    assert_eq!(last, Some(Event::Evicted), "the feed must end with the eviction");
 }
 
 #[tokio::test(start_paused = true)]

@@ -125,7 +125,7 @@ impl Fixture {
     fn ask(&mut self, session: SessionId, request: MembershipRequest) -> Answer {
         let id = self.send(session, request);
         self.run(0);
-        self.answer(session, id).cloned().expect("an answer")
+        self.answer(session, id).cloned().expect("no response")
     }
 
     fn put(&mut self, session: SessionId, key: &str, hlc: u64, expect: Expect) -> PutOutcome {

@@ -10,7 +10,7 @@ fn name_of_a_live_member_is_taken() {
     fixture.join("a", 1);
     let twin = fixture.ask_to_join(NameChoice::Exactly(name("a")), 2);
     fixture.run(1_400);
-    assert!(fixture.refused(twin).is_none(), "it watches the old lease for 1.5 renewals");
+    assert!(fixture.refused(twin).is_none(), "the join watches the old lease for 1.5 renewals");
     fixture.run(200);
     assert!(matches!(fixture.refused(twin), Some(MembershipError::NameTaken { .. })));
     assert_eq!(fixture.store.members().len(), 1);
@@ -81,7 +81,7 @@ fn name_of_a_member_that_left_is_free_at_once_and_its_incarnation_grows() {
 }
 
 #[test]
-fn suffixed_name_takes_the_lowest_that_is_free() {
+fn suffixed_name_takes_the_lowest_free_suffix() {
     let mut fixture = Fixture::new();
     fixture.join("a", 1);
     for (boot, expected) in [(2, "a-2"), (3, "a-3")] {

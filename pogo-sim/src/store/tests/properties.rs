@@ -173,7 +173,7 @@ impl History {
         for (key, hlc) in &self.acknowledged {
             let there = self.fixture.store.record(&Key::new(key.as_str()));
             let there = there.map(|record| record.stamp.version.hlc);
-            assert!(there >= Some(*hlc), "{key} is at {there:?}, acknowledged was {hlc}");
+            assert!(there >= Some(*hlc), "{key} is at {there:?}, but {hlc} was acknowledged");
         }
         // A client's lease deadline must not be later than the server's, unless data was lost.
         for place in 0..4 {
@@ -184,7 +184,10 @@ impl History {
             let knows = client
                 .is_some_and(|client| client.generation == self.fixture.store.server.generation);
             if let (Some(renewed), Some(lease), true) = (renewed, lease, knows) {
-                assert!(renewed + TTL <= lease.until, "its own deadline is the earlier one");
+                assert!(
+                    renewed + TTL <= lease.until,
+                    "the client's deadline must not exceed the server's"
+                );
             }
         }
     }
@@ -197,7 +200,8 @@ impl History {
                 }
             }
             Told::Answer(id, answer) => {
-                let (of, asked) = self.open.remove(&id).expect("one answer for each request");
+                let (of, asked) =
+                    self.open.remove(&id).expect("each request gets exactly one response");
                 assert_eq!(of, session);
                 match (asked, answer) {
                     (Asked::Put(key, hlc), Answer::Put(outcomes)) => {
@@ -229,7 +233,7 @@ impl History {
 }
 
 #[test]
-fn whatever_happens_nothing_acknowledged_is_lost_and_tokens_grow() {
+fn random_faults_lose_no_acknowledged_write_and_tokens_increase() {
     let mut judged = 0;
     for seed in 0..450 {
         let mut history = History::new(seed);
@@ -249,7 +253,7 @@ fn whatever_happens_nothing_acknowledged_is_lost_and_tokens_grow() {
         assert!(history.open.is_empty(), "seed {seed}: {:?}", history.open);
         judged += history.judged;
     }
-    assert!(judged > 2_000, "{judged} grants and acknowledgements were judged");
+    assert!(judged > 2_000, "only {judged} grants and acknowledgements were checked");
 }
 
 #[test]
@@ -293,7 +297,7 @@ impl Folded {
                 self.members.insert(info.id);
             }
             Event::MemberDown(id, why) => {
-                assert!(self.members.remove(&id), "{id:?} was not there");
+                assert!(self.members.remove(&id), "{id:?} was not a member");
                 assert!(matches!(
                     why,
                     DownReason::Failed | DownReason::Replaced | DownReason::Left

@@ -22,11 +22,14 @@ fn renewal_that_a_replaced_leader_acknowledges_does_not_move_the_deadline() {
     assert_eq!(fixture.store.renewed(fixture.now, a), before);
     fixture.run(millis(TTL / 8));
     assert!(fixture.store.is_divided());
-    assert!(fixture.store.renewed(fixture.now, a) > before, "another server is asked");
+    assert!(
+        fixture.store.renewed(fixture.now, a) > before,
+        "the client must renew on another server"
+    );
 }
 
 #[test]
-fn member_at_a_server_that_hangs_goes_to_the_next_and_keeps_its_session() {
+fn member_fails_over_from_a_hung_server_and_keeps_its_session() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
     let token = fixture.token(a, "c");
@@ -36,7 +39,10 @@ fn member_at_a_server_that_hangs_goes_to_the_next_and_keeps_its_session() {
     fixture.put(b, "s", 1, Expect::Absent);
     let asked = fixture.send(a, MembershipRequest::Get(Vec::new()));
     fixture.run(500);
-    assert!(fixture.answer(a, asked).is_none() && fixture.events(a).is_empty(), "it says nothing");
+    assert!(
+        fixture.answer(a, asked).is_none() && fixture.events(a).is_empty(),
+        "a hung server must not respond"
+    );
     let then = fixture.now;
     fixture.run(millis(REQUEST_TIMEOUT) + 1_000);
     assert!(!fixture.store.is_divided());
@@ -55,13 +61,13 @@ fn missing_own_write_reveals_a_restore_with_bumped_revision() {
     let before = fixture.token(a, "c");
     let revision = fixture.store.server.revision;
     assert!(fixture.store.restore_above(fixture.now));
-    assert!(fixture.store.server.revision > revision, "no lower revision tells of it");
+    assert!(fixture.store.server.revision > revision, "the revision must not reveal the restore");
     fixture.run(1_000);
     assert_eq!(fixture.events(a).last(), Some(&Event::Evicted));
     let a = fixture.join("a", 1);
     assert_eq!(fixture.events(a).first(), Some(&Event::Reset { rolled_back: true }));
     fixture.run(1_000);
-    assert_eq!(fixture.events(b).last(), Some(&Event::Evicted), "what stands from before goes");
+    assert_eq!(fixture.events(b).last(), Some(&Event::Evicted), "older sessions must be evicted");
     assert!(matches!(fixture.acquire(a, "c"), Err(MembershipError::Unavailable { .. })));
     fixture.run(5_000);
     assert!(fixture.token(a, "c") > before);
@@ -119,7 +125,7 @@ fn full_store_rejects_writes_and_joins_but_keeps_existing_leases() {
 }
 
 #[test]
-fn write_that_a_full_store_calls_unavailable_has_not_run_and_an_ambiguous_one_may_have() {
+fn full_store_never_applies_an_unavailable_write_but_may_apply_an_ambiguous_one() {
     let mut fixture = Fixture::new();
     let a = fixture.join("a", 1);
     fixture.store.set_full(fixture.now, true);

@@ -183,9 +183,9 @@ fn datagrams_are_dropped_duplicated_and_reordered_as_configured() {
         })
         .collect();
     let different: BTreeSet<u64> = probes.iter().copied().collect();
-    assert!((850..950).contains(&different.len()), "{} of 1,000 came", different.len());
-    assert!(probes.len() > different.len() + 50, "some came twice");
-    assert!(!probes.is_sorted(), "some were overtaken");
+    assert!((850..950).contains(&different.len()), "{} of 1,000 arrived", different.len());
+    assert!(probes.len() > different.len() + 50, "expected duplicates");
+    assert!(!probes.is_sorted(), "expected reordering");
 }
 
 #[test]
@@ -208,11 +208,11 @@ fn resumed_process_receives_its_buffered_input() {
     world.sends(A, a, 0..5);
     (0..1_000).for_each(|probe| world.probes(probe));
     world.run_until(at(20));
-    assert!(world.seen(B).is_empty() && !world.is_down(A), "its system keeps the stream");
+    assert!(world.seen(B).is_empty() && !world.is_down(A), "the OS keeps the stream open");
     world.0.resume(world.0.now, &process(B, 1));
     let seen = world.seen(B);
     let datagrams = seen.iter().filter(|input| matches!(input, Input::Datagram { .. })).count();
-    assert_eq!((seen.len(), datagrams), (5 + 256, 256), "as many as there is room for");
+    assert_eq!((seen.len(), datagrams), (5 + 256, 256), "datagrams are limited by the buffer size");
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn link_faults_apply_in_one_direction() {
     assert_eq!(world.received(A), [0, 1, 2]);
     assert!(world.received(B).is_empty());
     world.run_until(at(4));
-    assert_eq!(world.received(B), [0, 1, 2], "late and in order");
+    assert_eq!(world.received(B), [0, 1, 2], "messages must arrive late but in order");
     world.0.clog(&one, &other, Duration::ZERO);
     world.0.set_cut(world.0.now, &one, &other, true);
     world.probes(1);
@@ -235,7 +235,7 @@ fn link_faults_apply_in_one_direction() {
     world.run_until(at(6));
     assert!(world.seen(B).is_empty());
     assert_eq!(world.received(A), [3, 4]);
-    assert!(world.0.link_faults.heal(), "something was wrong");
+    assert!(world.0.link_faults.heal(), "expected a fault to heal");
     world.probes(2);
     world.run_until(at(7));
     assert_eq!(world.seen(B).len(), 1);
@@ -267,7 +267,7 @@ fn dial_distinguishes_refusal_from_timeout() {
     world.crash(B, true);
     world.dials();
     world.run_until(Timestamp::from_nanos(900_000_000));
-    assert_eq!(world.dial_error(), None, "nothing can be known yet");
+    assert_eq!(world.dial_error(), None, "the dial has not timed out yet");
     world.run_until(at(5));
     assert!(matches!(world.dial_error(), Some(DialError::Unreachable(_))));
     world.boot(B, 2);
@@ -280,7 +280,7 @@ fn dial_distinguishes_refusal_from_timeout() {
 }
 
 #[test]
-fn killed_process_is_noticed_at_once_and_a_machine_that_goes_off_only_when_asked() {
+fn killed_process_is_detected_at_once_and_a_power_loss_only_on_send() {
     let mut world = World::new(1, |_| {});
     let (a, _) = world.linked();
     world.crash(B, false);
@@ -309,22 +309,22 @@ fn stream_survives_a_partition_or_times_out_depending_on_the_seed() {
         world.cut();
         world.sends(A, a, 0..3);
         world.run_until(at(20));
-        assert!(world.received(B).is_empty(), "a cut is silence");
+        assert!(world.received(B).is_empty(), "a partition must block delivery");
         let broke = world.is_down(A);
         world.heal();
         world.sends(A, a, 3..5);
         world.run_until(at(25));
         if broke {
-            assert!(world.seen(B).is_empty(), "the other end does not know");
+            assert!(world.seen(B).is_empty(), "B has not noticed the broken stream");
             world.sends(B, b, 0..1);
             world.run_until(at(30));
-            assert!(world.is_down(B), "now it does");
+            assert!(world.is_down(B), "B must notice the broken stream on send");
         } else {
-            assert_eq!(world.received(B), [0, 1, 2, 3, 4], "all comes, in order");
+            assert_eq!(world.received(B), [0, 1, 2, 3, 4], "all messages must arrive in order");
         }
         ends.insert(broke);
     }
-    assert_eq!(ends.len(), 2, "both were drawn");
+    assert_eq!(ends.len(), 2, "both outcomes must occur");
 }
 
 #[test]
@@ -338,7 +338,7 @@ fn closed_link_delivers_what_was_sent_before() {
     let seen = world.seen(B);
     assert_eq!(seen.len(), 4, "{seen:?}");
     assert!(matches!(seen.last(), Some(Input::LinkDown(link)) if *link == b));
-    assert!(world.seen(A).is_empty(), "who closes is told nothing more");
+    assert!(world.seen(A).is_empty(), "the closing side must get no more input");
     assert!(world.0.ends.is_empty());
 }
 
@@ -353,7 +353,7 @@ fn messages_survive_a_serialization_round_trip() {
 }
 
 #[test]
-fn firewall_resets_streams_and_refuses_dials_though_both_ends_live() {
+fn firewall_resets_streams_and_refuses_dials_between_live_processes() {
     for streams in [false, true] {
         let mut world = World::new(1, |_| {});
         world.linked();
@@ -366,14 +366,14 @@ fn firewall_resets_streams_and_refuses_dials_though_both_ends_live() {
         world.run_until(at(3));
         let error = world.dial_error();
         assert_eq!(error == Some(DialError::Refused), !streams, "{error:?}");
-        assert!(error.is_some(), "at once, both ways");
-        assert_eq!(world.seen(B).len(), usize::from(streams), "datagrams");
+        assert!(error.is_some(), "the dial must fail at once");
+        assert_eq!(world.seen(B).len(), usize::from(streams), "datagrams received");
         let target = Target::Peer(world.addr(A));
         world.asks(B, Output::Dial(target));
         world.run_until(at(10));
         let seen = world.seen(B);
         let silent = |it: &Input| matches!(it, Input::DialFailed { error, .. } if *error == DialError::Unreachable("no answer".to_owned()));
-        assert!(seen.iter().any(silent), "the answer does not get through: {seen:?}");
+        assert!(seen.iter().any(silent), "the dial from B must time out: {seen:?}");
         world.seen(A);
         world.0.heal_links(world.0.now);
         world.linked();
@@ -399,5 +399,5 @@ fn half_open_stream_drops_data_silently_while_new_streams_work() {
     world.run_until(at(610));
     assert_eq!(world.seen(B).len(), 3);
     world.run_until(at(1_000));
-    assert!(world.is_down(A) && world.is_down(B), "after many minutes");
+    assert!(world.is_down(A) && world.is_down(B), "both ends must eventually time out");
 }
