@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_differ_and_are_below_those_that_systems_hand_out() {
+    fn ports_are_unique_and_below_the_ephemeral_range() {
         let ports: BTreeSet<_> = (0..1_000).map(|_| free_address().unwrap().port()).collect();
         assert_eq!(ports.len(), 1_000);
         assert_eq!(ports.range(32_768..).next(), None);

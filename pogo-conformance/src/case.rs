@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_run_from_1_to_57_and_names_differ() {
+    fn cases_are_numbered_1_to_57_and_have_unique_names() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
         assert_eq!(numbers, (1..=57).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();

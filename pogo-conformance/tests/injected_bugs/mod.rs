@@ -218,7 +218,7 @@ fn case(name: &str) -> &'static Case {
 }
 
 #[test]
-fn each_flaw_is_caught_by_the_case_that_is_about_it() {
+fn each_injected_bug_is_caught_by_its_case() {
     let mut missed = Vec::new();
     for (flaw, name, reason) in CAUGHT {
         let verdict = run_case(&Broken(Some(*flaw)), case(name));
@@ -230,7 +230,7 @@ fn each_flaw_is_caught_by_the_case_that_is_about_it() {
 }
 
 #[test]
-fn wrapper_without_a_flaw_passes_the_cases_that_catch_flaws() {
+fn wrapper_without_an_injected_bug_passes_the_same_cases() {
     let names: BTreeSet<&str> = CAUGHT.iter().map(|(_, name, _)| *name).collect();
     assert!(names.len() >= 30, "only {} cases are shown to fail", names.len());
     let report = run(&Broken(None), |case| names.contains(case.name));
