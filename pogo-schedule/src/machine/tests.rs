@@ -76,7 +76,7 @@ fn run_is_launched_only_when_it_is_due_and_stored() {
 }
 
 #[test]
-fn slow_catch_up_runs_everything_that_is_owed_even_across_a_move() {
+fn slow_catch_up_runs_every_missed_run_even_across_a_move() {
     for overlap in [Overlap::Skip, Overlap::Wait, Overlap::Kill] {
         let schedule = every(1).missed(Missed::Skip).overlap(overlap);
         let mut state = new(&schedule).state();
@@ -121,7 +121,7 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
     machine.prepare_at(60);
     machine.stop("drained");
     assert_eq!(machine.start_at(60), None);
-    assert_eq!(json!(machine.state())["until"], to_millis(at(60).wall) - 1, "also to 0.1.0");
+    assert_eq!(json!(machine.state())["until"], to_millis(at(60).wall) - 1, "for 0.1.0 readers");
     assert_eq!(resume(&schedule, &machine.state(), 61).run_all_at(61), [60]);
 }
 
@@ -285,7 +285,7 @@ fn history_is_bounded_and_keeps_the_latest_failure() {
 }
 
 #[test]
-fn state_is_exchanged_with_0_1_0() {
+fn state_is_compatible_with_0_1_0() {
     let old = |due: u64, last: u64, outcome: &str| {
         let (due, last) = (to_millis(at(due).wall), crate::record::rfc3339(at(last).wall));
         json!({"schedule": "* * * * * Some(\"UTC\")", "until": due, "begun": due,
