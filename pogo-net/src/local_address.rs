@@ -181,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn machine_without_a_route_is_reached_by_its_first_address() {
+    fn host_without_a_route_uses_its_first_address() {
         assert_eq!(chosen(&ISLAND, "0.0.0.0", &["127.0.0.1"]).as_deref(), Some("10.0.0.5"));
         assert_eq!(chosen(&ISLAND, "::", &[]).as_deref(), Some("10.0.0.5"));
         assert_eq!(chosen(&OFFLINE, "0.0.0.0", &[]), None);
     }
 
     #[test]
-    fn machine_knows_its_own_addresses() {
+    fn host_recognizes_its_own_addresses() {
         for (bound, addr, is_here) in [
             ("0.0.0.0", "10.0.0.5", true),
             ("0.0.0.0", "127.0.1.1", true),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn address_stays_until_the_machine_has_it_no_more() {
+    fn address_is_kept_while_the_host_still_has_it() {
         let any = socket("0.0.0.0");
         for (present, wanted) in [
             ("10.0.0.5", "10.0.0.5"),
@@ -220,7 +220,7 @@ mod tests {
 
     /// `eth0` (10.0.0.5) goes down briefly while a container bridge stays up.
     #[test]
-    fn address_is_the_same_after_its_interface_was_gone_for_a_moment() {
+    fn address_is_restored_after_a_brief_interface_outage() {
         const GONE: Machine = Machine {
             way: |to| to.ip().to_string().starts_with("172.17.").then(|| [172, 17, 0, 1].into()),
             addresses: || vec![[127, 0, 0, 1].into(), [172, 17, 0, 1].into()],

@@ -119,7 +119,7 @@ mod tests {
         }
         let all = "0.0.0.0:80".parse().unwrap();
         let Address::Found { advertised, .. } = Address::of(all, None, &[]).await else {
-            panic!("set")
+            panic!("expected a discovered address")
         };
         assert!(!advertised.ip().is_unspecified() && advertised.port() == 80, "{advertised}");
     }

@@ -70,7 +70,7 @@ impl Member {
 
     async fn refusal(&self, to: &MemberId) -> String {
         match self.presence.open_stream(to).await {
-            Ok(_) => panic!("there is a way to {to:?}"),
+            Ok(_) => panic!("unexpectedly opened a stream to {to:?}"),
             Err(error) => error.to_string(),
         }
     }
@@ -82,7 +82,7 @@ async fn send(stream: &mut Stream, text: &[u8]) {
 }
 
 #[tokio::test]
-async fn members_of_a_store_reach_each_other_under_their_key() {
+async fn store_members_exchange_data_with_and_without_a_key() {
     let store = MemoryBackend::isolated();
     for key in [None, Some(7)] {
         let one = Member::join(&store, 1, Some(config(key))).await;
@@ -97,7 +97,7 @@ async fn members_of_a_store_reach_each_other_under_their_key() {
             assert!(heard == text);
         });
         drop(here);
-        assert_eq!(there.read(&mut [0]).await.unwrap(), 0, "it has ended");
+        assert_eq!(there.read(&mut [0]).await.unwrap(), 0, "expected end of stream");
     }
 }
 
@@ -131,13 +131,13 @@ async fn listener_rejects_invalid_connections_and_keeps_running() {
         drop(outsider.shutdown(std::net::Shutdown::Write));
         drop(outsider.read_to_end(&mut Vec::new()));
     }
-    assert!(incoming.try_recv().is_err(), "no stranger came in");
+    assert!(incoming.try_recv().is_err(), "an invalid connection was accepted");
     assert!(one.presence.open_stream(&other.me).await.is_ok());
     assert!(incoming.recv().await.is_some());
 }
 
 #[tokio::test]
-async fn port_is_free_once_its_last_member_has_gone_and_shared_until_then() {
+async fn port_is_shared_until_its_last_member_is_dropped() {
     let free = pogo_conformance::free_address().unwrap();
     let config = CallsConfig::new(free, None).unwrap();
     for _ in 0..20 {
