@@ -196,7 +196,7 @@ fn engines_form_a_cluster_with_non_socket_addresses() {
 }
 
 #[test]
-fn errors_name_the_backend_that_the_settings_name() {
+fn errors_use_the_configured_backend_name() {
     let mut net = TestNet::new();
     net.run(Duration::from_secs(3));
     let name = MemberName::new("cellar").unwrap();

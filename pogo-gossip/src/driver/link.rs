@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_that_come_one_by_one_are_read_into_the_same_memory() {
+    async fn consecutive_frames_reuse_the_read_buffer() {
         let ((stream, mut other), (sender, mut arrivals)) =
             (duplex(1024), mpsc::unbounded_channel());
         let shared = Shared::<LinkEvent<Option<usize>>>::new(sender, Arc::default());
@@ -603,13 +603,13 @@ mod tests {
             one.send(&vec![number; BLOCK_BYTES]).unwrap();
         }
         assert!(one.send_ahead(&[1, 0, 0, 0, 200]));
-        assert!(!one.send_ahead(&vec![0; URGENT_BYTES]), "there is a limit");
+        assert!(!one.send_ahead(&vec![0; URGENT_BYTES]), "the priority queue should be bounded");
         tokio::spawn(writer);
         let first = timeout(LONG, arrivals.recv()).await.unwrap().unwrap();
         assert_eq!(messages(first)[0], [200]);
         for number in 0..100 {
             let next = timeout(LONG, arrivals.recv()).await.unwrap().unwrap();
-            assert_eq!(messages(next)[0][0], number, "the others keep their order");
+            assert_eq!(messages(next)[0][0], number, "normal frames should stay in order");
         }
     }
 

@@ -236,7 +236,7 @@ async fn members_find_each_other_over_a_network_without_sockets() {
 }
 
 #[tokio::test]
-async fn supervisors_with_the_same_settings_share_any_network() {
+async fn supervisors_share_a_transport_only_if_their_settings_match() {
     let (net, registry) = (Arc::default(), Registry::<TestNetwork>::default());
     let hall = registry.transport(setup(&net, "hall", &[])).await.unwrap();
     let again = registry.transport(setup(&net, "hall", &[])).await.unwrap();

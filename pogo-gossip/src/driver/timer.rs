@@ -113,7 +113,7 @@ mod tests {
         timeout(LONG, alarm.wait_until(now(), later)).await.unwrap();
         assert!(now() >= later);
         #[cfg(target_os = "linux")]
-        assert!(alarm.timer.is_some(), "the system's timer did all that");
+        assert!(alarm.timer.is_some(), "the OS timer should be in use");
     }
 
     #[tokio::test]

@@ -223,19 +223,25 @@ mod tests {
     }
 
     #[test]
-    fn clock_ahead_of_most_others_is_refused_and_one_behind_is_not() {
+    fn skew_check_rejects_a_clock_ahead_of_the_majority_but_not_one_behind() {
         let mut skew = Skew::<SocketAddr>::new(now(0, 1));
-        assert!(skew.check(now(0, 999_999_999)).is_ok(), "nobody to be ahead of");
+        assert!(
+            skew.check(now(0, 999_999_999)).is_ok(),
+            "a clock without peers should be accepted"
+        );
         let at = now(5_000, 1_000_000);
         for (number, wall) in [(1, 1_000_000), (2, 1_000_500), (3, 900_000_000)] {
             skew.learn(at.mono, peer(number), WallTime::from_millis(wall));
         }
         assert!(skew.check(at).is_ok());
-        assert!(skew.check(now(5_000, 1_000)).is_ok(), "an hour behind");
-        assert!(skew.check(now(65_000, 1_060_000)).is_ok(), "a minute later");
+        assert!(skew.check(now(5_000, 1_000)).is_ok(), "a slow clock should be accepted");
+        assert!(
+            skew.check(now(65_000, 1_060_000)).is_ok(),
+            "elapsed time should not count as skew"
+        );
         let Err(MembershipError::ClockAhead { ahead_ms }) = skew.check(now(6_000, 1_100_000))
         else {
-            panic!("99 s ahead");
+            panic!("a clock 99 s ahead should be rejected");
         };
         assert_eq!(ahead_ms, 98_500);
     }

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_back_in_their_order_and_share_only_an_equal_member() {
+    fn slot_keys_round_trip_keep_their_order_and_share_equal_members() {
         let keys = [("a", 1, None), ("a", 1, Some("k")), ("a", 2, None), ("b", 2, None)];
         let keys = keys.map(|(scope, boot, key)| OwnedKey {
             scope: Scope::new(scope).unwrap(),

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newest_stay_when_there_are_too_many() {
+    fn oldest_markers_are_evicted_over_the_limit() {
         let mut markers = DeletionMarkers::default();
         for number in 0..=2 * MIN_RETAINED as u64 {
             let version = Version::of(number, BootId::from_random(1), None);

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn taking_away_what_was_added_leaves_nothing() {
+    fn removing_an_added_hash_empties_the_tree() {
         let mut tree = Tree::default();
         tree.add(7, 99, Some(0));
         tree.add(7, 99_u64.wrapping_neg(), None);

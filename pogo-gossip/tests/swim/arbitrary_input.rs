@@ -74,7 +74,7 @@ fn me(number: u128) -> Swim {
 
 proptest! {
     #[test]
-    fn any_input_is_legal_in_any_state(inputs in vec((input(), 0..400_u64), 0..80)) {
+    fn any_input_is_handled_in_any_state(inputs in vec((input(), 0..400_u64), 0..80)) {
         let mut swim = me(0);
         let mut now = Timestamp::ZERO;
         for (input, wait) in inputs {
@@ -104,14 +104,14 @@ proptest! {
                 swim.timeout(now);
                 rounds += 1;
             }
-            prop_assert!(rounds < 5, "waits for {:?} at {:?}", swim.poll_timeout(), now);
+            prop_assert!(rounds < 5, "{:?} still due at {:?}", swim.poll_timeout(), now);
             while swim.poll_output().is_some() {}
         }
     }
 
     /// From any initial state, an exchange between two peers terminates quickly.
     #[test]
-    fn two_peers_do_not_answer_each_other_for_ever(
+    fn exchange_between_two_peers_terminates(
         told in vec((any::<bool>(), vec(update(), 0..6)), 1..6),
         body in body(),
     ) {

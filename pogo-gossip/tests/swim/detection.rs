@@ -28,7 +28,7 @@ fn slowest_death(timing: &Timing, count: usize, seeds: u64) -> Duration {
 }
 
 #[test]
-fn silent_peer_is_dead_everywhere_within_the_window() {
+fn all_peers_declare_a_silent_peer_failed_within_the_window() {
     for timing in [Timing::LOCAL, Timing::LAN, Timing::WAN] {
         for (count, seeds) in [(2, 40), (3, 40), (10, 20), (50, 4)] {
             slowest_death(&timing, count, seeds);
@@ -37,13 +37,13 @@ fn silent_peer_is_dead_everywhere_within_the_window() {
 }
 
 #[test]
-fn death_in_a_large_cluster_is_known_within_6s() {
+fn failure_in_a_large_cluster_is_detected_within_6s() {
     let took = slowest_death(&Timing::LAN, large(), 3);
     assert!(took <= secs(6));
 }
 
 #[test]
-fn tenth_of_a_large_cluster_is_known_to_be_dead_within_10s() {
+fn failure_of_a_tenth_of_a_large_cluster_is_detected_within_10s() {
     let mut network = Network::cluster(Timing::LAN, large(), 7);
     for victim in 0..large() / 10 {
         network.kill(victim * 10);
@@ -53,7 +53,7 @@ fn tenth_of_a_large_cluster_is_known_to_be_dead_within_10s() {
 }
 
 #[test]
-fn half_of_a_small_cluster_is_known_to_be_dead_soon() {
+fn failure_of_half_of_a_small_cluster_is_detected_quickly() {
     let mut network = Network::cluster(Timing::LOCAL, 6, 3);
     for victim in [0, 2, 4] {
         network.kill(victim);
@@ -63,7 +63,7 @@ fn half_of_a_small_cluster_is_known_to_be_dead_soon() {
 }
 
 #[test]
-fn proven_death_is_known_everywhere_at_once() {
+fn confirmed_failure_reaches_all_peers_immediately() {
     let mut network = Network::cluster(Timing::LAN, 50, 1);
     network.kill(7);
     let id = network.processes[7].id;
@@ -73,7 +73,7 @@ fn proven_death_is_known_everywhere_at_once() {
 }
 
 #[test]
-fn proven_death_without_links_is_known_within_1s() {
+fn confirmed_failure_reaches_all_peers_within_1s_without_links() {
     let mut network = Network::cluster(Timing::LAN, large(), 1);
     network.kill(7);
     let id = network.processes[7].id;

@@ -22,19 +22,19 @@ fn ten_minutes_of_loss(count: usize, loss: usize, links: bool) {
 }
 
 #[test]
-fn loss_kills_nobody() {
+fn packet_loss_causes_no_false_failures() {
     ten_minutes_of_loss(3, 50, true);
     ten_minutes_of_loss(20, 10, true);
     ten_minutes_of_loss(20, 50, false);
 }
 
 #[test]
-fn loss_kills_nobody_in_a_large_cluster() {
+fn packet_loss_causes_no_false_failures_in_a_large_cluster() {
     ten_minutes_of_loss(large(), 50, false);
 }
 
 #[test]
-fn links_carry_probes_where_datagrams_are_blocked() {
+fn probes_use_links_if_datagrams_are_blocked() {
     let mut network = Network::cluster(Timing::LOCAL, 5, 3);
     network.loss = 1000;
     network.run(secs(60));
@@ -44,7 +44,7 @@ fn links_carry_probes_where_datagrams_are_blocked() {
 }
 
 #[test]
-fn refuted_suspicion_is_never_a_death() {
+fn refuted_suspicion_causes_no_failure() {
     let mut network = Network::cluster(Timing::LAN, 10, 2);
     let victim = network.processes[4].id;
     network.links = false;
@@ -61,7 +61,7 @@ fn refuted_suspicion_is_never_a_death() {
 }
 
 #[test]
-fn pause_of_2s_is_no_death() {
+fn pause_of_2s_causes_no_failure() {
     for seed in 0..10 {
         let mut network = Network::cluster(Timing::LAN, 10, seed);
         network.pause(3, secs(2));
@@ -72,7 +72,7 @@ fn pause_of_2s_is_no_death() {
 }
 
 #[test]
-fn paused_peer_declares_nobody_dead() {
+fn paused_peer_declares_no_other_peer_failed() {
     for timing in [Timing::LOCAL, Timing::LAN, Timing::WAN] {
         for seed in 0..10 {
             let mut network = Network::cluster(timing.clone(), 5, seed);
@@ -104,7 +104,7 @@ fn cluster_wide_pause_causes_no_failures() {
 }
 
 #[test]
-fn pause_of_30s_is_one_death_and_one_return() {
+fn pause_of_30s_causes_one_failure_and_one_rejoin() {
     let mut network = Network::cluster(Timing::LAN, 10, 4);
     let id = network.processes[3].id;
     network.pause(3, secs(30));
@@ -120,7 +120,7 @@ fn pause_of_30s_is_one_death_and_one_return() {
         let returns = of(Life::Alive, Some(Life::Dead));
         let deaths: Vec<_> = network.deaths().filter(|death| death.by == other).collect();
         if other == 3 {
-            assert!(deaths.is_empty(), "the paused peer declared {deaths:?}");
+            assert!(deaths.is_empty(), "the paused peer declared failures: {deaths:?}");
         } else {
             assert_eq!(returns, [id]);
             assert_eq!(deaths.len(), 1);
@@ -129,7 +129,7 @@ fn pause_of_30s_is_one_death_and_one_return() {
 }
 
 #[test]
-fn peers_with_late_packets_kill_no_healthy_one() {
+fn slow_peers_cause_no_false_failures_of_healthy_peers() {
     for seed in 0..3 {
         let mut network = Network::cluster(Timing::LAN, large(), seed);
         let slow: Vec<usize> = (0..large() / 50).map(|number| number * 50 + 13).collect();
@@ -150,6 +150,11 @@ fn peers_with_late_packets_kill_no_healthy_one() {
             large(),
             suspicions.count()
         );
-        assert!(healthy.is_empty(), "seed {seed}: {} such, first {:?}", healthy.len(), &healthy[0]);
+        assert!(
+            healthy.is_empty(),
+            "seed {seed}: {} false failures, first {:?}",
+            healthy.len(),
+            &healthy[0]
+        );
     }
 }

@@ -39,7 +39,7 @@ fn hear(swim: &mut Swim, from: u128, body: Body, updates: &[Update]) -> Vec<Swim
 }
 
 #[test]
-fn leaving_is_known_at_once_and_final() {
+fn leave_propagates_immediately_and_is_final() {
     let mut network = Network::cluster(Timing::LAN, 10, 1);
     let id = network.processes[4].id;
     network.input(4, Swim::leave);
@@ -57,7 +57,7 @@ fn leaving_is_known_at_once_and_final() {
 }
 
 #[test]
-fn peer_that_left_says_so_again_when_probed() {
+fn departed_peer_repeats_its_leave_when_probed() {
     let mut swim = alone();
     swim.leave(Timestamp::ZERO);
     outputs(&mut swim);
@@ -87,7 +87,7 @@ fn suspect_refutes_immediately_with_its_record_version() {
 }
 
 #[test]
-fn peers_that_hold_each_other_dead_are_alive_again_though_their_hellos_cross() {
+fn peers_that_declared_each_other_failed_recover_despite_crossing_hellos() {
     let mut swims = [(1, 2), (2, 1)].map(|(me, other)| {
         let me = update(me, 0, Life::Alive);
         let mut swim = Swim::new(Timing::LAN, me.peer, me.addr, 1, Timestamp::ZERO);
@@ -104,7 +104,7 @@ fn peers_that_hold_each_other_dead_are_alive_again_though_their_hellos_cross() {
     let mut left = 20;
     while let Some((to, output)) = packets.pop_front() {
         left -= 1;
-        assert!(left > 0, "they talk for ever");
+        assert!(left > 0, "the exchange does not terminate");
         let (SwimOutput::Link { packet, .. } | SwimOutput::Datagram { packet, .. }) = output else {
             continue;
         };
@@ -116,7 +116,7 @@ fn peers_that_hold_each_other_dead_are_alive_again_though_their_hellos_cross() {
 }
 
 #[test]
-fn old_suspicion_of_me_is_corrected_without_a_new_counter() {
+fn stale_suspicion_is_refuted_without_incrementing_the_incarnation() {
     let mut swim = alone();
     hear(&mut swim, 2, Body::Gossip, &[update(1, 4, Life::Suspect)]);
     let said = hear(&mut swim, 3, Body::Gossip, &[update(1, 2, Life::Dead)]);
@@ -154,7 +154,7 @@ fn higher_incarnation_wins_and_worse_state_breaks_ties() {
 }
 
 #[test]
-fn dead_peer_is_told_so_when_it_probes() {
+fn failed_peer_is_notified_of_its_state_when_it_probes() {
     let mut swim = alone();
     swim.proof_of_death(Timestamp::ZERO, peer(2));
     outputs(&mut swim);
@@ -190,7 +190,7 @@ fn unknown_dead_peer_is_remembered_and_not_spread() {
     swim.forget(peer(9));
     assert_eq!(swim.peer(peer(9)), None);
     swim.forget(peer(2));
-    assert!(swim.peer(peer(2)).is_some(), "a living peer is kept");
+    assert!(swim.peer(peer(2)).is_some(), "a live peer should be kept");
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn unknown_prober_is_asked_to_identify_itself() {
 }
 
 #[test]
-fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_dies() {
+fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_is_declared_failed() {
     let mut network = Network::cluster(Timing::LAN, 5, 1);
     let (old, addr) = (network.processes[2].id, network.processes[2].addr);
     network.kill(2);
@@ -218,7 +218,7 @@ fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_dies() {
 }
 
 #[test]
-fn peer_that_has_moved_is_known_at_its_new_address_everywhere() {
+fn address_change_reaches_all_peers() {
     let mut network = Network::cluster(Timing::LOCAL, 5, 1);
     let (id, addr) = (network.processes[2].id, ([10, 9, 9, 9], 7946).into());
     network.processes[2].addr = addr;

@@ -17,7 +17,7 @@ fn idle_bytes(timing: Timing, count: usize) -> u64 {
 }
 
 #[test]
-fn idle_peer_sends_little_at_any_size() {
+fn idle_traffic_is_low_at_any_cluster_size() {
     for count in [2, 3, 50, large()] {
         assert!(idle_bytes(Timing::LOCAL, count) <= 1_000);
         assert!(idle_bytes(Timing::LAN, count) <= 500);

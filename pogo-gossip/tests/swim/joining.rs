@@ -24,21 +24,21 @@ fn join_all(count: usize, seed: u64, seed_dies: bool) {
 }
 
 #[test]
-fn all_find_each_other_through_one_seed() {
+fn peers_discover_each_other_through_one_seed() {
     for count in [3, 50, large()] {
         join_all(count, 1, false);
     }
 }
 
 #[test]
-fn all_find_each_other_though_the_only_seed_dies() {
+fn peers_discover_each_other_even_if_the_only_seed_fails() {
     for count in [3, 50, large()] {
         join_all(count, 2, true);
     }
 }
 
 #[test]
-fn two_clusters_become_one_through_one_link() {
+fn two_clusters_merge_through_one_link() {
     let mut network = Network::new(Timing::LAN, 5);
     for process in 0..20 {
         network.start();

@@ -77,14 +77,14 @@ fn cut_one_off(timing: Timing, count: usize, seed: u64) {
     network.cut.clear();
     let apart = network.deaths().count();
     network.run_until(secs(10), Network::is_converged);
-    assert_eq!(network.deaths().count(), apart, "the return of one caused a false failure");
+    assert_eq!(network.deaths().count(), apart, "the return of one peer caused a false failure");
     println!(
         "one of {count} is cut off: noticed after {by_others:?}, notices it itself after {by_itself:?}"
     );
 }
 
 #[test]
-fn lone_peer_is_noticed_in_time_and_harms_nobody_when_it_returns() {
+fn isolated_peer_is_detected_in_time_and_causes_no_failures_when_it_returns() {
     for (count, seed) in [(3, 1), (3, 2), (10, 1), (50, 1)] {
         cut_one_off(Timing::LOCAL, count, seed);
     }
@@ -92,7 +92,7 @@ fn lone_peer_is_noticed_in_time_and_harms_nobody_when_it_returns() {
 }
 
 #[test]
-fn one_way_cut_between_two_peers_harms_nobody() {
+fn one_way_link_failure_causes_no_false_failures() {
     let mut network = Network::cluster(Timing::LAN, 10, 6);
     network.cut.insert((2, 5));
     network.run(secs(120));
@@ -102,7 +102,7 @@ fn one_way_cut_between_two_peers_harms_nobody() {
 }
 
 #[test]
-fn deaf_peer_is_dead_and_returns() {
+fn peer_that_receives_nothing_is_declared_failed_and_recovers() {
     let mut network = Network::cluster(Timing::LAN, 10, 6);
     let others: Vec<usize> = (0..10).filter(|each| *each != 4).collect();
     network.cut.extend(others.iter().map(|other| (*other, 4)));
@@ -138,8 +138,8 @@ fn flapping_partition_heals_and_false_failures_end_within_a_window() {
         let back = later.find(|it| {
             it.update.peer == death.update.peer && it.update.refutation > death.update.refutation
         });
-        let lasted = back.expect("it contradicts").at.since(death.at);
-        assert!(lasted <= Timing::LAN.detection, "one of its own side is dead for {lasted:?}");
+        let lasted = back.expect("the failure should be refuted").at.since(death.at);
+        assert!(lasted <= Timing::LAN.detection, "a false failure on one side lasted {lasted:?}");
     }
     println!(
         "a cut that came and went for 60 s: whole after {took:?}, {} deaths, {} of them on the own side",

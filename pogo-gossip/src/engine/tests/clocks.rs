@@ -52,32 +52,32 @@ fn is_ahead(written: &Result<Duration, MembershipError>) -> bool {
 }
 
 #[test]
-fn clocks_that_step_together_refuse_no_write() {
+fn writes_succeed_if_all_clocks_jump_together() {
     let mut net = formed(3);
     let links = net.links(0);
     for _ in 0..2 {
         step_ahead(&mut net, 0..3);
         for host in 0..3 {
-            let took = write(&mut net, host).expect("all clocks show the same");
+            let took = write(&mut net, host).expect("write should succeed if clocks agree");
             assert!(took < SOON, "{took:?}");
         }
     }
     net.run(Duration::from_millis(10));
-    assert_eq!(net.links(0), links, "links that were made to ask are closed");
+    assert_eq!(net.links(0), links, "links for clock sampling should be closed");
     step_back(&mut net, 0..3);
-    write(&mut net, 1).expect("behind itself, and nobody else");
+    write(&mut net, 1).expect("write should succeed after all clocks step back");
     step_ahead(&mut net, [1]);
-    assert!(is_ahead(&write(&mut net, 1)), "ahead of the others again");
+    assert!(is_ahead(&write(&mut net, 1)), "a fast clock should be rejected again");
 }
 
 #[test]
-fn clock_that_is_ahead_alone_is_refused_until_it_is_set_right_or_the_others_follow() {
+fn member_with_a_fast_clock_cannot_write_until_the_clocks_agree() {
     let mut net = formed(3);
     step_ahead(&mut net, [1]);
     assert!(is_ahead(&write(&mut net, 1)));
-    assert!(write(&mut net, 0).is_ok(), "the others go on");
+    assert!(write(&mut net, 0).is_ok(), "other members should still write");
     step_back(&mut net, [1]);
-    assert!(write(&mut net, 1).is_ok(), "at once");
+    assert!(write(&mut net, 1).is_ok(), "write should succeed right after the correction");
 
     step_ahead(&mut net, [1]);
     assert!(is_ahead(&write(&mut net, 1)));
@@ -116,16 +116,16 @@ fn clock_sampling_times_out() {
     net.pause(1, true);
     step_ahead(&mut net, [0]);
     let asked = net.now;
-    assert!(is_ahead(&write(&mut net, 0)), "by what was known before");
+    assert!(is_ahead(&write(&mut net, 0)), "the earlier clock samples should apply");
     assert_eq!(net.now.since(asked), Duration::from_secs(1));
     net.run(Duration::from_secs(3));
     assert_eq!(net.sees(0).len(), 1);
-    assert!(write(&mut net, 0).is_ok(), "there is nobody to be ahead of");
+    assert!(write(&mut net, 0).is_ok(), "a member without peers should write");
 }
 
 /// A retried join must use fresh clock readings. Stale ones would exclude the member forever.
 #[test]
-fn newcomer_that_was_refused_for_its_clock_may_join_once_the_others_have_set_theirs() {
+fn join_rejected_for_clock_skew_succeeds_once_the_clocks_agree() {
     let mut net = Net::new(3);
     net.join(0, "m0");
     net.join(1, "m1");

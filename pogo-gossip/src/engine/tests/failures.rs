@@ -15,7 +15,7 @@ use super::{
 };
 
 #[test]
-fn killed_process_is_gone_at_once_for_everybody() {
+fn all_peers_detect_a_killed_process_immediately() {
     let mut net = Net::formed(5);
     let at = net.now;
     net.kill(3);
@@ -31,7 +31,7 @@ fn killed_process_is_gone_at_once_for_everybody() {
 }
 
 #[test]
-fn silent_peer_is_gone_within_the_detection_window() {
+fn silent_peer_is_declared_failed_within_the_detection_window() {
     let mut net = Net::formed(4);
     let at = net.now;
     net.cut(&[3], &[0, 1, 2]);
@@ -42,7 +42,7 @@ fn silent_peer_is_gone_within_the_detection_window() {
         assert!(departures[0].0 <= Duration::from_secs(1), "{:?}", departures[0].0);
         let detections = &net.hosts[host].detections;
         assert!(detections.len() == 1 && detections[0] <= departures[0].0, "{detections:?}");
-        assert!(!detections[0].is_zero(), "it was doubted first");
+        assert!(!detections[0].is_zero(), "the peer should be suspected first");
     }
     // An isolated peer first assumes that it is slow itself (Lifeguard), so it takes longer.
     net.run(Duration::from_secs(3));
@@ -50,7 +50,7 @@ fn silent_peer_is_gone_within_the_detection_window() {
 }
 
 #[test]
-fn paused_process_that_comes_back_soon_was_never_gone() {
+fn briefly_paused_process_is_not_declared_failed() {
     let mut net = Net::formed(3);
     let at = net.now;
     net.pause(2, true);
@@ -63,7 +63,7 @@ fn paused_process_that_comes_back_soon_was_never_gone() {
 }
 
 #[test]
-fn member_that_leaves_has_left_for_everybody_once() {
+fn graceful_leave_is_reported_once_on_every_peer() {
     let mut net = Net::formed(3);
     let at = net.now;
     let session = net.session(1);
@@ -130,7 +130,7 @@ fn healed_partition_restores_members_with_current_records() {
 }
 
 #[test]
-fn long_pause_is_one_death_and_one_return() {
+fn long_pause_causes_one_failure_and_one_rejoin() {
     let mut net = Net::formed(3);
     let at = net.now;
     net.pause(2, true);
@@ -149,7 +149,7 @@ fn long_pause_is_one_death_and_one_return() {
 }
 
 #[test]
-fn lost_links_are_made_again_and_lose_no_record() {
+fn broken_links_reconnect_without_losing_records() {
     let mut net = Net::formed(3);
     for round in 0..20_u64 {
         net.ask(0, put(&format!("spec/{round}"), record(round + 1, "v")));

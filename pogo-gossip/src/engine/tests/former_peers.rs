@@ -120,7 +120,7 @@ fn another_cluster_at_a_saved_address_does_not_fail_the_join() {
 }
 
 #[test]
-fn members_that_restart_together_meet_before_either_serves() {
+fn members_that_restart_together_connect_before_either_serves() {
     let mut net = Net::new(2);
     launch(&mut net, 0, &[1]);
     net.run(MS * 500);

@@ -26,7 +26,7 @@ fn newcomer_sees_all_members_and_records_before_it_is_synced() {
     net.run(Duration::from_millis(100));
     let told = net.told(3, Timestamp::ZERO);
     let kinds: Vec<_> = told.iter().map(|(_, event)| event).collect();
-    let synced = kinds.iter().position(|it| matches!(it, Event::Synced)).expect("synced");
+    let synced = kinds.iter().position(|it| matches!(it, Event::Synced)).expect("no Synced event");
     let before = &kinds[..synced];
     assert!(matches!(before[0], Event::Reset { rolled_back: false }));
     assert_eq!(before.iter().filter(|it| matches!(it, Event::MemberUp(_))).count(), 4);
@@ -35,7 +35,7 @@ fn newcomer_sees_all_members_and_records_before_it_is_synced() {
 }
 
 #[test]
-fn newcomer_asks_for_each_page_of_its_copy_once() {
+fn joiner_requests_each_snapshot_page_once() {
     let mut net = Net::formed(1);
     let value = "v".repeat(50_000);
     for n in 0..60 {
@@ -65,7 +65,7 @@ fn members_that_start_at_once_with_each_other_as_seeds_form_one_cluster() {
 }
 
 #[test]
-fn first_member_without_seeds_is_joined_at_once() {
+fn first_member_without_seeds_joins_immediately() {
     let mut net = Net::new(1);
     let session = net.join(0, "m0");
     assert!(net.hosts[0].joined.contains_key(&session));
@@ -76,15 +76,15 @@ fn silent_seeds_are_waited_for_and_then_found_later() {
     let mut net = Net::new(2);
     net.join(1, "m1");
     net.run(Duration::from_secs(14));
-    assert!(net.hosts[1].joined.is_empty(), "the seed may still come");
+    assert!(net.hosts[1].joined.is_empty(), "the join should wait for the seed");
     net.run(Duration::from_secs(2));
-    assert_eq!(net.sees(1).len(), 1, "alone after 15 s");
+    assert_eq!(net.sees(1).len(), 1, "should form a cluster alone after 15 s");
     net.ask(1, put("spec/b", record(2, "of m1")));
     net.join(0, "m0");
     net.run(Duration::from_millis(10));
     net.ask(0, put("spec/a", record(1, "of m0")));
     net.run(Duration::from_secs(13));
-    assert_eq!((net.sees(0).len(), net.sees(1).len()), (2, 2), "the islands have merged");
+    assert_eq!((net.sees(0).len(), net.sees(1).len()), (2, 2), "the clusters should merge");
     assert_eq!(records(&net, 0), ["spec/b"]);
     assert_eq!(records(&net, 1), ["spec/a"]);
 }
@@ -103,7 +103,7 @@ fn member_that_must_not_form_alone_waits_for_its_seed() {
 
 /// A service's DNS name resolves only to its first replica until the others start.
 #[test]
-fn member_that_finds_only_itself_at_its_seeds_goes_on_looking() {
+fn member_whose_seeds_resolve_only_to_itself_keeps_retrying() {
     for form in [Form::Alone, Form::Never] {
         let mut net = Net::new(2);
         net.hosts[1].seeds = vec![1];
@@ -120,7 +120,7 @@ fn member_that_finds_only_itself_at_its_seeds_goes_on_looking() {
 
 /// The failed member may have restarted at another address without knowing any peers.
 #[test]
-fn member_that_misses_another_looks_its_seeds_up_again() {
+fn member_resolves_its_seeds_again_after_a_peer_fails() {
     let mut net = Net::formed(3);
     let mut elsewhere = Net::new(1).hosts.pop().unwrap();
     elsewhere.seeds = vec![];
@@ -128,7 +128,7 @@ fn member_that_misses_another_looks_its_seeds_up_again() {
     net.join(3, "m3");
     net.hosts[1].seeds = vec![3];
     net.run(Duration::from_secs(60));
-    assert_eq!(net.sees(1).len(), 3, "nobody is missed");
+    assert_eq!(net.sees(1).len(), 3, "seeds should not be resolved until a peer fails");
     net.kill(2);
     net.run(Duration::from_secs(11));
     for host in [0, 1, 3] {
@@ -147,18 +147,18 @@ fn rediscovery_leaks_no_links() {
 }
 
 #[test]
-fn name_of_a_live_member_is_taken() {
+fn join_with_the_name_of_a_live_member_is_rejected() {
     let mut net = Net::formed(2);
     net.hosts.push(Net::new(2).hosts.pop().unwrap());
     let session = net.join(2, "m0");
     net.run(Duration::from_secs(3));
-    let error = net.hosts[2].failed.get(&session).expect("refused");
+    let error = net.hosts[2].failed.get(&session).expect("the join should fail");
     assert!(matches!(error, MembershipError::NameTaken { name } if name.as_str() == "m0"));
     assert_eq!(net.sees(0).len(), 2);
 }
 
 #[test]
-fn members_that_take_any_suffix_get_different_names_even_at_once() {
+fn concurrent_joiners_that_allow_a_suffix_get_distinct_names() {
     let mut net = Net::new(4);
     let name = NameChoice::Suffixed(MemberName::new("host").unwrap());
     for host in 0..4 {
@@ -188,12 +188,12 @@ fn restart_at_the_same_address_replaces_the_old_process() {
         assert_eq!(net.sees(host).len(), 3, "host {host}");
         assert!(!net.hosts[2].events.iter().any(|(_, _, event)| {
             matches!(event, Event::Owned(_, updates) if updates.iter().any(|it| it.key.as_str() == "report/old"))
-        }), "old reports are gone");
+        }), "old reports should be removed");
     }
 }
 
 #[test]
-fn name_of_a_member_that_has_fallen_silent_is_free_after_the_detection_window() {
+fn name_of_a_silent_member_is_free_after_the_detection_window() {
     let mut net = Net::formed(3);
     net.cut(&[2], &[0, 1]);
     net.hosts.push(Net::new(2).hosts.pop().unwrap());
@@ -204,14 +204,17 @@ fn name_of_a_member_that_has_fallen_silent_is_free_after_the_detection_window() 
     net.heal();
     net.run(Duration::from_secs(5));
     let evicted = net.told(2, Timestamp::ZERO);
-    assert!(evicted.iter().any(|(_, it)| matches!(it, Event::Evicted)), "the older start ends");
+    assert!(
+        evicted.iter().any(|(_, it)| matches!(it, Event::Evicted)),
+        "the older incarnation should be evicted"
+    );
     for host in [0, 1, 3] {
         assert_eq!(net.sees(host).len(), 3, "host {host}");
     }
 }
 
 #[test]
-fn clock_far_ahead_is_refused_at_the_join_and_one_behind_is_not() {
+fn join_is_rejected_if_the_clock_is_far_ahead_but_not_if_behind() {
     for (ahead, refused) in [(3_600, true), (61, true), (59, false)] {
         let mut net = Net::new(2);
         net.join(0, "m0");
@@ -227,11 +230,11 @@ fn clock_far_ahead_is_refused_at_the_join_and_one_behind_is_not() {
     net.join(0, "m0");
     net.join(1, "m1");
     net.run(Duration::from_secs(1));
-    assert_eq!(net.sees(1).len(), 2, "an hour behind");
+    assert_eq!(net.sees(1).len(), 2, "a member with a slow clock should join");
 }
 
 #[test]
-fn clock_that_jumps_ahead_later_stamps_no_more_records() {
+fn writes_are_rejected_if_the_clock_jumps_ahead_after_the_join() {
     let mut net = Net::formed(2);
     net.hosts[1].ahead = Duration::from_secs(7_200);
     let (_, answer) = net.ask(1, put("spec/a", record(1, "v")));
@@ -243,7 +246,7 @@ fn clock_that_jumps_ahead_later_stamps_no_more_records() {
 
 /// A restarted seed knows no peers, so the remaining members must redial it even though it left.
 #[test]
-fn seed_that_left_and_is_back_is_found_by_those_who_stayed() {
+fn remaining_members_reconnect_to_a_seed_that_left_and_restarted() {
     let mut net = Net::formed(3);
     net.ask(0, MembershipRequest::Leave);
     let session = net.session(0);
@@ -280,7 +283,7 @@ fn concurrent_joiners_receive_existing_records_before_synced() {
     for host in 1..3 {
         let told = net.told(host, Timestamp::ZERO);
         let synced = told.iter().position(|(_, it)| matches!(it, Event::Synced));
-        let before = &told[..synced.expect("synced")];
+        let before = &told[..synced.expect("no Synced event")];
         assert!(before.iter().any(|(_, it)| matches!(it, Event::Shared(_))), "host {host}");
         let ups = before.iter().filter(|(_, it)| matches!(it, Event::MemberUp(_)));
         assert!(ups.count() >= 2, "host {host}");
@@ -288,7 +291,7 @@ fn concurrent_joiners_receive_existing_records_before_synced() {
 }
 
 #[test]
-fn member_whose_clock_is_right_may_write_beside_one_that_is_behind() {
+fn member_can_write_if_its_only_peer_has_a_slow_clock() {
     let mut net = Net::new(2);
     net.hosts[0].ahead = Duration::from_secs(3_600);
     net.join(0, "m0");
@@ -300,7 +303,7 @@ fn member_whose_clock_is_right_may_write_beside_one_that_is_behind() {
 
 /// Without a leave, peers would redial every rejected process for minutes.
 #[test]
-fn process_whose_join_fails_has_left() {
+fn peers_mark_a_process_as_left_after_its_join_fails() {
     let mut net = Net::formed(2);
     net.hosts.push(Net::new(2).hosts.pop().unwrap());
     let session = net.join(2, "m0");
@@ -317,7 +320,7 @@ fn process_whose_join_fails_has_left() {
 
 /// Leaving is final for a peer id, so a new session on the same engine would be isolated.
 #[test]
-fn process_that_has_left_takes_no_other_session() {
+fn engine_rejects_new_sessions_after_leaving() {
     let mut net = Net::formed(2);
     let left = net.session(1);
     net.ask(1, MembershipRequest::Leave);
@@ -329,7 +332,7 @@ fn process_that_has_left_takes_no_other_session() {
 /// New peers learn of dead peers from older ones. If they passed that on, entries would never
 /// expire.
 #[test]
-fn dead_peer_is_forgotten_though_newcomers_hear_of_it() {
+fn dead_peer_expires_even_though_new_members_learn_of_it() {
     let mut net = Net::formed(2);
     net.handle(1, Input::Drop(net.session(1)));
     net.kill(1);

@@ -61,7 +61,7 @@ fn short_pause_closes_no_links() {
 }
 
 #[test]
-fn member_that_moves_is_reached_at_its_new_address_at_once() {
+fn address_change_reaches_peers_immediately() {
     let mut net = Net::formed(3);
     net.run(Duration::from_secs(1));
     let at = net.now;

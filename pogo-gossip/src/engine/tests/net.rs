@@ -235,7 +235,7 @@ impl Net {
 
     /// Returns the most recently joined session on `host`.
     pub(super) fn session(&self, host: usize) -> SessionId {
-        *self.hosts[host].joined.keys().next_back().expect("a session")
+        *self.hosts[host].joined.keys().next_back().expect("host has no session")
     }
 
     pub(super) fn request(&mut self, host: usize, request: MembershipRequest) -> CallId {
@@ -254,7 +254,7 @@ impl Net {
             }
             self.step(began + Duration::from_secs(60));
         }
-        panic!("no answer");
+        panic!("the request got no response");
     }
 
     /// Kills the process, closing its links and its listener.
@@ -290,7 +290,7 @@ impl Net {
     /// Breaks the oldest link of `host` and drops its in-flight messages.
     pub(super) fn lose_link(&mut self, host: usize) {
         let end = self.ends.iter().find(|(_, (it, _))| *it == host).map(|(end, _)| *end);
-        let end = end.expect("a link");
+        let end = end.expect("link not found");
         let (_, other) = self.ends[&end];
         let lost = |it: &NetEvent| {
             matches!(it, NetEvent::To(_, _, Input::Received { link, .. })

@@ -54,7 +54,7 @@ fn full_mesh_is_restored_when_the_cluster_shrinks() {
 }
 
 #[test]
-fn name_of_a_live_member_without_a_link_is_taken() {
+fn name_of_a_live_member_is_rejected_even_without_a_link_to_it() {
     let mut net = Net::formed(MANY);
     for number in 1..9 {
         net.hosts.push(Net::new(2).hosts.pop().unwrap());

@@ -18,7 +18,7 @@ const BEGAN: u64 = 1_700_000_000_000;
 
 /// Returns the records that `host` would have persisted.
 fn disk(net: &Net, host: usize) -> SharedStore {
-    let engine = net.hosts[host].engine.as_ref().expect("it runs");
+    let engine = net.hosts[host].engine.as_ref().expect("engine should be running");
     let mut store = SharedStore::default();
     let records = engine.page(None).records.into_iter();
     let records = records.map(|(key, it)| Change::Merged(key, it));
@@ -30,7 +30,7 @@ fn disk(net: &Net, host: usize) -> SharedStore {
 fn start(net: &mut Net, host: usize, seeds: &[usize], records: SharedStore) {
     net.hosts[host].seeds = seeds.to_vec();
     net.start(host);
-    net.hosts[host].engine.as_mut().expect("it runs").bring_back(records);
+    net.hosts[host].engine.as_mut().expect("engine should be running").bring_back(records);
     net.join(host, &format!("m{host}"));
     net.run(SECOND * 3);
 }
@@ -43,7 +43,7 @@ fn tombstone(hlc: u64) -> Record {
 /// Returns `Some(true)` for a live record, `Some(false)` for a tombstone and `None` for neither.
 fn has(net: &Net, host: usize, key: &str) -> Option<bool> {
     let key = ScopedKey { scope: scope(), key: Key::new(key) };
-    let engine = net.hosts[host].engine.as_ref().expect("it runs");
+    let engine = net.hosts[host].engine.as_ref().expect("engine should be running");
     engine.record(&key).map(|it| it.value.is_some())
 }
 
@@ -76,7 +76,7 @@ fn assert_revives_nothing(net: &Net) {
 }
 
 #[test]
-fn member_that_was_away_for_weeks_revives_nothing() {
+fn member_offline_for_weeks_resurrects_no_records() {
     let (mut net, away) = three_weeks_later();
     let began = net.now;
     start(&mut net, 2, &[0, 1], away);
@@ -91,7 +91,7 @@ fn member_that_was_away_for_weeks_revives_nothing() {
 }
 
 #[test]
-fn returning_member_revives_nothing_after_a_rolling_restart() {
+fn returning_member_resurrects_no_records_after_a_rolling_restart() {
     let (mut net, away) = three_weeks_later();
     for (host, other) in [(0, 1), (1, 0)] {
         let records = disk(&net, host);
@@ -184,7 +184,7 @@ fn full_stop_during_a_partition_loses_no_records() {
 
 /// The new member does not know of the deletion, because snapshots omit collected tombstones.
 #[test]
-fn newcomer_whose_clock_is_far_behind_starts_what_was_terminated_long_ago() {
+fn joiner_with_a_slow_clock_can_recreate_a_record_deleted_long_ago() {
     let mut net = Net::new(3);
     for host in 0..2 {
         net.hosts[host].ahead = WEEK;

@@ -20,14 +20,14 @@ fn probing(count: usize, host: usize) -> Net {
 }
 
 #[test]
-fn every_member_answers_in_each_quarter_of_the_window() {
+fn every_member_replies_to_a_probe_in_each_quarter_of_the_window() {
     let mut net = probing(4, 0);
     for _ in 0..8 {
         let at = net.now;
         net.run(Duration::from_millis(252));
         assert_eq!(answered(&net, 0, at).len(), 3);
     }
-    assert!(net.hosts[1].contacts.is_empty(), "it did not ask");
+    assert!(net.hosts[1].contacts.is_empty(), "host 1 did not enable probes");
     let session = net.session(0);
     net.handle(0, Input::ProbeAll { session, on: false });
     net.run(Duration::from_secs(1));
@@ -48,7 +48,7 @@ fn failed_member_gets_no_probe_replies_until_it_reenters_the_view() {
     net.heal();
     while net.sees(0).len() < 3 && net.sees(1).len() < 3 {
         let at = net.now;
-        assert!(answered(&net, 2, cut).is_empty(), "nobody sees it");
+        assert!(answered(&net, 2, cut).is_empty(), "a failed member should get no replies");
         net.run(Duration::from_millis(1));
         assert!(net.now.since(cut) < Duration::from_secs(20), "since {at:?}");
     }

@@ -36,7 +36,7 @@ fn nobody_dies_of_a_refusal(datagrams: bool) {
     }
     net.refuse_no_more();
     net.run(Duration::from_secs(1));
-    assert!(net.links(0) >= 2 && net.links(1) >= 2, "they have links again");
+    assert!(net.links(0) >= 2 && net.links(1) >= 2, "the links should be restored");
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn member_whose_proxy_refuses_is_left_to_the_failure_detector() {
         net.handle(0, Input::Datagram { from: speaks_from, packet });
         net.refuse(0, 1, true);
         net.run(Duration::from_millis(100));
-        assert_eq!(departures(&net, 0, at).len(), deaths, "it speaks from {speaks_from}");
+        assert_eq!(departures(&net, 0, at).len(), deaths, "datagram source {speaks_from}");
     }
 }
 
@@ -76,7 +76,7 @@ fn witnesses_are_asked_once_per_closed_link() {
 }
 
 #[test]
-fn killed_member_that_one_other_could_not_dial_is_gone_at_once() {
+fn crash_is_detected_immediately_even_if_one_peer_could_not_dial_the_member() {
     let mut net = Net::formed(4);
     net.refuse(0, 1, true);
     net.run(Duration::from_secs(5));

@@ -28,9 +28,13 @@ fn write_is_accepted_when_every_live_peer_has_it() {
     assert!(is_applied(&answer), "{answer:?}");
     assert!(took > Duration::ZERO && took < Duration::from_millis(2), "{took:?}");
     for host in 1..3 {
-        assert_eq!(records(&net, host), ["spec/a"], "told before the writer had its answer");
+        assert_eq!(
+            records(&net, host),
+            ["spec/a"],
+            "peers should have the record before the write completes"
+        );
     }
-    assert!(records(&net, 0).is_empty(), "the writer needs no telling");
+    assert!(records(&net, 0).is_empty(), "the writer should get no event for its own write");
 }
 
 #[test]
@@ -61,7 +65,7 @@ fn session_receives_only_records_of_its_scope() {
 }
 
 #[test]
-fn write_is_accepted_at_once_where_there_is_nobody_else() {
+fn write_is_accepted_immediately_in_a_single_member_cluster() {
     let mut net = Net::formed(1);
     let (took, answer) = net.ask(0, put("spec/a", record(1, "v")));
     assert!(is_applied(&answer));
@@ -69,7 +73,7 @@ fn write_is_accepted_at_once_where_there_is_nobody_else() {
 }
 
 #[test]
-fn one_silent_peer_of_several_holds_a_write_up_for_a_tenth_of_a_second() {
+fn one_silent_peer_of_several_delays_a_write_by_100ms() {
     let mut net = Net::formed(3);
     net.cut(&[2], &[0, 1]);
     let (took, answer) = net.ask(0, put("spec/a", record(1, "v")));
@@ -81,7 +85,7 @@ fn one_silent_peer_of_several_holds_a_write_up_for_a_tenth_of_a_second() {
 }
 
 #[test]
-fn quorum_write_and_read_need_that_many_members_even_after_the_others_have_failed() {
+fn quorum_reads_and_writes_need_a_full_quorum_even_after_peers_fail() {
     let size = std::num::NonZeroU32::new(3).unwrap();
     let write = |hlc| {
         let MembershipRequest::Put(puts) = put("state/a", record(hlc, "v")) else { unreachable!() };
@@ -119,7 +123,7 @@ fn start_marker_waits_up_to_a_detection_window_for_a_silent_peer() {
 }
 
 #[test]
-fn report_that_changes_nothing_waits_for_a_silent_peer_no_longer_than_any_other() {
+fn unchanged_report_waits_for_a_silent_peer_as_long_as_a_changed_one() {
     let mut net = Net::formed(3);
     net.cut(&[2], &[0, 1]);
     for _ in 0..2 {
@@ -131,7 +135,7 @@ fn report_that_changes_nothing_waits_for_a_silent_peer_no_longer_than_any_other(
 
 /// An unchanged report sends no delta, so waiting for an acknowledgement would time out.
 #[test]
-fn report_that_changes_nothing_is_answered_at_once() {
+fn unchanged_report_completes_immediately() {
     let mut net = Net::formed(3);
     let (took, _) = net.ask(0, publish("report/a", Some("v")));
     assert!(took > Duration::ZERO);
@@ -141,7 +145,7 @@ fn report_that_changes_nothing_is_answered_at_once() {
 }
 
 #[test]
-fn write_that_the_only_other_peer_does_not_answer_waits_until_that_is_dead() {
+fn write_waits_until_the_only_other_peer_is_declared_failed() {
     let mut net = Net::formed(2);
     net.cut(&[0], &[1]);
     let (took, answer) = net.ask(0, put("spec/a", record(1, "v")));
@@ -161,7 +165,7 @@ fn accepted_write_survives_the_death_of_its_writer() {
 }
 
 #[test]
-fn acknowledgement_of_a_peer_that_has_died_since_counts_no_more() {
+fn acknowledgement_of_a_peer_that_then_fails_does_not_count() {
     let mut net = Net::formed(3);
     net.cut(&[2], &[0, 1]);
     let call = net.request(0, put("spec/a", record(1, "v")));
@@ -169,9 +173,12 @@ fn acknowledgement_of_a_peer_that_has_died_since_counts_no_more() {
     assert_eq!(records(&net, 1), ["spec/a"]);
     net.kill(1);
     net.run(Duration::from_millis(150));
-    assert!(!net.hosts[0].answers.contains_key(&call), "the writer alone has it");
+    assert!(!net.hosts[0].answers.contains_key(&call), "only the writer has the record");
     net.run(Duration::from_secs(3));
-    assert!(is_applied(&net.hosts[0].answers[&call].1), "and then there is nobody else");
+    assert!(
+        is_applied(&net.hosts[0].answers[&call].1),
+        "the write should complete once no peer is left"
+    );
 }
 
 /// A process that loses a name conflict exits, taking any write that it acknowledged with it.
@@ -186,14 +193,17 @@ fn acknowledgement_of_a_peer_without_a_member_is_not_enough() {
     net.cut(&[1], &[0, 2]);
     let call = net.request(0, put("spec/a", record(1, "v")));
     net.run(Duration::from_millis(150));
-    assert!(!net.hosts[0].answers.contains_key(&call), "no other member has it");
+    assert!(!net.hosts[0].answers.contains_key(&call), "no other member has the record");
     net.run(Duration::from_secs(3));
-    assert!(is_applied(&net.hosts[0].answers[&call].1), "and then there is no other member");
+    assert!(
+        is_applied(&net.hosts[0].answers[&call].1),
+        "the write should complete once no other member is left"
+    );
 }
 
 /// A joining member can still lose its name and exit after publishing itself.
 #[test]
-fn acknowledgement_of_a_member_that_still_joins_is_not_enough() {
+fn acknowledgement_of_a_joining_member_is_not_enough() {
     let mut net = Net::formed(2);
     net.hosts.push(Net::new(2).hosts.remove(1));
     net.hosts[2].stays_joining = true;
@@ -203,9 +213,12 @@ fn acknowledgement_of_a_member_that_still_joins_is_not_enough() {
     net.cut(&[1], &[0, 2]);
     let call = net.request(0, put("spec/a", record(1, "v")));
     net.run(Duration::from_millis(150));
-    assert!(!net.hosts[0].answers.contains_key(&call), "its name may be another's yet");
+    assert!(!net.hosts[0].answers.contains_key(&call), "a joining member may still lose its name");
     net.run(Duration::from_secs(3));
-    assert!(is_applied(&net.hosts[0].answers[&call].1), "and then all have it");
+    assert!(
+        is_applied(&net.hosts[0].answers[&call].1),
+        "the write should complete once all live members have it"
+    );
 }
 
 /// If the check waited for the next failure, the acknowledging member could be dead by then.
@@ -221,7 +234,7 @@ fn acknowledgement_counts_as_soon_as_its_member_is_active() {
     net.run(Duration::from_millis(150));
     net.request(2, MembershipRequest::SetStatus(MemberStatus::Active));
     net.run(Duration::from_millis(50));
-    assert_eq!(net.sees(0).len(), 3, "nobody is held to be dead yet");
+    assert_eq!(net.sees(0).len(), 3, "no peer should be declared failed yet");
     assert!(is_applied(&net.hosts[0].answers[&call].1));
 }
 
@@ -237,7 +250,7 @@ fn writer_receives_the_record_of_an_ambiguous_write() {
     net.cut(&[1], &[0]);
     let (_, answer) = net.ask(0, put("spec/a", record(1, "v")));
     let is_open = matches!(answer, Answer::Failed(MembershipError::Ambiguous { .. }));
-    assert!(is_open, "it lives, and only one that still joins has it: {answer:?}");
+    assert!(is_open, "the write should be ambiguous if only a joiner has it: {answer:?}");
     assert_eq!(records(&net, 0), ["spec/a"]);
 }
 
@@ -290,7 +303,7 @@ fn read_queries_every_live_peer_and_fails_if_one_is_silent() {
 
 /// The returning peer already has the report, so it receives no delta to acknowledge.
 #[test]
-fn report_that_changes_nothing_is_answered_at_once_after_a_return() {
+fn unchanged_report_completes_immediately_after_a_peer_returns() {
     let mut net = Net::formed(3);
     net.ask(0, publish("report/a", Some("v")));
     net.cut(&[2], &[0, 1]);
@@ -305,7 +318,7 @@ fn report_that_changes_nothing_is_answered_at_once_after_a_return() {
 
 /// The peer stays alive on the second link, but the write was lost with the first.
 #[test]
-fn write_on_a_link_that_breaks_goes_over_the_other() {
+fn write_is_resent_on_the_other_link_if_its_link_breaks() {
     let mut net = Net::new(2);
     for host in 0..2 {
         net.hosts[host].seeds = vec![0, 1];
@@ -315,13 +328,13 @@ fn write_on_a_link_that_breaks_goes_over_the_other() {
         net.join(host, &format!("m{host}"));
     }
     net.run(Duration::from_secs(1));
-    assert_eq!(net.links(0), 2, "they dialled each other at once");
+    assert_eq!(net.links(0), 2, "simultaneous dials should open two links");
     let put = net.request(0, put("spec/a", record(1, "v")));
     let publish = net.request(0, publish("report/a", Some("v")));
     net.lose_link(0);
     net.run(Duration::from_millis(50));
     for call in [put, publish] {
-        let (_, answer) = net.hosts[0].answers.get(&call).expect("an answer");
+        let (_, answer) = net.hosts[0].answers.get(&call).expect("no response");
         assert!(is_applied(answer) || matches!(answer, Answer::Done), "{answer:?}");
     }
     assert_eq!(records(&net, 1), ["spec/a"]);
@@ -329,13 +342,13 @@ fn write_on_a_link_that_breaks_goes_over_the_other() {
 
 /// Without a resend, the read would time out and fail the start that depends on it.
 #[test]
-fn read_on_a_link_that_breaks_is_answered_over_the_next() {
+fn read_completes_on_the_next_link_if_its_link_breaks() {
     let mut net = Net::formed(2);
     net.run(Duration::from_secs(2));
     let get = net.request(0, MembershipRequest::Get(vec![Key::new("spec/a")]));
     net.lose_link(0);
     net.run(Duration::from_millis(200));
-    let (_, answer) = net.hosts[0].answers.get(&get).expect("an answer");
+    let (_, answer) = net.hosts[0].answers.get(&get).expect("no response");
     assert!(matches!(answer, Answer::Got(_)), "{answer:?}");
 }
 
@@ -353,5 +366,9 @@ fn status_is_delivered_after_reports_of_the_same_batch() {
     let [(reported, Event::Owned(..)), (drained, Event::MemberUp(info))] = &told[..] else {
         panic!("{told:?}")
     };
-    assert_eq!((drained, &info.status), (reported, &MemberStatus::Draining), "as one change");
+    assert_eq!(
+        (drained, &info.status),
+        (reported, &MemberStatus::Draining),
+        "both should arrive together"
+    );
 }

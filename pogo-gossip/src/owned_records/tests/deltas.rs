@@ -36,7 +36,7 @@ fn unchanged_value_does_not_bump_the_version() {
     assert_eq!(owner.publish(vec![set(1, "a"), set(2, "b")]), 2);
     let deltas = owner.delta_since(peer(0), 1);
     let changed: Vec<_> = deltas.iter().flat_map(|it| &it.members[0].changes).collect();
-    assert_eq!(changed.len(), 1, "only what changed after 1");
+    assert_eq!(changed.len(), 1, "only changes after version 1 are expected");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn own_or_duplicate_delta_is_ignored() {
 }
 
 #[test]
-fn parts_are_bounded_and_take_effect_with_the_last() {
+fn delta_parts_are_bounded_and_applied_when_the_last_arrives() {
     let (mut owner, mut replica) = (store(0), store(1));
     owner.publish((0..10).map(large).collect());
     owner.publish(vec![(key(20), Some(Bytes::from(vec![7; 200_000]))), set(21, "small")]);
@@ -167,7 +167,7 @@ fn replica_behind_pruned_removals_gets_a_snapshot() {
     let changes: usize = recent.iter().map(|it| it.members[0].changes.len()).sum();
     assert_eq!((recent[0].from, changes), (at - 1000, 1000));
     let from_replica = behind.delta_since(peer(0), at - 1000);
-    assert_eq!(from_replica[0].from, 0, "it has not seen these removals");
+    assert_eq!(from_replica[0].from, 0, "a replica without these removals should send a snapshot");
     let deltas = owner.deltas(&near.progress());
     take(&mut near, LINK, deltas);
     assert!(is_copy(&owner, 0, &near));
@@ -183,7 +183,7 @@ fn empty_snapshot_advances_the_version() {
 }
 
 #[test]
-fn parts_of_an_endless_delta_are_dropped_at_a_bound() {
+fn incomplete_delta_is_dropped_when_it_exceeds_the_size_limit() {
     let mut replica = store(1);
     let value = Bytes::from(vec![0; 1 << 20]);
     let part = |part: u32, more| {
@@ -217,7 +217,7 @@ fn dropped_replica_restarts_at_version_zero() {
 }
 
 #[test]
-fn one_change_among_many_costs_its_own_size() {
+fn delta_size_depends_on_the_change_not_on_the_record_count() {
     let mut owner = store(0);
     let report = "r".repeat(60);
     owner.publish((0..10_000).map(|n| set(n, &report)).collect());

@@ -108,7 +108,7 @@ impl World {
         let number = self.stores[at].publish(updates);
         assert!(number == before || number == before + 1);
         if number == before {
-            assert_eq!(self.history[at][&number], state, "only what is the same is no change");
+            assert_eq!(self.history[at][&number], state, "the state changed without a new version");
         }
         self.history[at].insert(number, state);
     }
@@ -133,7 +133,7 @@ impl World {
                         Some(value) => told.insert(key, value),
                         None => told.remove(&key),
                     };
-                    assert_ne!(old, value, "only what is different is told");
+                    assert_ne!(old, value, "an update should change the value");
                 }
             }
             Applied::Mine => assert_eq!(owner, to),
@@ -147,10 +147,13 @@ impl World {
             for owner in 0..PEERS {
                 let at = store.at(peer(owner));
                 let state = state(store, owner);
-                assert_eq!(state, self.history[owner][&at], "{n} of {owner} at {at}");
+                assert_eq!(
+                    state, self.history[owner][&at],
+                    "replica {n} of owner {owner} at version {at}"
+                );
                 if n != owner {
                     let told = self.told.get(&(n, owner)).cloned().unwrap_or_default();
-                    assert_eq!(state, told, "updates tell the whole story");
+                    assert_eq!(state, told, "the updates should reproduce the state");
                 }
             }
         }
@@ -191,7 +194,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn replica_is_always_a_state_in_which_its_owner_was(ops in ops()) {
+    fn replica_always_matches_a_past_state_of_its_owner(ops in ops()) {
         let mut world = World::new();
         for op in ops {
             world.run(op);

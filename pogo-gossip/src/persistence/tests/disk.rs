@@ -200,7 +200,7 @@ impl Member {
     }
 
     fn assert_all_persisted(&self) {
-        assert_eq!(self.recovered().root(), self.engine_root(), "the disk has something else");
+        assert_eq!(self.recovered().root(), self.engine_root(), "disk and engine state differ");
     }
 
     fn engine_root(&self) -> u64 {
@@ -219,16 +219,16 @@ impl Member {
 }
 
 #[test]
-fn write_is_answered_once_it_is_on_the_disk() {
+fn write_completes_only_once_persisted() {
     let mut member = Member::new();
     let first = member.put("a", 1);
     member.turn();
-    assert!(member.answered.is_empty(), "it is not there yet");
+    assert!(member.answered.is_empty(), "the write is not persisted yet");
     let second = member.put("b", 1);
     let jobs: Vec<Job> = member.jobs.try_iter().collect();
     member.writer.work(jobs);
     member.turn();
-    assert_eq!(member.answered, [first], "the second came when the disk was busy");
+    assert_eq!(member.answered, [first], "the second write should wait for the next batch");
     member.write();
     assert_eq!(member.answered, [first, second]);
     member.assert_all_persisted();
@@ -246,14 +246,14 @@ fn queued_changes_share_one_disk_write() {
 }
 
 #[test]
-fn write_of_another_peer_is_acknowledged_once_it_is_on_the_disk() {
+fn peer_write_is_acknowledged_only_once_persisted() {
     let mut member = Member::new();
     let ack = || Output::Send { link: LinkId(1), message: Message::PutAck(7) };
     let other = || Output::Send { link: LinkId(1), message: Message::InStep };
-    assert!(member.persister.hold(ack()).is_some(), "there is nothing to wait for");
+    assert!(member.persister.hold(ack()).is_some(), "the ack should pass if no write is pending");
     member.put("a", 1);
     assert!(member.persister.hold(ack()).is_none());
-    assert!(member.persister.hold(other()).is_some(), "it promises nothing");
+    assert!(member.persister.hold(other()).is_some(), "other messages should not be held");
     member.turn();
     let jobs: Vec<Job> = member.jobs.try_iter().collect();
     member.writer.work(jobs);
@@ -290,20 +290,20 @@ fn full_disk_degrades_health_without_blocking_and_catches_up_later() {
     assert!(matches!(&member.health[..], [Health::Degraded { .. }]), "{:?}", member.health);
     assert!(member.persister.health().is_some(), "a new session sees the degradation");
     let third = member.put("c", 1);
-    assert!(member.answered.contains(&third), "at once");
+    assert!(member.answered.contains(&third), "writes should not wait for a full disk");
 
     for _ in 0..3 {
-        member.now = member.persister.poll_timeout().expect("another try");
+        member.now = member.persister.poll_timeout().expect("a retry should be scheduled");
         member.write();
     }
-    assert_eq!(member.health.len(), 1, "it is said once");
+    assert_eq!(member.health.len(), 1, "degradation should be reported once");
     member.disk.0.lock().unwrap().is_full = false;
-    member.now = member.persister.poll_timeout().expect("another try");
+    member.now = member.persister.poll_timeout().expect("a retry should be scheduled");
     member.write();
     assert_eq!(member.health[1..], [Health::Healthy]);
     member.assert_all_persisted();
     let last = member.put("d", 1);
-    assert!(!member.answered.contains(&last), "it is waited for again");
+    assert!(!member.answered.contains(&last), "writes should wait for the disk again");
     member.write();
     assert!(member.answered.contains(&last));
     member.assert_all_persisted();
@@ -321,11 +321,11 @@ fn hung_disk_delays_writes_only_until_the_stall_timeout() {
     let second = member.put("b", 1);
     assert_eq!(member.answered, [first, second]);
     member.turn();
-    assert_eq!(member.persister.poll_timeout(), None, "it is told nothing that would pile up");
+    assert_eq!(member.persister.poll_timeout(), None, "no work should be queued for a hung disk");
     // The disk recovers, and a full rewrite adds the changes that it missed.
     member.write();
-    assert_eq!(member.health.len(), 1, "it lacks the second");
-    member.now = member.persister.poll_timeout().expect("another try");
+    assert_eq!(member.health.len(), 1, "should stay degraded until the second write is persisted");
+    member.now = member.persister.poll_timeout().expect("a retry should be scheduled");
     member.write();
     assert_eq!(member.health[1..], [Health::Healthy]);
     member.assert_all_persisted();
@@ -372,7 +372,7 @@ fn failed_compaction_keeps_the_old_log() {
 }
 
 #[test]
-fn write_between_stepping_clocks_is_answered_only_once_it_is_on_the_disk() {
+fn write_during_a_clock_jump_completes_only_once_persisted() {
     use crate::{
         engine::Target,
         message::Hello,
@@ -413,5 +413,5 @@ fn write_between_stepping_clocks_is_answered_only_once_it_is_on_the_disk() {
     handle(&mut member, wall, None, said(2, hello(wall)));
     handle(&mut member, wall, None, said(1, Message::PutAck(1)));
     assert!(member.disk.0.lock().unwrap().history.is_empty());
-    assert!(member.answered.is_empty(), "answered, and its disk has nothing");
+    assert!(member.answered.is_empty(), "the write completed before it was persisted");
 }

@@ -78,7 +78,7 @@ fn records_are_restored_and_permissions_are_owner_only() {
 
 /// For every truncation point in the last frame, earlier records survive and appends still work.
 #[test]
-fn torn_tail_is_cut_off_and_nothing_else() {
+fn recovery_truncates_only_the_torn_tail() {
     let base = TempDir::new().unwrap();
     let ends = write(base.path(), 0..3);
     let whole = fs::read(base.path().join("records")).unwrap();
@@ -86,14 +86,14 @@ fn torn_tail_is_cut_off_and_nothing_else() {
         let cut = usize::try_from(cut).unwrap();
         fs::write(base.path().join("records"), &whole[..cut]).unwrap();
         write(base.path(), 5..6);
-        assert_eq!(numbers(&open(base.path()).unwrap().1), [0, 1, 5], "cut at {cut}");
+        assert_eq!(numbers(&open(base.path()).unwrap().1), [0, 1, 5], "truncated at {cut}");
     }
     let aside = base.path().join("records.damaged-1");
     assert!(!aside.exists());
 }
 
 #[test]
-fn garbage_at_the_end_is_cut_off() {
+fn trailing_garbage_is_truncated() {
     let base = TempDir::new().unwrap();
     let mut rng = Rng::new(7);
     for round in 0..20 {
@@ -176,7 +176,11 @@ fn log_replacement_is_atomic() {
         dir.begin().unwrap();
         dir.add(&frames).unwrap();
     }
-    assert_eq!(numbers(&open(base.path()).unwrap().1), (0..9).collect::<Vec<_>>(), "not finished");
+    assert_eq!(
+        numbers(&open(base.path()).unwrap().1),
+        (0..9).collect::<Vec<_>>(),
+        "an unfinished replacement should keep the old log"
+    );
     {
         let (mut dir, _) = open(base.path()).unwrap();
         let mut frames = Vec::new();

@@ -32,7 +32,7 @@ fn comparison_cost_follows_the_number_of_differences() {
         while pair.step() {}
         println!("  {} B of records, {} messages in all", pair.moved, pair.messages);
         assert_eq!(pair.is_equal(), rounds == 1);
-        assert_eq!(pair.finished[0], rounds == 1, "who began knows that nothing is left");
+        assert_eq!(pair.finished[0], rounds == 1, "the initiator should finish only if in sync");
         pair.settle(rounds);
     }
 }

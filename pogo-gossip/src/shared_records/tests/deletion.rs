@@ -32,18 +32,27 @@ fn delete_during_a_partition_stays_deleted() {
 }
 
 #[test]
-fn tombstone_stays_until_it_is_old_and_everybody_has_it() {
+fn tombstone_is_kept_until_it_is_old_and_on_every_peer() {
     let others = [Pair::peer(1)];
     let mut pair = in_sync();
     delete(&mut pair.stores[0], "spec/3", 2000);
-    assert!(pair.stores[0].collect(at(2000 + 2 * DAY), &others).is_empty(), "not there yet");
+    assert!(
+        pair.stores[0].collect(at(2000 + 2 * DAY), &others).is_empty(),
+        "the peer lacks the tombstone"
+    );
     pair.settle(1);
     let now = at(2000 + 2 * DAY);
-    assert!(pair.stores[0].collect(now, &others).is_empty(), "sent, but not known to be there");
+    assert!(
+        pair.stores[0].collect(now, &others).is_empty(),
+        "the peer has not confirmed the tombstone"
+    );
     pair.round();
-    assert!(pair.stores[0].collect(at(2000 + DAY), &others).is_empty(), "too young");
+    assert!(
+        pair.stores[0].collect(at(2000 + DAY), &others).is_empty(),
+        "the tombstone is too recent"
+    );
     let third = [Pair::peer(1), PeerId::from_random(77)];
-    assert!(pair.stores[0].collect(now, &third).is_empty(), "another one may lack it");
+    assert!(pair.stores[0].collect(now, &third).is_empty(), "a third peer may lack the tombstone");
     assert_eq!(pair.stores[0].collect(now, &others), [key("spec/3")]);
     assert_eq!(pair.stores[0].get(&key("spec/3")), None);
     // The second replica has not collected yet, and drops the tombstone through anti-entropy.
@@ -74,7 +83,7 @@ fn recreated_record_is_not_collected() {
 /// Whichever side initiates, the returning replica resurrects nothing and keeps its own writes
 /// (R19).
 #[test]
-fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
+fn member_offline_past_tombstone_collection_resurrects_and_loses_nothing() {
     for (first, second) in [(0, 1), (1, 0)] {
         let mut pair = in_sync();
         let [here, away] = &mut pair.stores;
@@ -104,7 +113,7 @@ fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
 
 /// The listing predates the record, but arrives after the replicas were found equal.
 #[test]
-fn late_listing_deletes_nothing_that_came_after_it() {
+fn delayed_listing_does_not_delete_newer_records() {
     let mut pair = in_sync();
     pair.stores[0].merge(key("new"), record(2000, 1, Some("v")));
     pair.begin(0);
@@ -134,7 +143,7 @@ fn delayed_same_reply_does_not_confirm_later_writes() {
 }
 
 #[test]
-fn forgotten_peer_keeps_no_tombstone() {
+fn forgotten_peer_does_not_block_tombstone_collection() {
     let mut pair = in_sync();
     pair.stores[0].forget(Pair::peer(1));
     delete(&mut pair.stores[0], "spec/3", 2000);

@@ -18,7 +18,7 @@ fn without_trace() -> SharedStore {
 }
 
 #[test]
-fn restarted_peer_revives_nothing_and_loses_nothing() {
+fn restarted_peer_resurrects_and_loses_no_records() {
     for (first, second) in [(0, 1), (1, 0)] {
         let mut away = filled(10);
         away.merge(key("spec/10"), record(1500, 2, Some("accepted by nobody else")));
@@ -75,7 +75,7 @@ fn op() -> impl Strategy<Value = Op> {
 proptest! {
     /// Replays both a complete change log and a snapshot interleaved with concurrent changes.
     #[test]
-    fn history_makes_the_same_replica(before in vec(op(), 0..40), after in vec(op(), 0..40)) {
+    fn change_log_replays_exactly(before in vec(op(), 0..40), after in vec(op(), 0..40)) {
         let mut store = SharedStore::default();
         store.note_changes(true);
         let mut whole: Vec<Change> = Vec::new();
@@ -124,7 +124,10 @@ fn stale_copy_does_not_restart_a_collected_finished_child() {
     let (mut store, done, wall) =
         (SharedStore::default(), job(Stage::Done), WallTime::from_millis(2));
     store.merge(key("spec/job"), done.clone());
-    assert!(!store.collect_record(&key("spec/job"), done.stamp, wall, 0), "a peer lacks it");
+    assert!(
+        !store.collect_record(&key("spec/job"), done.stamp, wall, 0),
+        "a peer lacks the record"
+    );
     assert!(store.collect_record(&key("spec/job"), done.stamp, wall, u64::MAX));
     assert_eq!(store.merge(key("spec/job"), job(Stage::Live)), Merged::Stale);
 }

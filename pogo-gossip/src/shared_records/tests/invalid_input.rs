@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_messages_break_nothing(
+    fn corrupted_messages_are_harmless(
         message in any_message(),
         damage in vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         cut in any::<prop::sample::Index>(),
@@ -79,7 +79,7 @@ proptest! {
 }
 
 #[test]
-fn nodes_named_twice_or_not_in_the_tree_are_not_answered() {
+fn request_with_duplicate_or_invalid_tree_nodes_gets_no_reply() {
     let mut store = filled(50);
     let zero = Hashes::default();
     for (depth, nodes) in [
@@ -111,13 +111,13 @@ fn listing_under_the_wrong_leaf_deletes_nothing() {
         Pair::peer(1),
         SyncMessage::Leaves { seen: seen + 1, leaves: leaves.clone(), more: false },
     );
-    assert!(step.gone.is_empty(), "nobody has seen what is still to come");
+    assert!(step.gone.is_empty(), "a listing with a future position should delete nothing");
     let step = store.sync(Pair::peer(1), SyncMessage::Leaves { seen, leaves, more: false });
     assert_eq!(step.gone, [key("spec/1")]);
 }
 
 #[test]
-fn records_that_are_too_large_are_left_out() {
+fn oversized_records_are_skipped() {
     let mut store = SharedStore::default();
     let records = vec![
         (key("k".repeat(KEY_MAX)), record(1, 1, Some("v"))),

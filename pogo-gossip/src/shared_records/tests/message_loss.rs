@@ -23,7 +23,7 @@ fn diverged() -> Pair {
 }
 
 #[test]
-fn session_cut_at_any_message_loses_nothing() {
+fn sync_interrupted_at_any_message_loses_nothing() {
     let mut whole = diverged();
     whole.settle(1);
     let expected = contents(&whole.stores[0]);
@@ -36,7 +36,7 @@ fn session_cut_at_any_message_loses_nothing() {
             }
             pair.in_flight.clear();
             pair.settle(1);
-            assert_eq!(contents(&pair.stores[0]), expected, "cut at {cut}");
+            assert_eq!(contents(&pair.stores[0]), expected, "interrupted at message {cut}");
             assert!(pair.gone.iter().all(Vec::is_empty));
         }
     }
@@ -190,7 +190,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn accepted_writes_stay_and_deletions_stay_whatever_messages_do(ops in ops()) {
+    fn accepted_writes_and_deletions_survive_message_faults(ops in ops()) {
         let mut world = World::default();
         for op in ops {
             world.run(op);

@@ -107,7 +107,11 @@ impl Pair {
         let [a, b] = &self.stores;
         check(a);
         check(b);
-        assert_eq!(a.root() == b.root(), contents(a) == contents(b), "roots tell of contents");
+        assert_eq!(
+            a.root() == b.root(),
+            contents(a) == contents(b),
+            "root hashes should match exactly if contents do"
+        );
         a.root() == b.root()
     }
 

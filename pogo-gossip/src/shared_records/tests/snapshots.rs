@@ -49,7 +49,7 @@ fn paging_resumes_after_a_missing_key() {
 }
 
 #[test]
-fn records_move_in_bounded_messages_and_answers_round_after_round() {
+fn records_sync_over_several_rounds_with_bounded_message_and_reply_sizes() {
     let mut pair = Pair::default();
     let mut total = 0;
     for n in 0..60_usize {
@@ -77,7 +77,7 @@ fn records_move_in_bounded_messages_and_answers_round_after_round() {
     }
     println!("{total} B in {rounds} rounds");
     assert!(pair.finished[0] && rounds <= 6, "{rounds} rounds");
-    assert!(pair.moved < total + total / 50, "nothing moved twice");
+    assert!(pair.moved < total + total / 50, "no record should be sent twice");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn round_finishes_only_when_all_requested_records_arrived() {
 }
 
 #[test]
-fn pages_show_what_has_changed_whether_or_not_their_order_was_kept() {
+fn paging_reflects_concurrent_changes_with_or_without_a_cached_order() {
     for is_kept in [true, false] {
         let mut store = filled(3);
         let first = store.after(None).next().unwrap().0;
