@@ -196,7 +196,7 @@ mod tests {
         ] {
             assert_eq!(text(&listen(given).unwrap()), wanted, "{given}");
         }
-        assert_eq!(listen("[::]:1").unwrap().len(), 4, "both families");
+        assert_eq!(listen("[::]:1").unwrap().len(), 4, "should listen on IPv4 and IPv6");
     }
 
     #[tokio::test]

@@ -183,7 +183,11 @@ mod tests {
             );
             assert_eq!(mode & 0o777, 0o600);
         }
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a draft is left");
+        assert_eq!(
+            fs::read_dir(dir.path()).unwrap().count(),
+            1,
+            "a temporary file was left behind"
+        );
         let error = PeerKey::hold(&path).unwrap_err();
         assert!(error.to_string().contains("in use by another member"), "{error}");
         let before = Identity::of(&first.keypair).unwrap();
@@ -215,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn key_file_is_read_however_an_editor_saved_it() {
+    fn key_file_with_a_bom_quotes_and_crlf_is_parsed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = generate().unwrap();
         fs::write(&file, &text).unwrap();

@@ -215,7 +215,7 @@ mod tests {
             .serve_as_relay();
         assert_eq!(parsed.config, expected);
         assert_eq!((parsed.cluster.as_str(), parsed.name.unwrap().as_str()), ("blue", "one"));
-        assert!(!format!("{expected:?}").contains(&key.to_text()), "the key shows");
+        assert!(!format!("{expected:?}").contains(&key.to_text()), "Debug output contains the key");
     }
 
     #[test]

@@ -27,7 +27,7 @@ async fn denied(config: Libp2pConfig, name: &str) -> String {
     match Member::try_join(config, name).await {
         Err(MembershipError::Denied { reason, .. }) => reason,
         Err(error) => panic!("{error}"),
-        Ok(_) => panic!("it was let in"),
+        Ok(_) => panic!("the join should be denied"),
     }
 }
 
@@ -36,7 +36,7 @@ fn socket(member: &Member) -> String {
 }
 
 #[tokio::test]
-async fn peer_that_is_not_on_the_list_is_told_so_and_let_in_once_it_is() {
+async fn unlisted_peer_is_rejected_with_a_reason_and_admitted_once_listed() {
     let dir = tempfile::tempdir().unwrap();
     let mut peers = keys(dir.path(), &["one", "two"]).into_iter();
     let (one, first) = peers.next().unwrap();
@@ -59,7 +59,7 @@ async fn peer_that_is_not_on_the_list_is_told_so_and_let_in_once_it_is() {
     // Removing a peer from the list disconnects it.
     fs::write(&list, format!("{first}\n")).unwrap();
     eventually("the link closes", || one.traffic().links == 0).await;
-    eventually("it is gone", || one.sees().is_empty()).await;
+    eventually("the peer is gone", || one.sees().is_empty()).await;
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn key_mismatch_is_reported_within_seconds() {
     let one = Member::join(loopback().pre_shared_key(key(7)), "one").await;
     for config in [loopback().pre_shared_key(key(8)), loopback()] {
         let reason = timeout(Duration::from_secs(9), denied(one.seeds(config), "two")).await;
-        let reason = reason.expect("a quick answer");
+        let reason = reason.expect("timed out waiting for the rejection");
         assert!(reason.contains("another pre-shared key: see `psk`"), "{reason}");
     }
     let same = Member::join(one.seeds(loopback().pre_shared_key(key(7))), "two").await;
@@ -128,7 +128,7 @@ async fn record(to: String) -> (String, tokio::task::JoinHandle<Vec<u8>>) {
 }
 
 #[tokio::test]
-async fn conversation_that_is_replayed_is_refused_and_harms_nobody() {
+async fn replayed_connection_is_rejected_and_other_members_are_unaffected() {
     let (one, two) = pair(loopback()).await;
     let (proxy, recording) = record(socket(&one)).await;
     let config = loopback().bootstrap([proxy]).unwrap();
@@ -142,7 +142,7 @@ async fn conversation_that_is_replayed_is_refused_and_harms_nobody() {
     let mut replay = TcpStream::connect(socket(&one)).await.unwrap();
     // The member may close the connection early.
     drop(replay.write_all(&said).await);
-    eventually("the refusal counts", || one.traffic().refused_streams.total() > before).await;
+    eventually("the rejection is counted", || one.traffic().refused_streams.total() > before).await;
     assert_works(&one, &two).await;
 }
 
@@ -153,7 +153,7 @@ async fn five_hundred_silent_connections_from_one_address_harm_no_member() {
     for _ in 0..500 {
         unauthenticated.push(TcpStream::connect(socket(&one)).await.unwrap());
     }
-    eventually("most are turned away", || one.traffic().crowded_out >= 400).await;
+    eventually("most connections are rejected", || one.traffic().crowded_out >= 400).await;
     assert_works(&one, &two).await;
     drop(unauthenticated);
     // New connections are accepted again.
@@ -169,7 +169,8 @@ async fn garbage_is_refused_and_counted() {
         let mut stream = TcpStream::connect(socket(&one)).await.unwrap();
         drop(stream.write_all(garbage).await);
         drop(stream.shutdown().await);
-        eventually("the refusal counts", || one.traffic().refused_streams.total() > before).await;
+        eventually("the rejection is counted", || one.traffic().refused_streams.total() > before)
+            .await;
     }
     assert_works(&one, &two).await;
 }

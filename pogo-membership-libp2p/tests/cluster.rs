@@ -35,7 +35,7 @@ async fn members_share_records_over_tcp_and_over_quic() {
 }
 
 #[tokio::test]
-async fn members_that_know_one_of_them_find_all_others() {
+async fn members_discover_each_other_through_one_seed() {
     let (one, two) = pair(loopback()).await;
     let mut three = Member::join(two.seeds(loopback()), "three").await;
     three.sees_up(&one.session.me).await;
@@ -48,7 +48,7 @@ async fn members_that_know_one_of_them_find_all_others() {
 }
 
 #[tokio::test]
-async fn leaving_is_seen_as_leaving_and_dropping_as_a_crash() {
+async fn leave_is_reported_as_left_and_drop_as_failed() {
     let (mut one, two) = pair(loopback()).await;
     let gone = two.session.me.clone();
     two.session.presence.leave().await.unwrap();
@@ -96,7 +96,7 @@ async fn member_whose_only_seed_is_itself_forms_a_cluster_at_once() {
 }
 
 #[tokio::test]
-async fn one_backend_gives_all_its_sessions_one_endpoint_and_refuses_a_port_in_use() {
+async fn sessions_of_one_backend_share_an_endpoint_and_a_port_in_use_is_rejected() {
     let backend = Libp2pMembership::isolated(loopback()).unwrap();
     let one = Member::join_by(backend.clone(), "one").await.unwrap();
     let two = Member::join_by(backend.clone(), "two").await.unwrap();
@@ -148,7 +148,7 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
             reports(member) >= all
         })
         .await;
-        assert_eq!(reports(member), all, "once each");
+        assert_eq!(reports(member), all, "each report should arrive once");
     }
     println!("{children} children of each seen by all after {:?}", began.elapsed());
 
@@ -165,7 +165,7 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
             reports(reader) >= all
         })
         .await;
-        assert_eq!(reports(reader), all, "once each");
+        assert_eq!(reports(reader), all, "each report should arrive once");
     }
     println!("{burst} changes of one seen by all after {:?}", began.elapsed());
 }

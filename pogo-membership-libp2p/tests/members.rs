@@ -63,7 +63,7 @@ impl Member {
         name: &str,
     ) -> Result<Self, MembershipError> {
         let join = timeout(WITHIN, backend.join(joining("pogo", name))).await;
-        let session = join.expect("an answer in time")?;
+        let session = join.expect("join timed out")?;
         session.presence.set_status(MemberStatus::Active).await?;
         Ok(Self { backend, session, seen: Vec::new() })
     }
@@ -79,7 +79,7 @@ impl Member {
     /// Returns the member's TCP multiaddress.
     pub(crate) fn addr(&self) -> String {
         let addresses = self.endpoint().addresses;
-        addresses.into_iter().find(|addr| addr.contains("/tcp/")).expect("TCP")
+        addresses.into_iter().find(|addr| addr.contains("/tcp/")).expect("no TCP address")
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
@@ -99,7 +99,9 @@ impl Member {
             match timeout(left, self.session.events.next()).await {
                 Ok(Some(event)) => self.seen.push(event),
                 Ok(None) => panic!("the feed ended before {what}"),
-                Err(late) => panic!("{} has no {what}: {late}", self.session.me.name),
+                Err(late) => {
+                    panic!("{} timed out waiting for {what}: {late}", self.session.me.name)
+                }
             }
         }
     }
@@ -129,13 +131,13 @@ impl Member {
     pub(crate) async fn puts(&self, key: &str, value: &[u8]) {
         let put = Put { key: Key::new(key), record: record(value), expect: Expect::Newer };
         let outcomes = timeout(WITHIN, self.session.records.put(vec![put])).await;
-        assert_eq!(outcomes.expect("an answer in time").unwrap(), [PutOutcome::Applied]);
+        assert_eq!(outcomes.expect("write timed out").unwrap(), [PutOutcome::Applied]);
     }
 
     pub(crate) async fn reads(&self, key: &str) -> Option<Vec<u8>> {
         let keys = [Key::new(key)];
         let got = timeout(WITHIN, self.session.records.get(&keys)).await;
-        Some(got.expect("an answer in time").unwrap().pop().unwrap()?.value?.to_vec())
+        Some(got.expect("read timed out").unwrap().pop().unwrap()?.value?.to_vec())
     }
 }
 
@@ -171,7 +173,7 @@ pub(crate) async fn pair(config: Libp2pConfig) -> (Member, Member) {
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < WITHIN, "never: {what}");
+        assert!(began.elapsed() < WITHIN, "timed out waiting until: {what}");
         tokio::task::yield_now().await;
     }
 }

@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(
             book.learn(address_record(2, &[addr(2)])),
             MergeResult::Known,
-            "it was overtaken"
+            "an older record should be ignored"
         );
         assert_eq!(book.addrs(peer(1)), (vec![addr(3)], vec![]));
     }
@@ -183,10 +183,13 @@ mod tests {
     fn only_observed_addresses_can_prove_a_failure() {
         let mut book = AddressBook::default();
         book.learn(address_record(1, &[addr(1), addr(2)]));
-        assert!(book.observed_addresses(peer(1)).is_empty(), "it was never met");
+        assert!(book.observed_addresses(peer(1)).is_empty(), "no address was observed yet");
         book.record_observed_ip(peer(1), addr(2).ip_addr().unwrap());
         assert_eq!(book.observed_addresses(peer(1)), [addr(2)]);
         book.record_observed_ip(peer(1), addr(9).ip_addr().unwrap());
-        assert!(book.observed_addresses(peer(1)).is_empty(), "it was met at its router");
+        assert!(
+            book.observed_addresses(peer(1)).is_empty(),
+            "the observed IP is not an advertised address"
+        );
     }
 }

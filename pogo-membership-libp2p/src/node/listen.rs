@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn port_that_is_busy_for_a_moment_is_opened() {
+    async fn briefly_busy_port_is_bound_on_retry() {
         let mut results = [Err(in_use()), Err(in_use()), Ok(7)].into_iter();
         assert_eq!(listen(&address(), |_| results.next().unwrap()).await.unwrap(), 7);
     }

@@ -39,7 +39,7 @@ fn impersonation_is_rejected() {
         assert_eq!(heard(peer(2), message), Err(Refusal::Seal), "{message:?}");
     }
     // An engine id paired with another peer's key is rejected too.
-    let Message::Hello(mut hello) = messages().remove(0) else { panic!("no hello") };
+    let Message::Hello(mut hello) = messages().remove(0) else { panic!("expected Hello") };
     hello.peers[1].addr = peer(9);
     assert_eq!(heard(speaker(), &Message::Hello(hello)), Err(Refusal::Seal));
 }
@@ -48,7 +48,11 @@ fn impersonation_is_rejected() {
 fn forwarded_records_require_the_owners_signature() {
     let owned = |delta: &Delta| heard(peer(3), &Message::Owned(delta.clone()));
     let real = delta(1);
-    assert_eq!(owned(&real), Ok(Payload::Message(Message::Owned(real.clone()))), "passed on");
+    assert_eq!(
+        owned(&real),
+        Ok(Payload::Message(Message::Owned(real.clone()))),
+        "a forwarded record should be accepted"
+    );
 
     let altered = |alter: fn(&mut Delta)| {
         let mut forged = real.clone();

@@ -129,7 +129,7 @@ impl Rogue {
 }
 
 #[tokio::test]
-async fn forged_records_cost_the_forger_its_link_and_harm_nobody() {
+async fn forged_records_close_only_the_forgers_link() {
     let (one, session) = join(loopback(), "one").await;
     let seeds = one.endpoints()[0].addresses.clone();
     let (two, _other) = join(loopback().bootstrap(seeds).unwrap(), "two").await;
@@ -144,7 +144,7 @@ async fn forged_records_cost_the_forger_its_link_and_harm_nobody() {
         rogue.is_cut_off_for(forgery).await;
         assert_eq!(traffic(&one).refused_streams.seal, number as u64 + 1);
     }
-    assert!(traffic(&one).links >= 1, "the link to the other member stands");
+    assert!(traffic(&one).links >= 1, "the link to the other member should stay open");
     let addresses = session.presence.addresses().await;
     assert!(addresses.iter().any(|(_, it)| *it == victim.to_string()), "{addresses:?}");
 }
@@ -170,6 +170,6 @@ async fn dials_do_not_wait_for_a_stalled_handshake() {
             .wait_for_event(|input| matches!(input, Input::DialFailed { .. }).then_some(()))
             .await;
         assert_eq!(caller.network.shared.counters.read().late_handshakes, 0);
-        assert_eq!(caller.network.connections.len(), 1, "the greeting may still end");
+        assert_eq!(caller.network.connections.len(), 1, "the handshake may still complete");
     }
 }
