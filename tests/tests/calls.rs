@@ -75,7 +75,7 @@ async fn ask(member: Supervisor, ids: Arc<Vec<ChildId>>, is_over: Arc<AtomicBool
         match member.call::<Counter>(id, &1).within(WITHIN).await {
             Ok(sum) => {
                 let last = std::mem::replace(&mut count.last, sum);
-                assert!(sum > last, "{id} went back from {last} to {sum}");
+                assert!(sum > last, "{id} decreased from {last} to {sum}");
                 count.done += 1;
             }
             Err(error) if error.may_have_run() => count.uncertain += 1,
@@ -110,13 +110,13 @@ async fn acknowledged_calls_are_counted_once_while_members_die_and_leave(on: On)
         .await;
         // A crash within a second of their start would count toward quarantining the children.
         let since = Instant::now();
-        eventually("they count as started", async || {
+        eventually("the children count as started", async || {
             let passed = since.elapsed();
             if passed > STARTUP_WINDOW { Ok(()) } else { Err(passed) }
         })
         .await;
         newcomer.kill_or_shut_down(round % 2 == 0).await;
-        eventually("it is gone", async || {
+        eventually("the member is gone", async || {
             let members = members_of(&client).await;
             if members.len() == 1 { Ok(()) } else { Err(members) }
         })
@@ -125,17 +125,17 @@ async fn acknowledged_calls_are_counted_once_while_members_die_and_leave(on: On)
     is_over.store(true, Ordering::Relaxed);
     let mut all = Counts::new();
     while let Some(counts) = clients.join_next().await {
-        for (id, count) in counts.expect("no call is of a wrong kind") {
+        for (id, count) in counts.expect("a call failed unexpectedly") {
             let sum = all.entry(id).or_default();
             sum.done += count.done;
             sum.uncertain += count.uncertain;
         }
     }
     for (id, Count { done, uncertain, .. }) in &all {
-        let sum = client.call::<Counter>(id, &0).within(WITHIN).await.expect("it runs");
+        let sum = client.call::<Counter>(id, &0).within(WITHIN).await.expect("call failed");
         assert!(
             (*done..=done + uncertain).contains(&sum),
-            "{id} has {sum}, and {done} to {} were told",
+            "{id} has {sum}, expected {done} to {}",
             done + uncertain
         );
     }

@@ -69,7 +69,7 @@ fn allowed(package: &Package) -> BTreeSet<&'static str> {
     let (_, groups) = LAYERS
         .iter()
         .find(|(name, _)| *name == package.name.as_str())
-        .unwrap_or_else(|| panic!("{} stands on no layer: give it a row in LAYERS", package.name));
+        .unwrap_or_else(|| panic!("{} has no layer: add it to LAYERS", package.name));
     groups.iter().flat_map(|group| group.iter().copied()).collect()
 }
 
@@ -98,12 +98,13 @@ fn crates_depend_only_on_lower_layers() {
             }
         }
     }
-    assert!(wrong.is_empty(), "arrows that do not point down: {wrong:?}");
+    assert!(wrong.is_empty(), "dependencies that violate the layering: {wrong:?}");
 }
 
 #[test]
 fn layer_table_allows_no_upward_dependency() {
-    let rank = |name: &str| LAYERS.iter().position(|(layer, _)| *layer == name).expect("a layer");
+    let rank =
+        |name: &str| LAYERS.iter().position(|(layer, _)| *layer == name).expect("layer not found");
     for (name, groups) in LAYERS {
         for target in groups.iter().flat_map(|group| group.iter()) {
             assert!(rank(name) < rank(target), "{name} -> {target} points up in LAYERS");
@@ -112,7 +113,7 @@ fn layer_table_allows_no_upward_dependency() {
 }
 
 #[test]
-fn core_without_runtime_reaches_no_runtime_clock_or_randomness() {
+fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
     // `cargo metadata` resolves the features of all members together; only `cargo tree -p` shows this build alone.
     let tree = Command::new(env!("CARGO"))
         .args(["tree", "--locked", "-p", "pogo-core", "--no-default-features"])
@@ -126,7 +127,7 @@ fn core_without_runtime_reaches_no_runtime_clock_or_randomness() {
     let reached: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').next()).collect();
     assert!(reached.contains("serde"), "cargo tree shows no dependency at all:\n{text}");
     let impure: Vec<_> = IMPURE.iter().filter(|name| reached.contains(*name)).collect();
-    assert!(impure.is_empty(), "pogo-core without `runtime` reaches {impure:?}:\n{text}");
+    assert!(impure.is_empty(), "pogo-core without `runtime` depends on {impure:?}:\n{text}");
 }
 
 #[test]

@@ -17,9 +17,9 @@ use crate::cluster::{
 
 on_every_backend! {
     d1_terminate_then_start_of_one_id_ends_running,
-    d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them,
+    d2_same_id_with_different_args_is_a_conflict_and_the_new_args_never_run,
     d3_normal_end_of_a_transient_child_is_final,
-    d4_temporary_child_that_ended_starts_nowhere_else_when_its_member_goes,
+    d4_finished_temporary_child_is_not_restarted_when_its_member_is_lost,
     d5_child_that_crashes_in_a_loop_harms_no_sibling,
     d6_failing_start_backs_off_and_ends_in_quarantine_that_every_member_shows,
     d7_planned_moves_never_overlap,
@@ -39,15 +39,15 @@ async fn d1_terminate_then_start_of_one_id_ends_running(on: On) {
         // Concurrent requests take effect in the order in which they were submitted.
         let (ended, begun) =
             tokio::join!(member.terminate_child(&spec.id), member.start_child(spec.clone()));
-        assert_eq!(ended.expect("taken"), Terminated::Accepted, "round {round}");
-        assert_eq!(begun.expect("taken"), Started::Accepted, "round {round}");
+        assert_eq!(ended.expect("terminate failed"), Terminated::Accepted, "round {round}");
+        assert_eq!(begun.expect("start failed"), Started::Accepted, "round {round}");
     }
     let [a, b] = &members;
     cluster.settled(&[a, b], std::slice::from_ref(&spec.id)).await;
     cluster.ledger.assert_no_overlap();
 }
 
-async fn d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them(on: On) {
+async fn d2_same_id_with_different_args_is_a_conflict_and_the_new_args_never_run(on: On) {
     let cluster = Cluster::on(on, "d2");
     let names = ["a", "b", "c"];
     let mut members = Vec::from(cluster.killable_members(names).await);
@@ -74,7 +74,7 @@ async fn d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them(on: O
                 owner = Some(n);
             }
         }
-        members.remove(owner.expect("the holder lives")).kill().await;
+        members.remove(owner.expect("the holder should be a member")).kill().await;
         let survivors: Vec<&Supervisor> = members.iter().map(|member| &**member).collect();
         cluster.settled(&survivors, std::slice::from_ref(&spec.id)).await;
     }
@@ -103,9 +103,9 @@ async fn end_is_final(on: On, test: &str, restart: Restart, order: Order, dies: 
         _ => None,
     })
     .await;
-    assert!(completed, "told as an end for good");
+    assert!(completed, "the exit should be reported as completed");
     for member in [&a, &b] {
-        member.wait_gone(&ends.id, WITHIN).await.expect("listed no more");
+        member.wait_gone(&ends.id, WITHIN).await.expect("wait_gone failed");
     }
     a.kill_or_shut_down(dies).await;
     stays_ended(&cluster, &b, ends, &sibling.id).await;
@@ -122,7 +122,7 @@ async fn stays_ended(
     cluster.settled(&[survivor], all).await;
     cluster.member("c").await.shutdown().await;
     cluster.settled(&[survivor], all).await;
-    assert_eq!(cluster.ledger.of(&ended.id).len(), 1, "one run, for ever");
+    assert_eq!(cluster.ledger.of(&ended.id).len(), 1, "the child should never run again");
     assert_eq!(seen(survivor, &ended.id).await, None);
 
     // A completed child can still be started again explicitly.
@@ -136,7 +136,7 @@ async fn d3_normal_end_of_a_transient_child_is_final(on: On) {
     end_is_final(on, "d3-crash", Restart::Transient, Order::Finish, true).await;
 }
 
-async fn d4_temporary_child_that_ended_starts_nowhere_else_when_its_member_goes(on: On) {
+async fn d4_finished_temporary_child_is_not_restarted_when_its_member_is_lost(on: On) {
     end_is_final(on, "d4-shutdown", Restart::Temporary, Order::Finish, false).await;
     end_is_final(on, "d4-crash", Restart::Temporary, Order::Finish, true).await;
     end_is_final(on, "d4-panic", Restart::Temporary, Order::Panic, true).await;
@@ -157,7 +157,7 @@ async fn d5_child_that_crashes_in_a_loop_harms_no_sibling(on: On) {
     let crashers: Vec<_> = (0..3).map(|n| of_kind("crasher", &format!("crasher/{n}"))).collect();
     accepted(&a, crashers.clone()).await;
     for crasher in &crashers {
-        eventually("it has crashed five times", async || {
+        eventually("the child has crashed five times", async || {
             let child = seen(&a, &crasher.id).await;
             if child.as_ref().is_some_and(|it| it.restarts >= 5) { Ok(()) } else { Err(child) }
         })
@@ -166,9 +166,9 @@ async fn d5_child_that_crashes_in_a_loop_harms_no_sibling(on: On) {
     for id in &ids {
         let child = running(&a, id).await;
         assert_eq!(child.restarts, 0);
-        assert_eq!(cluster.ledger.of(id).len(), 1, "never touched");
+        assert_eq!(cluster.ledger.of(id).len(), 1, "a sibling was restarted");
     }
-    assert_eq!(members_of(&a).await.remove(0).id, me, "the same supervisor");
+    assert_eq!(members_of(&a).await.remove(0).id, me, "the supervisor should not restart");
     let another = steady("another");
     accepted(&a, [another.clone()]).await;
     running(&a, &another.id).await;
@@ -210,24 +210,25 @@ async fn d6_failing_start_backs_off_and_ends_in_quarantine_that_every_member_sho
         })
         .await;
         assert_eq!(last, why);
-        assert!(backoffs > 0, "its delays were to be seen");
+        assert!(backoffs > 0, "backoff should be reported");
     }
     let runs = cluster.ledger.of(&broken.id);
     assert_eq!(runs.len(), 4, "the first start and three restarts: {runs:#?}");
     let delays: Vec<_> = runs.windows(2).map(|it| it[1].began - it[0].began).collect();
     for (delay, least) in delays.iter().zip([50, 100, 200]) {
-        assert!(*delay >= Duration::from_millis(least), "delays that double: {delays:?}");
+        assert!(*delay >= Duration::from_millis(least), "delays should double: {delays:?}");
     }
     for member in [&a, &b] {
-        let child = seen(member, &broken.id).await.expect("it is listed");
+        let child = seen(member, &broken.id).await.expect("no child");
         assert_eq!(child.status, Status::Quarantined { last: why.to_owned() });
-        let explained = member.explain(&broken.id).await.expect("an answer").expect("listed");
+        let explained =
+            member.explain(&broken.id).await.expect("explain failed").expect("no child");
         assert_eq!(explained.child, child);
     }
 
     // A manual restart lifts the quarantine, which would not expire during this test.
-    assert!(b.restart_child(&broken.id).await.expect("taken"));
-    eventually("it is tried at once", async || {
+    assert!(b.restart_child(&broken.id).await.expect("restart_child failed"));
+    eventually("the child is retried immediately", async || {
         let runs = cluster.ledger.of(&broken.id);
         if runs.len() > 4 { Ok(()) } else { Err(runs) }
     })
@@ -253,7 +254,7 @@ async fn d7_planned_moves_never_overlap(on: On) {
     .await;
     cluster.settled(&[&a, &b, &c], &ids).await;
     let moved = cluster.ledger.all().len() - 96;
-    assert_eq!(moved, share, "a join moves to the joiner and nowhere else");
+    assert_eq!(moved, share, "children should move only to the joiner");
 
     a.shutdown().await;
     cluster.settled(&[&b, &c], &ids).await;
@@ -277,20 +278,27 @@ async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
     of_b.sort();
 
     let begun = Instant::now();
-    let outcome = b.drain(&"b".parse().expect("a name"), WITHIN).await.expect("a drain");
+    let outcome = b.drain(&"b".parse().expect("valid name"), WITHIN).await.expect("drain failed");
     let took = begun.elapsed();
-    let DrainOutcome::Drained(drained) = outcome else { panic!("not its own drain: {outcome:?}") };
+    let DrainOutcome::Drained(drained) = outcome else { panic!("expected Drained: {outcome:?}") };
     let moved = of_b.len();
     assert_eq!((drained.moved, drained.stopped, drained.left_behind), (of_b, vec![], vec![]));
     // The drain returns only after all its children run on other members.
     let there = cluster.ledger.live();
-    assert!(there.iter().all(|(_, at)| at.as_str() != "b"), "none is left behind: {there:?}");
+    assert!(
+        there.iter().all(|(_, at)| at.as_str() != "b"),
+        "no child should remain on b: {there:?}"
+    );
     cluster.settled(&[&a, &c], &ids).await;
     cluster.ledger.assert_no_overlap();
     let gap = cluster.ledger.longest_gap(begun);
     println!("drain of {moved} children: {took:?}, longest gap {gap:?}");
     record_latency("downtime of a moved child", gap, Duration::from_secs(1));
-    assert_eq!(cluster.ledger.all().len() - ids.len(), moved, "each moved once, no other did");
+    assert_eq!(
+        cluster.ledger.all().len() - ids.len(),
+        moved,
+        "only moved children should restart, once each"
+    );
 }
 
 async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {

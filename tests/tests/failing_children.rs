@@ -62,13 +62,13 @@ struct Gate(Arc<(Mutex<bool>, Condvar)>);
 impl Gate {
     fn wait(&self) {
         let (open, opened) = &*self.0;
-        let guard = open.lock().expect("no panic under it");
-        drop(opened.wait_while(guard, |open| !*open).expect("no panic under it"));
+        let guard = open.lock().expect("lock poisoned");
+        drop(opened.wait_while(guard, |open| !*open).expect("lock poisoned"));
     }
 
     fn open(&self) {
         let (open, opened) = &*self.0;
-        *open.lock().expect("no panic under it") = true;
+        *open.lock().expect("lock poisoned") = true;
         opened.notify_all();
     }
 }
@@ -99,7 +99,7 @@ impl Fixture {
             let builder = builder.restart_intensity(2, Duration::from_secs(60));
             started(builder.start_timeout(Duration::from_millis(500)))
         }));
-        let members: [Supervisor; 3] = members.await.try_into().expect("three");
+        let members: [Supervisor; 3] = members.await.try_into().expect("expected three members");
         wait_for_members(&members).await;
         let (specs, ids) = steady_specs("c", 100);
         accepted(&members[0], specs).await;
@@ -112,11 +112,11 @@ impl Fixture {
 
     /// Starts the faulty child. Returns its spec and its owner's index.
     async fn add(&self, does: &str) -> (ChildSpec, usize) {
-        let spec = ChildSpec::new::<Faulty>("r", &does.to_owned()).expect("a spec");
+        let spec = ChildSpec::new::<Faulty>("r", &does.to_owned()).expect("valid spec");
         let spec = spec.shutdown(Shutdown::Grace(Duration::from_millis(300)));
         let owner = owner_among(&spec.id, &NAMES);
         accepted(&self.members[0], [spec.clone()]).await;
-        (spec, NAMES.iter().position(|name| *name == owner).expect("a member"))
+        (spec, NAMES.iter().position(|name| *name == owner).expect("the owner should be a member"))
     }
 
     /// Waits until the child's status satisfies `is` on every member.
@@ -151,31 +151,41 @@ impl Fixture {
         for id in &self.ids {
             let child = running(&self.members[0], id).await;
             assert_eq!(child.restarts, 0, "{child:?}");
-            assert_eq!(self.cluster.ledger.of(id).len(), 1, "{id} was touched");
+            assert_eq!(self.cluster.ledger.of(id).len(), 1, "{id} was restarted");
         }
         // Every member can still start children, including the faulty child's owner.
         let mut late = Vec::new();
         for name in NAMES {
             let mut names = (0..).map(|n| steady(&format!("late{n}")));
-            late.push(names.find(|it| owner_among(&it.id, &NAMES) == name).expect("endless"));
+            late.push(
+                names
+                    .find(|it| owner_among(&it.id, &NAMES) == name)
+                    .expect("the iterator is infinite"),
+            );
         }
         let ids: Vec<_> = late.iter().map(|spec| spec.id.clone()).collect();
         accepted(&self.members[1], late).await;
         for id in &ids {
             let child = running(&self.members[2], id).await;
-            assert_eq!(child.member.expect("it runs").as_str(), owner_among(id, &NAMES));
+            assert_eq!(
+                child.member.expect("child should have a member").as_str(),
+                owner_among(id, &NAMES)
+            );
         }
     }
 
     /// Terminates the faulty child through a member that does not run it.
     async fn terminate(&self, id: &ChildId, owner: usize) {
-        let ended = self.members[(owner + 1) % 3].terminate_child(id).await.expect("taken");
+        let ended = self.members[(owner + 1) % 3]
+            .terminate_child(id)
+            .await
+            .expect("terminate_child failed");
         assert_eq!(ended, Terminated::Accepted);
     }
 
     async fn gone(&self, id: &ChildId) {
         for member in &self.members {
-            member.wait_gone(id, WITHIN).await.expect("gone");
+            member.wait_gone(id, WITHIN).await.expect("wait_gone failed");
         }
     }
 }
@@ -200,7 +210,7 @@ async fn keeps_ending(does: &str, reason: ExitReason) {
         _ => None,
     })
     .await;
-    assert!(backed_off, "it was first tried again");
+    assert!(backed_off, "backoff should precede quarantine");
     assert_eq!(last, why);
     for _ in 0..3 {
         assert_eq!(fixture.exit(owner).await, reason);
@@ -226,7 +236,7 @@ async fn panicking_child_backs_off_into_quarantine_and_harms_no_sibling() {
 async fn child_that_hangs_in_its_start_is_aborted_and_quarantined_and_harms_no_sibling() {
     let mut fixture = Fixture::new("hangs").await;
     let (faulty, owner) = fixture.add("hangs").await;
-    fixture.all_show(&faulty.id, "its start", |it| *it == Status::Starting).await;
+    fixture.all_show(&faulty.id, "the child starts", |it| *it == Status::Starting).await;
     for _ in 0..3 {
         let stop_reason = next(&mut fixture.streams[owner], |event| match event {
             Event::RunStopping { reason, .. } => Some(reason),
@@ -246,7 +256,7 @@ async fn child_that_hangs_in_its_start_is_aborted_and_quarantined_and_harms_no_s
 async fn child_that_ignores_its_stop_is_aborted_after_its_grace_and_harms_no_sibling() {
     let mut fixture = Fixture::new("ignores").await;
     let (faulty, owner) = fixture.add("ignores").await;
-    fixture.all_show(&faulty.id, "it runs", |it| *it == Status::Running).await;
+    fixture.all_show(&faulty.id, "the child runs", |it| *it == Status::Running).await;
     fixture.terminate(&faulty.id, owner).await;
     let stop_reason = next(&mut fixture.streams[owner], |event| match event {
         Event::RunStopping { reason, .. } => Some(reason),
@@ -257,7 +267,7 @@ async fn child_that_ignores_its_stop_is_aborted_after_its_grace_and_harms_no_sib
     assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
     fixture.gone(&faulty.id).await;
     let run = fixture.cluster.ledger.of(&faulty.id).remove(0);
-    assert!(run.ended.is_some(), "its code is gone too");
+    assert!(run.ended.is_some(), "the run should have ended");
     fixture.unharmed().await;
 }
 
@@ -265,11 +275,11 @@ async fn child_that_ignores_its_stop_is_aborted_after_its_grace_and_harms_no_sib
 async fn child_that_blocks_its_thread_is_shown_as_stuck_and_harms_no_sibling() {
     let mut fixture = Fixture::new("blocks").await;
     let (faulty, owner) = fixture.add("blocks").await;
-    fixture.all_show(&faulty.id, "it runs", |it| *it == Status::Running).await;
-    assert!(fixture.members[owner].restart_child(&faulty.id).await.expect("taken"));
-    fixture.all_show(&faulty.id, "it is stuck", |it| *it == Status::Stuck).await;
+    fixture.all_show(&faulty.id, "the child runs", |it| *it == Status::Running).await;
+    assert!(fixture.members[owner].restart_child(&faulty.id).await.expect("restart_child failed"));
+    fixture.all_show(&faulty.id, "the child is stuck", |it| *it == Status::Stuck).await;
     fixture.unharmed().await;
-    assert_eq!(fixture.cluster.ledger.of(&faulty.id).len(), 1, "no second one beside it");
+    assert_eq!(fixture.cluster.ledger.of(&faulty.id).len(), 1, "no second instance should start");
 
     fixture.terminate(&faulty.id, owner).await;
     fixture.gate.open();
@@ -281,18 +291,18 @@ async fn child_that_blocks_its_thread_is_shown_as_stuck_and_harms_no_sibling() {
 async fn child_that_blocks_its_thread_in_its_start_is_shown_as_stuck_and_harms_no_sibling() {
     let mut fixture = Fixture::new("blocks-in-start").await;
     let (faulty, owner) = fixture.add("blocks in start").await;
-    fixture.all_show(&faulty.id, "it is stuck", |it| *it == Status::Stuck).await;
+    fixture.all_show(&faulty.id, "the child is stuck", |it| *it == Status::Stuck).await;
     fixture.unharmed().await;
     fixture.gate.open();
     assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
     let last = ExitReason::StartTimeout.to_string();
-    fixture.all_show(&faulty.id, "it is tried again", |it| *it != Status::Stuck).await;
+    fixture.all_show(&faulty.id, "the child is retried", |it| *it != Status::Stuck).await;
     let quarantined = Status::Quarantined { last };
     fixture.all_show(&faulty.id, "quarantine", |it| *it == quarantined).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn args_that_a_member_cannot_decode_fail_the_child_there_and_harm_no_sibling() {
+async fn undecodable_args_quarantine_the_child_and_harm_no_sibling() {
     // The requesting member does not register the kind, so it cannot validate the arguments.
     let cluster = Cluster::new("undecodable");
     let client = cluster.member("asker").await;
@@ -301,14 +311,14 @@ async fn args_that_a_member_cannot_decode_fail_the_child_there_and_harm_no_sibli
     let host = started(builder.restart_intensity(1, Duration::from_secs(60))).await;
     wait_for_members(&[client.clone(), host.clone()]).await;
     let spec = ChildSpec::of_kind(
-        "odd".parse().expect("an id"),
-        "rogue".parse().expect("a kind"),
-        Args::new(&7).expect("args"),
+        "odd".parse().expect("valid id"),
+        "rogue".parse().expect("valid kind"),
+        Args::new(&7).expect("valid args"),
     );
     let sibling = steady("sibling");
     accepted(&client, [sibling.clone(), spec.clone()]).await;
     for member in [&client, &host] {
-        eventually("quarantine that says why", async || {
+        eventually("the child is quarantined with the reason", async || {
             let child = seen(member, &spec.id).await;
             match child.as_ref().map(|it| &it.status) {
                 Some(Status::Quarantined { last }) if last.contains("expected a string") => Ok(()),

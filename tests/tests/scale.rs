@@ -67,7 +67,7 @@ fn end_of_last(cluster: &mut Cluster, children: usize, end: fn(&mut Cluster)) ->
 }
 
 #[test]
-fn a_change_costs_the_same_among_many_children_as_among_few() {
+fn cost_of_a_change_does_not_grow_with_the_number_of_children() {
     let (mut few, mut many) = (cluster_of(FEW), cluster_of(MANY));
     for (change, measure) in [
         ("start", start_of_one as fn(&mut Cluster, usize) -> Work),

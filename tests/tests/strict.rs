@@ -30,7 +30,7 @@ fn assert_fenced(cluster: &Cluster) {
             } else {
                 pair[0].token < pair[1].token
             };
-            assert!(fits, "tokens of {id} do not grow: {pair:#?}");
+            assert!(fits, "tokens of {id} do not increase: {pair:#?}");
         }
     }
 }
@@ -47,7 +47,7 @@ fn tokens(cluster: &Cluster, ids: &[ChildId]) -> Vec<FencingToken> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
+async fn every_start_has_a_token_and_each_new_holder_gets_a_higher_one() {
     let cluster = Cluster::new("strict");
     let a = cluster.killable_with(strict(&cluster, "a")).await;
     let (specs, ids) = steady_specs("c", 30);
@@ -60,9 +60,9 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
         if n % 2 == 0 {
             cluster.ledger.order(id, Order::Fail);
         } else {
-            assert!(a.restart_child(id).await.expect("taken"));
+            assert!(a.restart_child(id).await.expect("restart_child failed"));
         }
-        eventually("its second run", async || {
+        eventually("the child's second run", async || {
             let runs = cluster.ledger.of(id);
             if runs.len() == 2 { Ok(()) } else { Err(runs) }
         })
@@ -74,7 +74,7 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     let b = cluster.killable_with(strict(&cluster, "b")).await;
     let c = cluster.killable_with(strict(&cluster, "c")).await;
     wait_for_members(&[Supervisor::clone(&a), Supervisor::clone(&b), Supervisor::clone(&c)]).await;
-    eventually("everybody has a share", async || {
+    eventually("every member has children", async || {
         let live = cluster.ledger.live();
         let share = |name| live.iter().filter(|(_, at)| at.as_str() == name).count();
         let shares = ["a", "b", "c"].map(share);
@@ -94,7 +94,10 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     let again = cluster.killable_with(strict(&cluster, "c")).await;
     cluster.settled(&[&again], &ids).await;
     let after = tokens(&cluster, &ids);
-    assert!(before.iter().zip(&after).all(|(before, after)| before < after), "a new start is new");
+    assert!(
+        before.iter().zip(&after).all(|(before, after)| before < after),
+        "tokens should increase after a restart"
+    );
     assert_fenced(&cluster);
 }
 
@@ -115,7 +118,12 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
     accepted(&b, all).await;
     cluster.settled(&[&a, &b], &all_ids).await;
 
-    let before = members_of(&a).await.into_iter().find(|it| it.is_me).expect("itself").id;
+    let before = members_of(&a)
+        .await
+        .into_iter()
+        .find(|it| it.is_me)
+        .expect("the member should list itself")
+        .id;
     let mut events = listen(&b).await;
     cluster.evict("a");
     let back = next(&mut events, |event| match event {
@@ -125,11 +133,14 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
         _ => None,
     })
     .await;
-    assert_eq!(back.0.boot, before.boot, "the same process");
+    assert_eq!(back.0.boot, before.boot, "the process should not restart");
     for id in &ids {
         let first = cluster.ledger.of(id).remove(0);
         assert_eq!(first.stop_reason, Some(StopReason::OwnershipLost), "{id}");
-        assert!(first.ended.is_some_and(|ended| ended <= back.1), "it ended before: {first:?}");
+        assert!(
+            first.ended.is_some_and(|ended| ended <= back.1),
+            "the run should end before the rejoin: {first:?}"
+        );
     }
     cluster.settled(&[&a, &b], &all_ids).await;
     // The non-strict child was never interrupted and outlives any duplicate.
@@ -144,7 +155,7 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_strict_child_of_an_available_scope_is_claimed_alone() {
+async fn only_the_strict_child_of_an_available_scope_is_claimed() {
     let cluster = Cluster::new("one-strict");
     let [a, b] = cluster.members(["a", "b"]).await;
     let (mut specs, ids) = steady_specs("c", 2);
@@ -152,7 +163,7 @@ async fn one_strict_child_of_an_available_scope_is_claimed_alone() {
     accepted(&a, [strict_one.clone(), specs.remove(0)]).await;
     cluster.settled(&[&a, &b], &ids).await;
     for member in [&a, &b] {
-        let children = member.which_children(Listing::Global).await.expect("a listing");
+        let children = member.which_children(Listing::Global).await.expect("which_children failed");
         for child in children {
             assert_eq!(child.token.is_some(), child.id == strict_one.id, "{child:?}");
         }

@@ -38,7 +38,7 @@ async fn cluster_state(member: &Supervisor) -> ClusterState {
     }
     ClusterState {
         members,
-        children: member.which_children(Listing::Global).await.expect("a listing"),
+        children: member.which_children(Listing::Global).await.expect("which_children failed"),
     }
 }
 
@@ -70,15 +70,15 @@ impl Fixture {
                     (child.status == Status::Running).then_some(())
                 }
                 Event::RunStarted { id, .. } if id == barrier.id => None,
-                other => panic!("something was changed: {other:?}"),
+                other => panic!("unexpected change: {other:?}"),
             })
             .await;
             running(member, &barrier.id).await;
         }
-        self.members[0].terminate_child(&barrier.id).await.expect("taken");
+        self.members[0].terminate_child(&barrier.id).await.expect("terminate_child failed");
         for (member, events) in self.members.iter().zip(&mut self.events) {
             next(events, |event| matches!(event, Event::ChildGone { .. }).then_some(())).await;
-            eventually("it is as it was before", async || {
+            eventually("the cluster state is unchanged", async || {
                 let now = cluster_state(member).await;
                 if now == self.before { Ok(()) } else { Err(now) }
             })
@@ -86,7 +86,7 @@ impl Fixture {
         }
         for events in &mut self.events {
             while let Some(item) = events.next().now_or_never() {
-                assert!(is_of(item.as_ref(), &barrier.id), "something was changed: {item:?}");
+                assert!(is_of(item.as_ref(), &barrier.id), "unexpected change: {item:?}");
             }
         }
     }
@@ -104,7 +104,7 @@ impl Fixture {
                 member.replace_child(spec.clone()).await,
                 member.start_children([spec.clone()], Batch::EachAlone).await.remove(0),
             ] {
-                refusal(outcome.expect_err("a refusal")).expect("the right refusal");
+                refusal(outcome.expect_err("should be rejected")).expect("wrong error variant");
             }
         }
         self.assert_unchanged().await;
@@ -143,7 +143,7 @@ fn assert_id_is_validated<T: Debug + PartialEq>(
     assert_eq!(new("ü".repeat(max)), Err(IdError::TooLong { what, len: 2 * max, max }));
     assert_eq!(new("a\u{7}b".to_owned()), Err(IdError::ControlCharacter { what, at: 1 }));
     assert_eq!(new("a\nb".to_owned()), Err(IdError::ControlCharacter { what, at: 1 }));
-    new("x".repeat(max)).expect("the longest that is allowed");
+    new("x".repeat(max)).expect("the maximum length should be accepted");
 }
 
 #[test]
@@ -154,20 +154,21 @@ fn ids_are_validated_on_construction_and_deserialization() {
     assert_id_is_validated("cluster name", 64, ClusterName::new);
     assert_id_is_validated("scope", 64, Scope::new);
     let json = |id: &str| serde_json::json!({ "id": id, "kind": "steady", "args": 0 });
-    serde_json::from_value::<ChildSpec>(json("fine")).expect("a spec");
+    serde_json::from_value::<ChildSpec>(json("fine")).expect("valid spec");
     for id in ["", "a\nb", &"x".repeat(257)] {
-        serde_json::from_value::<ChildSpec>(json(id)).expect_err("plain data is checked too");
+        serde_json::from_value::<ChildSpec>(json(id))
+            .expect_err("deserialization should validate the id");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_args_and_labels_are_refused_and_change_nothing() {
     let mut fixture = Fixture::new("oversized").await;
-    let id: ChildId = "big".parse().expect("an id");
+    let id: ChildId = "big".parse().expect("valid id");
     // The JSON encoding adds two quotes.
-    let text = |bytes: usize| Args::new(&"x".repeat(bytes - 2)).expect("args");
+    let text = |bytes: usize| Args::new(&"x".repeat(bytes - 2)).expect("valid args");
     let big =
-        |bytes| ChildSpec::of_kind(id.clone(), "nobody".parse().expect("a kind"), text(bytes));
+        |bytes| ChildSpec::of_kind(id.clone(), "nobody".parse().expect("valid kind"), text(bytes));
     let (len, max) = (64 * 1024 + 1, 64 * 1024);
     fixture
         .refuses(&big(len), |refusal| {
@@ -222,7 +223,8 @@ async fn oversized_args_and_labels_are_refused_and_change_nothing() {
     let largest =
         (0..16).fold(big(max), |spec, n| spec.label(format!("{n:0>128}"), "x".repeat(128)));
     accepted(fixture.member(), [largest.clone()]).await;
-    let listed = fixture.members[0].lookup(&largest.id).await.expect("an answer").expect("listed");
+    let listed =
+        fixture.members[0].lookup(&largest.id).await.expect("lookup failed").expect("no child");
     assert_eq!(listed.labels, largest.labels);
 }
 
@@ -251,15 +253,18 @@ async fn args_that_do_not_decode_for_a_known_kind_are_refused_and_change_nothing
     let mut fixture = Fixture::new("args").await;
     for args in [serde_json::json!("text"), serde_json::json!(-1), serde_json::json!({"n": 1})] {
         let spec = ChildSpec::of_kind(
-            "odd".parse().expect("an id"),
-            "steady".parse().expect("a kind"),
+            "odd".parse().expect("valid id"),
+            "steady".parse().expect("valid kind"),
             Args::from_value(&args),
         );
         fixture
             .refuses(&spec, |refusal| match refusal {
                 StartChildError::Args { kind, reason } => {
                     assert_eq!(kind.as_str(), "steady");
-                    assert!(reason.contains("u32"), "it says what was expected: {reason}");
+                    assert!(
+                        reason.contains("u32"),
+                        "the error should name the expected type: {reason}"
+                    );
                     Ok(())
                 }
                 other => Err(other),
@@ -274,7 +279,7 @@ async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
     let bad = steady("bad").label("", "");
     let twice = [steady("x"), steady("x"), bad.clone()];
     let outcomes = fixture.member().start_children(twice.clone(), Batch::AllOrNothing).await;
-    let [first, second, third] = outcomes.try_into().expect("one for each");
+    let [first, second, third] = outcomes.try_into().expect("one outcome per spec");
     assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
     let is_twice = |it: &StartChildError| matches!(it, StartChildError::Duplicate { id } if *id == twice[0].id);
     assert!(second.as_ref().is_err_and(is_twice), "{second:?}");
@@ -285,18 +290,18 @@ async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
     let outcomes = fixture
         .member()
         .start_children([steady("x"), steady_with("present", 9)], Batch::AllOrNothing);
-    let [first, second] = outcomes.await.try_into().expect("one for each");
+    let [first, second] = outcomes.await.try_into().expect("one outcome per spec");
     assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
     assert!(matches!(second, Err(StartChildError::Conflict { .. })), "{second:?}");
-    eventually("it is as it was before", async || {
+    eventually("the cluster state is unchanged", async || {
         let now = cluster_state(fixture.member()).await;
         if now == fixture.before { Ok(()) } else { Err(now) }
     })
     .await;
 
     let outcomes = fixture.member().start_children(twice, Batch::EachAlone).await;
-    let [first, second, third] = outcomes.try_into().expect("one for each");
-    assert_eq!(first.expect("it is fine by itself"), Started::Accepted);
+    let [first, second, third] = outcomes.try_into().expect("one outcome per spec");
+    assert_eq!(first.expect("the first spec should be accepted"), Started::Accepted);
     assert!(matches!(second, Err(StartChildError::Duplicate { .. })), "{second:?}");
     assert!(matches!(third, Err(StartChildError::Spec(_))), "{third:?}");
 }
@@ -309,13 +314,13 @@ async fn requests_for_unknown_children_or_members_change_nothing() {
         let refused = member.replace_child(absent.clone()).await;
         let is_absent = |it: &StartChildError| matches!(it, StartChildError::NotFound { id } if *id == absent.id);
         assert!(refused.as_ref().is_err_and(is_absent), "{refused:?}");
-        let ended = member.terminate_child(&absent.id).await.expect("an answer");
+        let ended = member.terminate_child(&absent.id).await.expect("terminate_child failed");
         assert_eq!(ended, Terminated::NotFound);
-        assert!(!member.restart_child(&absent.id).await.expect("an answer"));
-        assert_eq!(member.lookup(&absent.id).await.expect("an answer"), None);
-        assert_eq!(member.explain(&absent.id).await.expect("an answer"), None);
-        let nobody: MemberName = "nobody".parse().expect("a name");
-        assert_eq!(member.plan_leave(&nobody).await.expect("an answer"), None);
+        assert!(!member.restart_child(&absent.id).await.expect("restart_child failed"));
+        assert_eq!(member.lookup(&absent.id).await.expect("lookup failed"), None);
+        assert_eq!(member.explain(&absent.id).await.expect("explain failed"), None);
+        let nobody: MemberName = "nobody".parse().expect("valid name");
+        assert_eq!(member.plan_leave(&nobody).await.expect("plan_leave failed"), None);
         for outcome in [
             member.cordon(&nobody).await,
             member.uncordon(&nobody).await,
@@ -329,14 +334,14 @@ async fn requests_for_unknown_children_or_members_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kind_that_nobody_offers_waits_and_runs_once_a_member_offers_it() {
+async fn child_of_an_unavailable_kind_is_pending_until_a_member_offers_the_kind() {
     let cluster = Cluster::new("kind");
     let [a, b] = cluster.members(["a", "b"]).await;
     let spec = of_kind("rare", "rare");
     accepted(&a, [spec.clone()]).await;
     for member in [&a, &b] {
-        eventually("it waits for the kind, and says so", async || {
-            let child = member.lookup(&spec.id).await.expect("an answer");
+        eventually("the child is pending on its kind", async || {
+            let child = member.lookup(&spec.id).await.expect("lookup failed");
             match child.as_ref().map(|child| &child.status) {
                 Some(Status::Pending { why: PendingReason::NoMemberOffersKind { kind } }) => {
                     assert_eq!(*kind, spec.kind);
@@ -353,11 +358,11 @@ async fn kind_that_nobody_offers_waits_and_runs_once_a_member_offers_it() {
     };
     let c = started(cluster.builder("c").kind_fn("rare", rare)).await;
     for member in [&a, &b, &c] {
-        assert_eq!(running(member, &spec.id).await.member, Some("c".parse().expect("a name")));
+        assert_eq!(running(member, &spec.id).await.member, Some("c".parse().expect("valid name")));
     }
     c.shutdown().await;
-    eventually("it waits again", async || {
-        let child = a.lookup(&spec.id).await.expect("an answer");
+    eventually("the child is pending again", async || {
+        let child = a.lookup(&spec.id).await.expect("lookup failed");
         match child.as_ref().map(|child| &child.status) {
             Some(Status::Pending { why: PendingReason::NoMemberOffersKind { .. } }) => Ok(()),
             _ => Err(child),

@@ -17,9 +17,9 @@ use crate::cluster::{
 
 /// Asserts that the start fails permanently. Returns the error and its message.
 async fn not_started(builder: Builder) -> (StartError, String) {
-    let started = timeout(WITHIN, builder.start()).await.expect("an answer in time");
-    let error = started.expect_err("a refusal");
-    assert!(!error.is_retryable(), "the same settings never start: {error:?}");
+    let started = timeout(WITHIN, builder.start()).await.expect("start timed out");
+    let error = started.expect_err("should be rejected");
+    assert!(!error.is_retryable(), "a configuration error should not be retryable: {error:?}");
     let text = error.to_string();
     (error, text)
 }
@@ -68,12 +68,12 @@ async fn invalid_settings_are_rejected_before_joining() {
     let b = cluster.member("b").await;
     let joined = next(&mut events, |event| match event {
         Event::Member(member) => Some(member.id.name),
-        other => panic!("something was changed: {other:?}"),
+        other => panic!("unexpected change: {other:?}"),
     })
     .await;
     assert_eq!(joined.as_str(), "b");
     b.shutdown().await;
-    eventually("it is as it was before", async || {
+    eventually("the cluster state is unchanged", async || {
         let now = cluster_state(&a).await;
         if now == before { Ok(()) } else { Err(now) }
     })
@@ -141,7 +141,7 @@ async fn refuses_values(cluster: &Cluster) {
 async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     let cluster = Cluster::new("name");
     let a = cluster.killable("a").await;
-    let (before, name) = (cluster_state(&a).await, "a".parse::<MemberName>().expect("a name"));
+    let (before, name) = (cluster_state(&a).await, "a".parse::<MemberName>().expect("valid name"));
     let (error, text) = not_started(cluster.directly(cluster.builder("a"))).await;
     let StartError::Join { backend: "memory", source: MembershipError::NameTaken { name: taken } } =
         error
@@ -154,7 +154,12 @@ async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     // With a `memory://` URL, a duplicate name gets a suffix instead of an error.
     let second = cluster.member("a").await;
     let name_of = |members: Vec<MemberView>| {
-        members.into_iter().find(|member| member.is_me).expect("itself").id.name
+        members
+            .into_iter()
+            .find(|member| member.is_me)
+            .expect("the member should list itself")
+            .id
+            .name
     };
     assert_eq!(name_of(members_of(&second).await).as_str(), "a-2");
     a.shutdown().await;
@@ -163,7 +168,7 @@ async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strict_is_refused_where_the_backend_has_no_claims() {
+async fn strict_mode_is_rejected_if_the_backend_has_no_claims() {
     let config = HubConfig { claims: false, ..HubConfig::default() };
     let cluster = Cluster::with_config("claims", config);
     let without = || cluster.directly(cluster.builder("a"));
@@ -172,7 +177,10 @@ async fn strict_is_refused_where_the_backend_has_no_claims() {
         matches!(error, StartError::ClaimsTooWeak { backend: "memory", claims: Guarantee::None })
     };
     assert!(too_weak(&error), "{error:?}");
-    assert!(text.contains("memory") && text.contains("none"), "it names both: {text}");
+    assert!(
+        text.contains("memory") && text.contains("none"),
+        "the error should name the backend and its guarantee: {text}"
+    );
     let strict = steady("strict").exclusivity(Exclusivity::Strict);
     let (error, _) = not_started(without().children([steady("fine"), strict.clone()])).await;
     assert!(too_weak(&error), "{error:?}");
@@ -193,14 +201,14 @@ async fn strict_is_refused_where_the_backend_has_no_claims() {
             panic!("{outcome:?}");
         };
         assert_eq!((id, wanted), (strict.id.clone(), "strict exclusivity"));
-        assert!(backend.contains("none"), "it says what there is: {backend}");
+        assert!(backend.contains("none"), "the error should name the guarantee: {backend}");
     }
     assert_eq!(cluster_state(&a).await, before);
     let barrier = steady("fence");
     accepted(&a, [barrier.clone()]).await;
     next(&mut events, |event| match event {
         Event::Child(child) if child.id == barrier.id => Some(()),
-        other => panic!("something was changed: {other:?}"),
+        other => panic!("unexpected change: {other:?}"),
     })
     .await;
 }

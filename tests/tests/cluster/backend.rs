@@ -61,7 +61,7 @@ impl Backend {
         match self {
             Self::Memory(backend) => Arc::new(backend.clone()),
             Self::Gossip(addresses) => {
-                let open = AllBackends::open("gossip://127.0.0.1:0").expect("a URL");
+                let open = AllBackends::open("gossip://127.0.0.1:0").expect("valid URL");
                 let capabilities = open.membership.capabilities();
                 Arc::new(Loopback { addresses: Arc::clone(addresses), capabilities })
             }
@@ -107,7 +107,7 @@ impl Membership for Loopback {
         let cluster = &join.cluster;
         let seeds = if seeds.is_empty() { seeds } else { format!("&seeds={seeds}") };
         let url = format!("gossip://{address}?cluster={cluster}{seeds}");
-        let backend = AllBackends::open(&url).expect("a URL");
+        let backend = AllBackends::open(&url).expect("valid URL");
         let joined = backend.membership.join(join).await;
         if joined.is_err() {
             self.give_up(&address);

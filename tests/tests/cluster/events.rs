@@ -8,7 +8,7 @@ use super::WITHIN;
 /// Subscribes to a member's events and skips the initial snapshot.
 pub(crate) async fn listen(member: &Supervisor) -> Events {
     let mut events = member.events();
-    let first = timeout(WITHIN, events.next()).await.expect("a snapshot in time");
+    let first = timeout(WITHIN, events.next()).await.expect("timed out waiting for the snapshot");
     assert!(matches!(first, Some(EventItem::Snapshot(_))), "{first:?}");
     events
 }
@@ -23,9 +23,9 @@ pub(crate) async fn next<T>(events: &mut Events, mut poll: impl FnMut(Event) -> 
                         return found;
                     }
                 }
-                other => panic!("no event but {other:?}"),
+                other => panic!("expected an event: {other:?}"),
             }
         }
     });
-    found.await.expect("the event in time")
+    found.await.expect("timed out waiting for the event")
 }

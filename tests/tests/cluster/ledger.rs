@@ -130,7 +130,7 @@ impl Ledger {
     /// Sends a command to every active run of a child.
     pub(crate) fn order(&self, id: &ChildId, order: Order) {
         for run in self.of(id).iter().filter(|run| run.ended.is_none()) {
-            run.orders.send(order).expect("a live run takes orders");
+            run.orders.send(order).expect("the run should accept commands");
         }
     }
 

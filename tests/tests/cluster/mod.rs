@@ -85,10 +85,12 @@ impl Cluster {
 
     /// Forcibly ends a member's session.
     pub(crate) fn evict(&self, member: &str) {
-        let cluster = self.name.parse().expect("a cluster name");
-        let Backend::Memory(backend) = &self.backend else { panic!("gossip evicts nobody") };
-        let faults = backend.faults(&cluster, &SCOPE.parse().expect("a scope"));
-        faults.evict(&member.parse().expect("a name"));
+        let cluster = self.name.parse().expect("valid cluster name");
+        let Backend::Memory(backend) = &self.backend else {
+            panic!("eviction needs the memory backend")
+        };
+        let faults = backend.faults(&cluster, &SCOPE.parse().expect("valid scope"));
+        faults.evict(&member.parse().expect("valid name"));
     }
 
     /// Returns a supervisor builder with the [`Steady`] kind registered.
@@ -114,7 +116,7 @@ impl Cluster {
     /// Starts members concurrently and waits until they see each other.
     pub(crate) async fn members<const N: usize>(&self, names: [&str; N]) -> [Supervisor; N] {
         let members = join_all(names.map(|name| self.member(name))).await;
-        let members: [Supervisor; N] = members.try_into().expect("one for each name");
+        let members: [Supervisor; N] = members.try_into().expect("one member per name");
         wait_for_members(&members).await;
         members
     }
@@ -130,12 +132,12 @@ impl Cluster {
             .worker_threads(2)
             .enable_all()
             .build()
-            .expect("a runtime for the children");
+            .expect("failed to build runtime");
         let connection = Connection::new(self.backend.membership());
         let builder = builder
             .cluster(&self.name)
             .membership(Arc::new(CrashableBackend(Arc::clone(&connection))));
-        let supervisor = runtime.spawn(started(builder)).await.expect("a start that returns");
+        let supervisor = runtime.spawn(started(builder)).await.expect("start panicked");
         KillableMember { supervisor, connection, runtime: Some(runtime) }
     }
 
@@ -145,7 +147,7 @@ impl Cluster {
         names: [&str; N],
     ) -> [KillableMember; N] {
         let members = join_all(names.map(|name| self.killable(name))).await;
-        let members: [KillableMember; N] = members.try_into().expect("one for each name");
+        let members: [KillableMember; N] = members.try_into().expect("one member per name");
         wait_for_members(&members.each_ref().map(|member| Supervisor::clone(member))).await;
         members
     }
@@ -157,7 +159,7 @@ impl Cluster {
         eventually("every child runs once and every member lists that", async || {
             let mut listings = Vec::new();
             for member in members {
-                listings.push(member.which_children(Listing::Global).await.expect("a listing"));
+                listings.push(member.which_children(Listing::Global).await.expect("no listing"));
             }
             let first = listings.first().cloned().unwrap_or_default();
             let listed: BTreeSet<_> = first.iter().map(|child| child.id.clone()).collect();
@@ -205,11 +207,13 @@ impl KillableMember {
         let session = self.connection.freeze();
         if let Some(runtime) = self.runtime.take() {
             // Shutting down a runtime blocks, so it must not run on an async worker.
-            spawn_blocking(move || runtime.shutdown_timeout(WITHIN)).await.expect("its end");
+            spawn_blocking(move || runtime.shutdown_timeout(WITHIN))
+                .await
+                .expect("runtime shutdown failed");
         }
         drop(session);
         self.connection.cut();
-        timeout(WITHIN, self.supervisor.shutdown()).await.expect("its driver ends");
+        timeout(WITHIN, self.supervisor.shutdown()).await.expect("shutdown timed out");
     }
 }
 
@@ -263,7 +267,7 @@ pub(crate) fn steady(name: &str) -> ChildSpec {
 }
 
 pub(crate) fn steady_with(name: &str, args: u32) -> ChildSpec {
-    ChildSpec::new::<Steady>(name, &args).expect("a spec")
+    ChildSpec::new::<Steady>(name, &args).expect("valid spec")
 }
 
 /// Returns `count` [`Steady`] specs and their IDs.
@@ -275,10 +279,11 @@ pub(crate) fn steady_specs(prefix: &str, count: usize) -> (Vec<ChildSpec>, Vec<C
 
 /// Returns the member that placement chooses for `id`.
 pub(crate) fn owner_among<'a>(id: &ChildId, members: &[&'a str]) -> &'a str {
-    let names: Vec<MemberName> = members.iter().map(|name| name.parse().expect("name")).collect();
+    let names: Vec<MemberName> =
+        members.iter().map(|name| name.parse().expect("valid name")).collect();
     let candidates: Vec<_> = names.iter().map(|name| Candidate::new(name, 1)).collect();
     let owner = owner(ChildKey::new(id.as_str()), &candidates).expect("an owner").name();
-    members.iter().find(|name| **name == owner.as_str()).expect("one of them")
+    members.iter().find(|name| **name == owner.as_str()).expect("the owner should be a member")
 }
 
 /// Returns `count` specs that placement assigns to `member`.
@@ -289,8 +294,8 @@ pub(crate) fn owned_by(member: &str, members: &[&str], count: usize) -> Vec<Chil
 
 /// Starts a member and waits until it is ready.
 pub(crate) async fn started(builder: Builder) -> Supervisor {
-    let supervisor = builder.start().await.expect("a start");
-    timeout(WITHIN, supervisor.ready()).await.expect("ready in time").expect("ready");
+    let supervisor = builder.start().await.expect("start failed");
+    timeout(WITHIN, supervisor.ready()).await.expect("ready timed out").expect("ready failed");
     supervisor
 }
 
@@ -306,19 +311,19 @@ pub(crate) async fn wait_for_members(members: &[Supervisor]) {
 }
 
 pub(crate) async fn members_of(member: &Supervisor) -> Vec<MemberView> {
-    member.members().await.expect("the members")
+    member.members().await.expect("members failed")
 }
 
 /// Starts new children and asserts that each is accepted.
 pub(crate) async fn accepted(member: &Supervisor, specs: impl IntoIterator<Item = ChildSpec>) {
     for started in member.start_children(specs, pogo::Batch::EachAlone).await {
-        assert_eq!(started.expect("a start"), Started::Accepted);
+        assert_eq!(started.expect("start failed"), Started::Accepted);
     }
 }
 
 /// Waits until a child runs.
 pub(crate) async fn running(member: &Supervisor, id: &ChildId) -> ChildInfo {
-    member.wait_running(id, WITHIN).await.expect("it runs")
+    member.wait_running(id, WITHIN).await.expect("child should run")
 }
 
 /// Waits until a child is running and returns its member.
@@ -328,11 +333,11 @@ pub(crate) async fn holder(member: &Supervisor, id: &ChildId) -> MemberName {
 
 /// Returns a spec of the given kind without arguments.
 pub(crate) fn of_kind(kind: &str, id: &str) -> ChildSpec {
-    let args = Args::new(&()).expect("args");
-    ChildSpec::of_kind(id.parse().expect("an id"), kind.parse().expect("a kind"), args)
+    let args = Args::new(&()).expect("valid args");
+    ChildSpec::of_kind(id.parse().expect("valid id"), kind.parse().expect("valid kind"), args)
 }
 
 /// Returns `member`'s current view of a child.
 pub(crate) async fn seen(member: &Supervisor, id: &ChildId) -> Option<ChildInfo> {
-    member.lookup(id).await.expect("an answer")
+    member.lookup(id).await.expect("lookup failed")
 }

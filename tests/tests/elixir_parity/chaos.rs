@@ -33,7 +33,7 @@ impl Chaos {
             member.start_children([spec.clone()], Batch::EachAlone).await.remove(0)
         }));
         for outcome in started.await {
-            assert_eq!(outcome.expect("a start"), Started::Accepted);
+            assert_eq!(outcome.expect("start failed"), Started::Accepted);
         }
         self.wanted.extend(specs.into_iter().map(|spec| spec.id));
     }
@@ -47,7 +47,7 @@ impl Chaos {
         let ended =
             join_all(ids.iter().zip(clients).map(|(id, member)| member.terminate_child(id)));
         for outcome in ended.await {
-            assert_eq!(outcome.expect("taken"), Terminated::Accepted);
+            assert_eq!(outcome.expect("terminate failed"), Terminated::Accepted);
         }
         for id in ids {
             assert!(self.wanted.remove(&id));
@@ -56,7 +56,7 @@ impl Chaos {
 
     /// Removes members from the set and returns them for the caller to stop.
     fn take(&mut self, numbers: std::ops::Range<usize>) -> Vec<KillableMember> {
-        numbers.map(|n| self.members.remove(&n).expect("a member")).collect()
+        numbers.map(|n| self.members.remove(&n).expect("member not found")).collect()
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
     chaos.join(10..20).await;
     chaos.terminate(30).await;
     chaos.start(120..150).await;
-    stopping.await.expect("they stop");
+    stopping.await.expect("shutdown failed");
 
     assert_eq!((chaos.wanted.len(), chaos.members.len()), (75, 15));
     let members: Vec<&Supervisor> = chaos.members.values().map(|member| &**member).collect();
@@ -89,7 +89,7 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
     chaos.cluster.settled(&members, &wanted).await;
     let names: BTreeSet<_> = chaos.members.keys().map(|n| format!("m{n}")).collect();
     for member in &members {
-        eventually("all fifteen are members, and nobody else", async || {
+        eventually("exactly fifteen members are listed", async || {
             let seen = members_of(member).await;
             let seen: BTreeSet<_> = seen.iter().map(|it| it.id.name.as_str().to_owned()).collect();
             if seen == names { Ok(()) } else { Err(seen) }
@@ -98,7 +98,11 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
     }
     for (id, _) in chaos.cluster.ledger.live() {
         let run = chaos.cluster.ledger.only(&id).expect("one run");
-        assert_eq!(id.as_str(), format!("steady/c{:03}", run.args), "with its own arguments");
+        assert_eq!(
+            id.as_str(),
+            format!("steady/c{:03}", run.args),
+            "the child should run with its own arguments"
+        );
     }
 
     // Check that no stale start or stop is pending. Once a new child is running, all earlier work
@@ -106,14 +110,14 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
     chaos.cluster.settled(&members, &wanted).await;
     let runs = chaos.cluster.ledger.all().len();
     let last = steady("last");
-    members[0].start_child(last.clone()).await.expect("a start");
+    members[0].start_child(last.clone()).await.expect("start_child failed");
     for member in &members {
         running(member, &last.id).await;
     }
-    assert_eq!(chaos.cluster.ledger.all().len(), runs + 1, "only what was asked for started");
-    members[1].terminate_child(&last.id).await.expect("taken");
+    assert_eq!(chaos.cluster.ledger.all().len(), runs + 1, "only the requested child should start");
+    members[1].terminate_child(&last.id).await.expect("terminate_child failed");
     for member in &members {
-        member.wait_gone(&last.id, WITHIN).await.expect("gone");
+        member.wait_gone(&last.id, WITHIN).await.expect("wait_gone failed");
     }
     chaos.cluster.settled(&members, &wanted).await;
 }

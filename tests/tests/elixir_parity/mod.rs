@@ -20,13 +20,13 @@ use crate::cluster::{
 };
 
 on_every_backend! {
-    t01_same_spec_asked_on_two_members_runs_once_at_the_same_place,
+    t01_same_spec_started_on_two_members_runs_once_with_deterministic_placement,
     t02_either_member_terminates_a_child_of_the_other_and_the_rest_stay,
     t03_killed_child_restarts_where_it_was_and_every_member_lists_the_new_instance,
     t04_joiner_takes_one_of_two_children_and_its_shutdown_gives_it_back,
     t05_child_of_a_member_that_stops_or_dies_runs_on_exactly_one_survivor,
     t06_initial_children_listed_by_three_members_each_run_once_and_spread,
-    t07_supervisor_killed_and_started_again_has_its_initial_children_back,
+    t07_killed_supervisor_runs_its_initial_children_again_after_a_restart,
     t08_chaos_ends_with_every_wanted_child_running_once_and_nothing_left_over,
     t09_local_listing_shows_exactly_the_members_own_children,
     t10_global_listing_is_equal_on_both_members_and_each_child_answers_with_its_own_id,
@@ -34,14 +34,14 @@ on_every_backend! {
 }
 
 async fn listing(member: &Supervisor, listing: Listing) -> Vec<ChildInfo> {
-    member.which_children(listing).await.expect("a listing")
+    member.which_children(listing).await.expect("which_children failed")
 }
 
 fn ids_of(children: &[ChildInfo]) -> BTreeSet<ChildId> {
     children.iter().map(|child| child.id.clone()).collect()
 }
 
-async fn t01_same_spec_asked_on_two_members_runs_once_at_the_same_place(on: On) {
+async fn t01_same_spec_started_on_two_members_runs_once_with_deterministic_placement(on: On) {
     let mut places = BTreeSet::new();
     for _ in 0..5 {
         let cluster = Cluster::on(on, "t01");
@@ -50,14 +50,14 @@ async fn t01_same_spec_asked_on_two_members_runs_once_at_the_same_place(on: On) 
         let (asked_a, asked_b) =
             tokio::join!(a.start_child(spec.clone()), b.start_child(spec.clone()));
         for asked in [asked_a, asked_b] {
-            let asked = asked.expect("both are told that it is there");
+            let asked = asked.expect("both starts should succeed");
             assert!(matches!(asked, Started::Accepted | Started::AlreadyPresent(_)), "{asked:?}");
         }
         cluster.settled(&[&a, &b], std::slice::from_ref(&spec.id)).await;
-        assert_eq!(cluster.ledger.all().len(), 1, "no second run, not even for a moment");
+        assert_eq!(cluster.ledger.all().len(), 1, "the child should start only once");
         places.insert(holder(&a, &spec.id).await);
     }
-    assert_eq!(places.len(), 1, "one place in every run: {places:?}");
+    assert_eq!(places.len(), 1, "placement should be deterministic: {places:?}");
 }
 
 async fn t02_either_member_terminates_a_child_of_the_other_and_the_rest_stay(on: On) {
@@ -73,15 +73,21 @@ async fn t02_either_member_terminates_a_child_of_the_other_and_the_rest_stay(on:
     assert_eq!(holder(&a, &runs_on_b.id).await.as_str(), "b");
     let stayed = cluster.ledger.only(&stays.id).expect("one run");
 
-    assert_eq!(a.terminate_child(&runs_on_b.id).await.expect("taken"), Terminated::Accepted);
-    assert_eq!(b.terminate_child(&asked_on_a.id).await.expect("taken"), Terminated::Accepted);
+    assert_eq!(
+        a.terminate_child(&runs_on_b.id).await.expect("terminate_child failed"),
+        Terminated::Accepted
+    );
+    assert_eq!(
+        b.terminate_child(&asked_on_a.id).await.expect("terminate_child failed"),
+        Terminated::Accepted
+    );
     for member in [&a, &b] {
-        member.wait_gone(&runs_on_b.id, WITHIN).await.expect("gone");
-        member.wait_gone(&asked_on_a.id, WITHIN).await.expect("gone");
+        member.wait_gone(&runs_on_b.id, WITHIN).await.expect("wait_gone failed");
+        member.wait_gone(&asked_on_a.id, WITHIN).await.expect("wait_gone failed");
     }
     cluster.settled(&[&a, &b], std::slice::from_ref(&stays.id)).await;
     let still = cluster.ledger.only(&stays.id).expect("one run");
-    assert_eq!(still.began, stayed.began, "the third was not touched");
+    assert_eq!(still.began, stayed.began, "the third child should not restart");
 }
 
 async fn t03_killed_child_restarts_where_it_was_and_every_member_lists_the_new_instance(on: On) {
@@ -98,10 +104,10 @@ async fn t03_killed_child_restarts_where_it_was_and_every_member_lists_the_new_i
                 if child.endpoint == before.endpoint { Err(child) } else { Ok(child) }
             })
             .await;
-            assert_eq!(after.member, before.member, "it restarts in place");
+            assert_eq!(after.member, before.member, "the child should restart in place");
             assert_eq!(after.restarts, before.restarts + 1);
-            let address = after.endpoint.expect("an address");
-            assert_eq!(cluster.ledger.call(&address).expect("it answers").id, spec.id);
+            let address = after.endpoint.expect("child should have an endpoint");
+            assert_eq!(cluster.ledger.call(&address).expect("child should respond").id, spec.id);
         }
     }
     cluster.settled(&[&a, &b], std::slice::from_ref(&spec.id)).await;
@@ -119,7 +125,7 @@ async fn t04_joiner_takes_one_of_two_children_and_its_shutdown_gives_it_back(on:
 
     let b = cluster.member("b").await;
     wait_for_members(&[a.clone(), b.clone()]).await;
-    eventually("one moves", async || {
+    eventually("one child moves", async || {
         let at = holder(&a, &moves.id).await;
         if at.as_str() == "b" { Ok(()) } else { Err(at) }
     })
@@ -135,7 +141,7 @@ async fn t04_joiner_takes_one_of_two_children_and_its_shutdown_gives_it_back(on:
     let places = |id| -> Vec<_> {
         cluster.ledger.of(id).iter().map(|run| run.member.as_str().to_owned()).collect()
     };
-    assert_eq!(places(&stays.id), ["a"], "the one that stays was never touched");
+    assert_eq!(places(&stays.id), ["a"], "the other child should not restart");
     assert_eq!(places(&moves.id), ["a", "b", "a"]);
     cluster.ledger.assert_no_overlap();
 }
@@ -148,13 +154,20 @@ async fn t05_child_of_a_member_that_stops_or_dies_runs_on_exactly_one_survivor(o
         let spec = steady("gateway");
         accepted(&members[0], [spec.clone()]).await;
         let at = holder(&members[0], &spec.id).await;
-        let owner = names.iter().position(|name| *name == at.as_str()).expect("a member");
+        let owner = names
+            .iter()
+            .position(|name| *name == at.as_str())
+            .expect("the owner should be a member");
         let owner = members.remove(owner);
         owner.kill_or_shut_down(dies).await;
         let survivors: Vec<&Supervisor> = members.iter().map(|member| &**member).collect();
         cluster.settled(&survivors, std::slice::from_ref(&spec.id)).await;
         assert_ne!(holder(survivors[0], &spec.id).await, at);
-        assert_eq!(cluster.ledger.of(&spec.id).len(), 2, "one run there, one run here");
+        assert_eq!(
+            cluster.ledger.of(&spec.id).len(),
+            2,
+            "the child should run once on each member"
+        );
         cluster.ledger.assert_no_overlap();
     }
 }
@@ -169,7 +182,7 @@ async fn t06_initial_children_listed_by_three_members_each_run_once_and_spread(o
         .map(|(n, owner)| {
             let typed = owned_by(owner, &names, 1).remove(0);
             let plain = json!({ "id": typed.id, "kind": "steady", "args": 0 });
-            if n == 0 { serde_json::from_value(plain).expect("a spec") } else { typed }
+            if n == 0 { serde_json::from_value(plain).expect("valid spec") } else { typed }
         })
         .collect();
     let ids: Vec<_> = specs.iter().map(|spec| spec.id.clone()).collect();
@@ -185,7 +198,7 @@ async fn t06_initial_children_listed_by_three_members_each_run_once_and_spread(o
     assert_eq!(places, BTreeSet::from(names));
 }
 
-async fn t07_supervisor_killed_and_started_again_has_its_initial_children_back(on: On) {
+async fn t07_killed_supervisor_runs_its_initial_children_again_after_a_restart(on: On) {
     let cluster = Cluster::on(on, "t07");
     let (specs, ids) = steady_specs("c", 3);
     for round in 1..=3 {
@@ -196,7 +209,7 @@ async fn t07_supervisor_killed_and_started_again_has_its_initial_children_back(o
             assert_eq!(cluster.ledger.of(id).len(), round);
         }
         a.kill().await;
-        assert_eq!(cluster.ledger.live(), [], "its children died with it");
+        assert_eq!(cluster.ledger.live(), [], "children should stop with their supervisor");
     }
 }
 
@@ -210,9 +223,9 @@ async fn t09_local_listing_shows_exactly_the_members_own_children(on: On) {
     for (name, member) in [("a", &a), ("b", &b)] {
         let own = listing(member, Listing::Local).await;
         let truth = live.iter().filter(|(_, at)| at.as_str() == name).map(|(id, _)| id.clone());
-        assert_eq!(ids_of(&own), truth.collect(), "what {name} runs");
+        assert_eq!(ids_of(&own), truth.collect(), "local children of {name}");
         assert!(own.iter().all(|child| child.member.as_ref().is_some_and(|m| m.as_str() == name)));
-        assert!(!own.is_empty(), "{name} has a share");
+        assert!(!own.is_empty(), "{name} should run some children");
     }
 }
 
@@ -227,10 +240,10 @@ async fn t10_global_listing_is_equal_on_both_members_and_each_child_answers_with
     let seen = listing(&a, Listing::Global).await;
     assert_eq!(seen, listing(&b, Listing::Global).await);
     assert_eq!(seen.len(), 20);
-    assert_eq!(a.count_children().await.expect("a count"), 20);
+    assert_eq!(a.count_children().await.expect("count_children failed"), 20);
     for child in seen {
-        let address = child.endpoint.expect("an address");
-        let run = cluster.ledger.call(&address).expect("it answers");
+        let address = child.endpoint.expect("child should have an endpoint");
+        let run = cluster.ledger.call(&address).expect("child should respond");
         assert_eq!((run.id, Some(run.member)), (child.id, child.member));
     }
 }
@@ -247,8 +260,8 @@ async fn t11_child_whose_start_always_fails_stops_neither_later_children_nor_its
     let temporary = of_kind("broken", "temporary").restart(Restart::Temporary);
     let permanent = of_kind("broken", "permanent");
     accepted(&a, [temporary.clone(), permanent.clone()]).await;
-    a.wait_gone(&temporary.id, WITHIN).await.expect("its one start is over");
-    eventually("the permanent one shows that it fails", async || {
+    a.wait_gone(&temporary.id, WITHIN).await.expect("the temporary child should be removed");
+    eventually("the permanent child is shown as failing", async || {
         let child = seen(&a, &permanent.id).await;
         match child.as_ref().map(|child| &child.status) {
             Some(Status::Backoff { last }) if last == "failed: no start" => Ok(()),
@@ -260,5 +273,5 @@ async fn t11_child_whose_start_always_fails_stops_neither_later_children_nor_its
     let healthy = steady("healthy");
     accepted(&a, [healthy.clone()]).await;
     assert_eq!(running(&a, &healthy.id).await.restarts, 0);
-    assert_eq!(members_of(&a).await.remove(0).id, me, "the same supervisor");
+    assert_eq!(members_of(&a).await.remove(0).id, me, "the supervisor should not restart");
 }

@@ -105,7 +105,7 @@ async fn counters_survive_all_backends_and_no_job_runs_again() {
         })
         .await;
         if round > 0 {
-            assert_eq!(restore(&worker, &file).await, 0, "a second restore writes nothing");
+            assert_eq!(restore(&worker, &file).await, 0, "a second restore should write nothing");
         }
         if url.starts_with("redis") || url.starts_with("etcd") {
             tokens.push(next_token(&worker).await);
@@ -119,7 +119,11 @@ async fn counters_survive_all_backends_and_no_job_runs_again() {
         let snapshot = observer.save_snapshot().await.unwrap();
         file = snapshot.to_bytes();
         assert_eq!(restore(&observer, &file).await, 0);
-        assert_eq!(observer.save_snapshot().await.unwrap(), snapshot, "its own epoch is kept");
+        assert_eq!(
+            observer.save_snapshot().await.unwrap(),
+            snapshot,
+            "the store should keep its own epoch"
+        );
         observer.shutdown().await;
     }
     assert_eq!(["job", "declared-job"].map(runs_of), [Some(vec![1]), Some(vec![1])]);

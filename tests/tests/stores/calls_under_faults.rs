@@ -67,14 +67,14 @@ impl Cluster {
 }
 
 async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
-    let reports = tempfile::tempdir().expect("a directory");
+    let reports = tempfile::tempdir().expect("failed to create directory");
     let mut cluster = Cluster { scheme, members: Vec::new(), routes, reports };
     for at in 0..MEMBERS {
         let member = cluster.start(at);
         cluster.members.push(member);
     }
     for client in &cluster.members[..CALLING_MEMBERS] {
-        eventually("it asks", Duration::from_secs(60), || async {
+        eventually("the member makes calls", Duration::from_secs(60), || async {
             client.last("has begun to ask").ok_or_else(|| client.since(None))
         })
         .await;
@@ -85,7 +85,7 @@ async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
             cluster.ends(victim, signal).await;
             cluster.assert_callers_survive(TTL).await;
             cluster.members[victim] = cluster.start(victim);
-            eventually("it takes part again", WITHIN, || async {
+            eventually("the member rejoins", WITHIN, || async {
                 cluster.members[victim].last("takes part").ok_or("it does not")
             })
             .await;
@@ -98,10 +98,10 @@ async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
         cluster.routes[cut_off].reconnect();
         cluster.assert_callers_survive(SETTLE_TIME).await;
     }
-    fs::write(cluster.reports.path().join("stop"), "").expect("the stop file");
+    fs::write(cluster.reports.path().join("stop"), "").expect("failed to write stop file");
     let mut counted = Vec::new();
     for client in &cluster.members[..CALLING_MEMBERS] {
-        let line = eventually("all is counted", WITHIN * 4, || async {
+        let line = eventually("all calls are counted", WITHIN * 4, || async {
             client.last("counted:").ok_or_else(|| client.since(None))
         });
         counted.push(line.await.1);
@@ -111,7 +111,7 @@ async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
 }
 
 #[tokio::test]
-async fn calls_are_counted_once_while_members_on_etcd_are_killed_drained_and_cut_off() {
+async fn calls_on_etcd_count_once_despite_kills_drains_and_partitions() {
     let server = EtcdServer::start().await;
     let mut routes = Vec::new();
     for _ in 0..MEMBERS {
@@ -121,7 +121,7 @@ async fn calls_are_counted_once_while_members_on_etcd_are_killed_drained_and_cut
 }
 
 #[tokio::test]
-async fn calls_are_counted_once_while_members_on_redis_are_killed_drained_and_cut_off() {
+async fn calls_on_redis_count_once_despite_kills_drains_and_partitions() {
     let server = RedisServer::start().await;
     let mut routes = Vec::new();
     for _ in 0..MEMBERS {

@@ -39,13 +39,13 @@ async fn write(member: &Member, numbers: Range<usize>) {
             return;
         }
         for outcomes in written {
-            assert_eq!(outcomes.expect("it is written"), [PutOutcome::Applied]);
+            assert_eq!(outcomes.expect("write failed"), [PutOutcome::Applied]);
         }
     }
 }
 
 async fn has_all(member: &Member) {
-    eventually("it is told all that was written", WITHIN, || async {
+    eventually("the member receives all writes", WITHIN, || async {
         let observed = member.observed().shared.len();
         if observed == RECORDS { Ok(()) } else { Err(observed) }
     })
@@ -56,13 +56,13 @@ async fn has_all(member: &Member) {
 async fn pair(server: &EtcdServer, cluster: &str) -> (Member, Member, Route) {
     let one = Member::join(&process(&[server.endpoint()]), cluster, "one").await;
     let route = server.route().await;
-    let store = config(&route.endpoints()).ttl(LONG).expect("a lease time");
+    let store = config(&route.endpoints()).ttl(LONG).expect("valid TTL");
     let away = Member::join(&Arc::new(EtcdMembership::new(store)), cluster, "away").await;
     (one, away, route)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_that_is_cut_off_again_while_it_catches_up_misses_nothing() {
+async fn member_disconnected_again_while_catching_up_misses_no_changes() {
     let server = EtcdServer::start().await;
     let (one, away, route) = pair(&server, "behind").await;
 
@@ -71,12 +71,10 @@ async fn member_that_is_cut_off_again_while_it_catches_up_misses_nothing() {
     write(&one, 0..RECORDS).await;
     route.break_after(ONE_AND_A_HALF);
     route.reconnect();
-    away.sees("that it was cut off twice", |observed| {
-        observed.reasons.len() > 1 && observed.is_healthy()
-    })
-    .await;
+    away.sees("two disconnections", |observed| observed.reasons.len() > 1 && observed.is_healthy())
+        .await;
     has_all(&away).await;
-    assert_eq!(away.observed().resets, [false], "one snapshot, at the join");
+    assert_eq!(away.observed().resets, [false], "only the initial snapshot is expected");
 }
 
 /// Some etcd versions silently skip events that were compacted before a slow watcher received them.
@@ -95,21 +93,21 @@ async fn member_that_lags_behind_a_compaction_misses_nothing() {
 }
 
 #[tokio::test]
-async fn snapshot_ends_after_a_claim_that_was_refused_and_a_write_of_another_application() {
+async fn initial_sync_completes_after_a_refused_claim_and_an_unrelated_write() {
     let server = EtcdServer::start().await;
     let holder = Member::join(&process(&[server.endpoint()]), "synced", "holder").await;
     let key = [Key::new("claim")];
     let claims = holder.claims.as_ref().expect("etcd has claims");
-    let held = claims.acquire(&key).await.expect("an answer");
+    let held = claims.acquire(&key).await.expect("acquire failed");
     assert!(matches!(held.as_slice(), [ClaimOutcome::Held { .. }]), "{held:?}");
 
     let store = process(&[server.endpoint()]);
-    let mut session = store.join(joining("synced", "other")).await.expect("it joins");
+    let mut session = store.join(joining("synced", "other")).await.expect("join failed");
     server.put("/another/application", "writes").await;
     let claims = session.claims.as_ref().expect("etcd has claims");
-    let refused = claims.acquire(&key).await.expect("an answer");
+    let refused = claims.acquire(&key).await.expect("acquire failed");
     assert!(matches!(refused.as_slice(), [ClaimOutcome::HeldBy { .. }]), "{refused:?}");
-    claims.release(&key).await.expect("an answer");
+    claims.release(&key).await.expect("release failed");
 
     let synced = async {
         while let Some(event) = session.events.next().await {
@@ -119,5 +117,5 @@ async fn snapshot_ends_after_a_claim_that_was_refused_and_a_write_of_another_app
         }
         panic!("the session has ended");
     };
-    timeout(WITHIN / 3, synced).await.expect("the snapshot ends");
+    timeout(WITHIN / 3, synced).await.expect("timed out waiting for Synced");
 }

@@ -77,7 +77,8 @@ impl Service {
     }
 
     async fn exits_gracefully(mut self) {
-        let exit = eventually("it exits", WITHIN, || ready(self.process.end().ok_or(()))).await;
+        let exit =
+            eventually("the service exits", WITHIN, || ready(self.process.end().ok_or(()))).await;
         assert!(exit.success(), "{exit}: {:#?}", self.process.since(None));
     }
 }

@@ -43,8 +43,9 @@ async fn runs_above(
         let is_newer = |status: &Status, token: Option<FencingToken>| {
             *status == Status::Running && token > above
         };
-        let shown =
-            shows(member, id, "it runs with a higher token", |it| is_newer(&it.status, it.token));
+        let shown = shows(member, id, "the child runs with a higher token", |it| {
+            is_newer(&it.status, it.token)
+        });
         token = shown.await.token;
     }
     token
@@ -56,12 +57,13 @@ async fn runs_unclaimed(members: &[&Supervisor], id: &ChildId) {
         let matches = |status: &Status, token: Option<FencingToken>| {
             *status == Status::Running && token.is_none()
         };
-        shows(member, id, "it runs without a token", |it| matches(&it.status, it.token)).await;
+        shows(member, id, "the child runs without a token", |it| matches(&it.status, it.token))
+            .await;
     }
 }
 
 async fn stopped_as(events: &mut pogo::Events, child: &ChildId) -> StopReason {
-    next(events, "it is told to stop", |event| match event {
+    next(events, "the child is stopping", |event| match event {
         Event::RunStopping { id, reason, .. } if id == child => Some(reason.clone()),
         _ => None,
     })
@@ -79,7 +81,7 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
     let (ash, birch) = tokio::join!(ash, birch);
     wait_for_members(&[&ash, &birch]).await;
     let [child] = owned_by("ash", &["ash", "birch"]);
-    birch.start_child(spec(&child)).await.expect("it is accepted");
+    birch.start_child(spec(&child)).await.expect("start_child failed");
     let mut token = runs_above(&[&ash, &birch], &child, None).await;
     let mut events = listen(&ash).await;
     for _ in 0..3 {
@@ -97,14 +99,14 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
 
 /// The delete event is compacted before the holder can receive it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claim_that_is_deleted_while_its_holder_is_away_stops_the_child_when_it_is_back() {
+async fn claim_deleted_while_its_holder_is_disconnected_stops_the_child_on_reconnect() {
     let server = EtcdServer::start().await;
     let (cluster, ledger) = ("away", Ledger::default());
     let route = server.route().await;
     let builder = member(&route.endpoints(), cluster, "ash", &ledger);
     let ash = started(builder.exclusivity(Exclusivity::Strict)).await;
     let [child] = owned_by("ash", &["ash"]);
-    ash.start_child(spec(&child)).await.expect("it is accepted");
+    ash.start_child(spec(&child)).await.expect("start_child failed");
     let token = runs_above(&[&ash], &child, None).await;
     let mut events = listen(&ash).await;
     route.cut_off();
@@ -120,7 +122,7 @@ async fn claim_that_is_deleted_while_its_holder_is_away_stops_the_child_when_it_
 
 /// The scope defaults to available mode, and individual children override it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_starts() {
+async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_runs() {
     let server = EtcdServer::start().await;
     let (cluster, ledger) = ("modes", Ledger::default());
     let endpoints = [server.endpoint()];
@@ -131,7 +133,7 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     let [strict, changing] = owned_by("ash", &NAMES);
     let [quorum] = owned_by("birch", &NAMES);
     let [available] = owned_by("cedar", &NAMES);
-    let size = NonZeroU32::new(2).expect("two");
+    let size = NonZeroU32::new(2).expect("nonzero");
     for (id, exclusivity) in [
         (&strict, Some(Exclusivity::Strict)),
         (&quorum, Some(Exclusivity::Quorum { size })),
@@ -140,7 +142,7 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     ] {
         let spec = spec(id);
         let spec = exclusivity.into_iter().fold(spec, pogo::ChildSpec::exclusivity);
-        birch.start_child(spec).await.expect("it is accepted");
+        birch.start_child(spec).await.expect("start_child failed");
     }
     runs_above(&all, &strict, None).await;
     for unclaimed in [&quorum, &available, &changing] {
@@ -153,10 +155,10 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     for _ in 0..2 {
         let spec = || spec(&changing);
         let changed = cedar.replace_child(spec().exclusivity(Exclusivity::Strict)).await;
-        changed.expect("it is accepted");
+        changed.expect("replace failed");
         token = runs_above(&all, &changing, token).await;
         claimed(&server, cluster, &[&strict, &changing]).await;
-        cedar.replace_child(spec()).await.expect("it is accepted");
+        cedar.replace_child(spec()).await.expect("replace_child failed");
         runs_unclaimed(&all, &changing).await;
         claimed(&server, cluster, &[&strict]).await;
     }
@@ -167,17 +169,17 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     let ends: Vec<_> = runs.iter().filter_map(|run| run.stop_reason.clone()).collect();
     assert_eq!(ends, [(); 4].map(|()| StopReason::Replaced));
     for other in [&strict, &quorum, &available] {
-        assert_eq!(ledger.of(other).len(), 1, "nothing happened to it");
+        assert_eq!(ledger.of(other).len(), 1, "the other child should not restart");
     }
 
     // No claim outlives its child.
-    ash.terminate_child(&strict).await.expect("an answer");
+    ash.terminate_child(&strict).await.expect("terminate_child failed");
     claimed(&server, cluster, &[]).await;
 }
 
 /// The claim must be released even if the child changes member and mode at the same time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claim_of_a_child_that_changes_its_mode_while_its_member_leaves_is_given_back() {
+async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves() {
     let server = EtcdServer::start().await;
     let (cluster, ledger) = ("leaving", Ledger::default());
     let endpoints = [server.endpoint()];
@@ -188,10 +190,10 @@ async fn claim_of_a_child_that_changes_its_mode_while_its_member_leaves_is_given
     wait_for_members(&all).await;
     let [child] = owned_by("ash", &["ash", "birch"]);
     let strict = || spec(&child).exclusivity(Exclusivity::Strict);
-    birch.start_child(strict()).await.expect("it is accepted");
+    birch.start_child(strict()).await.expect("start_child failed");
     runs_above(&all, &child, None).await;
     let (changed, ()) = tokio::join!(birch.replace_child(spec(&child)), ash.shutdown());
-    changed.expect("it is accepted");
+    changed.expect("replace failed");
     runs_unclaimed(&[&birch], &child).await;
     claimed(&server, cluster, &[]).await;
     ledger.assert_no_overlap(&child);

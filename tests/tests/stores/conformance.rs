@@ -121,7 +121,7 @@ impl Server for EtcdServer {
     async fn discard_unread_changes(self: Arc<Self>, _: ClusterName, routes: Vec<Arc<Route>>) {
         let before = self.revision().await;
         drop(tokio::spawn(on_shared_runtime(async move {
-            eventually("something is written", WITHIN, || async {
+            eventually("a write succeeds", WITHIN, || async {
                 let now = self.revision().await;
                 if now > before + 1 { Ok(()) } else { Err(now) }
             })

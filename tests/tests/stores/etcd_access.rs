@@ -30,7 +30,7 @@ async fn refused(config: EtcdConfig) -> MembershipError {
 fn denied_reason(error: MembershipError) -> String {
     match error {
         MembershipError::Denied { reason, .. } => reason,
-        other => panic!("not a denial: {other:?}"),
+        other => panic!("expected Denied: {other:?}"),
     }
 }
 
@@ -38,7 +38,7 @@ fn denied_reason(error: MembershipError) -> String {
 fn unavailable_reason(error: MembershipError) -> String {
     match error {
         MembershipError::Unavailable { reason, .. } => reason,
-        other => panic!("not an absence: {other:?}"),
+        other => panic!("expected Unavailable: {other:?}"),
     }
 }
 
@@ -47,13 +47,16 @@ async fn wrong_password_error_names_the_user_and_hides_the_password() {
     let server = with_login().await;
     let config = config(&[server.endpoint()]).credentials(USER, "incorrect-donkey");
     let error = refused(config).await;
-    assert!(!format!("{error} {error:?}").contains("donkey"), "it holds the password: {error:?}");
+    assert!(
+        !format!("{error} {error:?}").contains("donkey"),
+        "the error contains the password: {error:?}"
+    );
     let reason = denied_reason(error);
     assert!(reason.contains(USER) && reason.contains("password"), "{reason}");
 }
 
 #[tokio::test]
-async fn unknown_user_is_denied_by_name() {
+async fn unknown_user_error_names_the_user() {
     let server = with_login().await;
     let reason =
         denied_reason(refused(config(&[server.endpoint()]).credentials("nobody", PASSWORD)).await);
@@ -61,7 +64,7 @@ async fn unknown_user_is_denied_by_name() {
 }
 
 #[tokio::test]
-async fn user_without_rights_is_told_how_to_get_them() {
+async fn missing_permission_error_explains_how_to_grant_it() {
     let server = with_login().await;
     let reason = denied_reason(
         refused(config(&[server.endpoint()]).credentials(UNPRIVILEGED_USER, PASSWORD)).await,
@@ -70,7 +73,7 @@ async fn user_without_rights_is_told_how_to_get_them() {
 }
 
 #[tokio::test]
-async fn member_without_a_user_is_told_to_name_one() {
+async fn missing_credentials_error_asks_for_a_user() {
     let server = with_login().await;
     let reason = denied_reason(refused(config(&[server.endpoint()])).await);
     assert!(reason.contains("`user`"), "{reason}");
@@ -85,7 +88,7 @@ async fn credentials_are_rejected_if_authentication_is_disabled() {
 }
 
 #[tokio::test]
-async fn login_that_a_restart_made_invalid_is_renewed() {
+async fn auth_token_is_renewed_after_a_server_restart() {
     let server = with_login().await;
     let config = |endpoints: &[String]| config(endpoints).credentials(USER, PASSWORD);
     let (one, two) = (server.route().await, server.route().await);
@@ -106,7 +109,7 @@ async fn writes_are_denied_until_revoked_permissions_are_restored() {
     let members = [Member::join(&store, "rights", "one").await];
     server.set_rights(false).await;
     let refused = members[0].records.put(vec![members[0].record("spec/a", "1")]).await;
-    let error = refused.expect_err("it has no right to write");
+    let error = refused.expect_err("the write should be denied");
     let is_denied = matches!(error, MembershipError::Denied { .. });
     assert!(is_denied && error.to_string().contains(USER), "{error:?}");
     server.set_rights(true).await;
@@ -120,7 +123,7 @@ async fn encrypted(authority: &Authority, mutual: bool) -> Arc<EtcdServer> {
 }
 
 #[tokio::test]
-async fn members_meet_over_tls_with_a_login() {
+async fn members_connect_over_tls_with_credentials() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, false).await;
     server.enable_login().await;
@@ -152,7 +155,7 @@ async fn certificate_for_another_name_is_refused() {
 }
 
 #[tokio::test]
-async fn member_without_a_certificate_is_told_to_bring_one() {
+async fn missing_client_certificate_error_asks_for_one() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, true).await;
     let tls = Tls::new().ca_pem(authority.pem.clone());
@@ -190,7 +193,7 @@ async fn unreachable_host_is_named_in_the_error() {
 }
 
 #[tokio::test]
-async fn record_above_the_limit_of_the_server_is_too_large_and_harms_nothing() {
+async fn record_above_the_server_limit_is_rejected_and_the_member_stays_healthy() {
     let settings = Settings { max_request_bytes: Some(64 * 1024), ..Settings::default() };
     let server = EtcdServer::start_with(settings).await;
     let store = process(config(&[server.endpoint()]));
@@ -199,8 +202,8 @@ async fn record_above_the_limit_of_the_server_is_too_large_and_harms_nothing() {
     let large = "x".repeat(200 * 1024);
     let refused = member.records.put(vec![member.record("spec/large", &large)]).await;
     let Err(MembershipError::TooLarge { len, max }) = refused else { panic!("{refused:?}") };
-    assert!(len > max && len >= large.len(), "{len} is above {max}");
+    assert!(len > max && len >= large.len(), "{len} should exceed {max}");
     assert_no_member_lost(&members, TTL / 2).await;
-    assert!(member.observed().reasons.is_empty(), "the store is well: {member:?}");
+    assert!(member.observed().reasons.is_empty(), "the member should stay healthy: {member:?}");
     all_recover(&members).await;
 }

@@ -33,7 +33,7 @@ async fn expiring_auth_tokens_cause_no_disruption() {
     let table = Table::default();
     let members = ["ash", "birch"].map(|name| {
         let config = config(&[server.endpoint()]).credentials(USER, PASSWORD);
-        let config = config.ttl(TTL).expect("a lease time");
+        let config = config.ttl(TTL).expect("valid TTL");
         let member = Supervisor::builder(SCOPE).cluster("logins").name(name);
         started(with_writers(member.membership(Arc::new(EtcdMembership::new(config))), &table))
     });
@@ -57,14 +57,14 @@ async fn expiring_auth_tokens_cause_no_disruption() {
     let mut ids = Vec::new();
     while Instant::now() < end {
         pauses.tick().await;
-        let id = ChildId::new(format!("child-{}", ids.len())).expect("an id");
+        let id = ChildId::new(format!("child-{}", ids.len())).expect("valid id");
         let member = members[ids.len() % members.len()];
         let begun = Instant::now();
         let started = member.start_child(spec(&id)).await;
         started.unwrap_or_else(|error| panic!("{id:?} after {:?}: {error}", begun.elapsed()));
         ids.push(id);
     }
-    eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
+    eventually("all children write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
     assert_eq!(*observed.lock().expect("no panic under this lock"), [], "no member was down");
-    table.runs_on(&ids).expect("nothing was stopped");
+    table.runs_on(&ids).expect("no child should stop");
 }

@@ -51,11 +51,11 @@ pub(crate) struct Table(Arc<Mutex<Rows>>);
 
 impl Default for Table {
     fn default() -> Self {
-        let database = Connection::open_in_memory().expect("a database");
+        let database = Connection::open_in_memory().expect("failed to open database");
         let made = database.execute_batch(
             "CREATE TABLE written (child TEXT PRIMARY KEY, token INTEGER NOT NULL, times INTEGER NOT NULL)",
         );
-        made.expect("a table");
+        made.expect("failed to create table");
         Self(Arc::new(Mutex::new(Rows { runs: Vec::new(), database, overlaps: Vec::new() })))
     }
 }
@@ -118,7 +118,7 @@ impl Table {
     /// Asserts that no runs overlapped and that fencing tokens increased.
     pub(crate) fn assert_strict(&self) {
         let overlaps = self.0.lock().expect("no panic under this lock").overlaps.clone();
-        assert!(overlaps.is_empty(), "two at once: {overlaps:#?}");
+        assert!(overlaps.is_empty(), "overlapping runs: {overlaps:#?}");
         self.assert_tokens_grow();
     }
 
@@ -128,7 +128,10 @@ impl Table {
         let mut last: BTreeMap<&ChildId, &Run> = BTreeMap::new();
         for run in &runs {
             if let Some(former) = last.insert(&run.id, run) {
-                assert!(former.token < run.token, "the token went back: {former:#?} {run:#?}");
+                assert!(
+                    former.token < run.token,
+                    "the token did not increase: {former:#?} {run:#?}"
+                );
             }
         }
     }
@@ -152,10 +155,10 @@ impl Writer {
         let Rows { runs, database, .. } = &mut *rows;
         let run = &mut runs[self.1];
         let now = monotonic();
-        run.valid_until = now + cx.valid_for().expect("it is strict");
-        let token = run.token.expect("it is strict");
+        run.valid_until = now + cx.valid_for().expect("a strict child has a deadline");
+        let token = run.token.expect("a strict child has a token");
         let row = params![run.id.as_str(), token.get().cast_signed()];
-        if database.execute(WRITE, row).expect("the database answers") > 0 {
+        if database.execute(WRITE, row).expect("database write failed") > 0 {
             run.wrote = Some(now);
         }
     }

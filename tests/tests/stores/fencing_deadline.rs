@@ -54,7 +54,7 @@ impl Pair {
         let birch = member(&[server.endpoint()], cluster, "birch", &ledger);
         let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
         let runs = |status: &Status| *status == Status::Running;
-        shows(&birch, &child, "it runs at ash", |it| runs(&it.status)).await;
+        shows(&birch, &child, "the child runs on ash", |it| runs(&it.status)).await;
         Self { ash, route, birch, child, token: token(&line), ledger }
     }
 
@@ -66,15 +66,19 @@ impl Pair {
 
     /// Asserts that `birch` starts the child with a higher token, after its last action on `ash`.
     async fn is_taken_over(&self) {
-        let run = eventually("it runs at birch", WITHIN, || async {
+        let run = eventually("the child runs on birch", WITHIN, || async {
             self.ledger.of(&self.child).pop().ok_or("it does not")
         })
         .await;
         assert_eq!(run.member.as_str(), "birch");
         let new = run.token.expect("a token").get();
-        assert!(new > self.token, "token {new} after {}", self.token);
+        assert!(new > self.token, "token {new} should exceed {}", self.token);
         let acted = last_act(&self.ash);
-        assert!(acted < run.began, "it acted at {acted:?}, and birch ran it from {:?}", run.began);
+        assert!(
+            acted < run.began,
+            "ash acted at {acted:?}, but birch took over at {:?}",
+            run.began
+        );
     }
 }
 
@@ -92,7 +96,7 @@ async fn until_ended(process: &mut Process) -> ExitStatus {
 fn last_act(process: &Process) -> Duration {
     let read = |line: &str| line.strip_prefix("acts at ")?.parse().ok();
     let acts = process.since(None).into_iter().rev().filter_map(|(_, line)| read(&line));
-    Duration::from_nanos(acts.max().expect("it has acted"))
+    Duration::from_nanos(acts.max().expect("no action recorded"))
 }
 
 #[tokio::test]
@@ -120,15 +124,15 @@ async fn process_aborts_if_its_child_was_stuck_before_the_deadline() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "stuck").await;
     let other = spec(&pair.child).restart(pogo::Restart::Transient);
-    pair.birch.replace_child(other).await.expect("it is accepted");
+    pair.birch.replace_child(other).await.expect("replace_child failed");
     let stuck = |status: &Status| *status == Status::Stuck;
-    shows(&pair.birch, &pair.child, "it is stuck", |it| stuck(&it.status)).await;
+    shows(&pair.birch, &pair.child, "the child is stuck", |it| stuck(&it.status)).await;
     let alive = Mutex::new(&mut pair.ash);
-    throughout("a process whose lease is renewed goes on", TTL + TTL / 2, || {
+    throughout("the process lives while its lease is renewed", TTL + TTL / 2, || {
         alive.lock().expect("no panic under this lock").end().map_or(Ok(()), Err)
     })
     .await;
-    assert!(pair.ledger.of(&pair.child).is_empty(), "nothing begins beside it");
+    assert!(pair.ledger.of(&pair.child).is_empty(), "no second instance should start");
     pair.route.cut_off();
     pair.ends_itself().await;
     pair.is_taken_over().await;
@@ -160,7 +164,7 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
             let span = ledger.open(&cx);
             cx.ready();
             let gone = held.lock().expect("no panic under this lock").recv();
-            gone.expect_err("nothing is sent");
+            gone.expect_err("the sender should only be dropped");
             span.record_stop(cx.stopping().await);
             Ok(())
         }
@@ -182,23 +186,24 @@ async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId)
             _ => {}
         }
     };
-    assert!(is_away, "what is known of the store is told");
+    assert!(is_away, "the store outage should be reported");
     assert_eq!(stop_reason, Some(StopReason::OwnershipLost));
-    assert_eq!(ash.lookup(child).await.expect("an answer"), Some(stuck.clone()));
-    let listed = ash.which_children(Listing::Local).await.expect("a list");
+    assert_eq!(ash.lookup(child).await.expect("lookup failed"), Some(stuck.clone()));
+    let listed = ash.which_children(Listing::Local).await.expect("which_children failed");
     assert_eq!(listed, [stuck]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_on_its_member() {
+async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_member() {
     let server = EtcdServer::start().await;
     let cluster = "goes-on";
     let [child] = owned_by("ash", &NAMES);
     let (route, here) = (server.route().await, Ledger::default());
     let (builder, let_go) = blocking(&route, cluster, &here);
     let ash = started(builder).await;
-    ash.start_child(spec(&child)).await.expect("it is accepted");
-    let first = shows(&ash, &child, "it runs", |it| it.status == Status::Running).await.token;
+    ash.start_child(spec(&child)).await.expect("start_child failed");
+    let first =
+        shows(&ash, &child, "the child runs", |it| it.status == Status::Running).await.token;
     let there = Ledger::default();
     let birch = member(&[server.endpoint()], cluster, "birch", &there);
     let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
@@ -210,39 +215,42 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
     let is_there = |status: &Status, member: Option<&MemberName>| {
         *status == Status::Running && member.is_some_and(|name| name.as_str() == "birch")
     };
-    let second =
-        shows(&birch, &child, "it runs at birch", |it| is_there(&it.status, it.member.as_ref()));
+    let second = shows(&birch, &child, "the child runs on birch", |it| {
+        is_there(&it.status, it.member.as_ref())
+    });
     let second = second.await.token;
-    assert!(second > first, "{second:?} after {first:?}");
+    assert!(second > first, "token {second:?} should exceed {first:?}");
     route.reconnect();
     wait_for_members(&[&ash, &birch]).await;
     let explained = || async {
-        let explained = birch.explain(&child).await.expect("an answer").expect("it is there");
+        let explained =
+            birch.explain(&child).await.expect("explain failed").expect("child should be listed");
         let phase = explained.reports.iter().find(|(name, _)| name.as_str() == "ash");
         phase.map(|(_, phase)| phase.clone()).ok_or(explained)
     };
-    let phase = eventually("birch knows of the one that is stuck", WITHIN, explained).await;
+    let phase = eventually("birch sees the stuck instance", WITHIN, explained).await;
     assert!(phase.contains("tuck"), "{phase}");
 
     // After `birch` leaves, the stuck instance prevents a new start on `ash`.
     birch.shutdown().await;
     eventually("ash is alone", WITHIN, || async {
-        let members = ash.members().await.expect("the members");
+        let members = ash.members().await.expect("members failed");
         if members.len() == 1 { Ok(()) } else { Err(members) }
     })
     .await;
-    throughout("nothing begins beside it", TTL, || {
+    throughout("no second instance starts", TTL, || {
         let runs = here.of(&child);
         if runs.len() == 1 { Ok(()) } else { Err(runs) }
     })
     .await;
     assert_eq!(
-        ash.lookup(&child).await.expect("an answer").map(|it| it.status),
+        ash.lookup(&child).await.expect("lookup failed").map(|it| it.status),
         Some(Status::Stuck)
     );
     drop(let_go);
-    let third = shows(&ash, &child, "it runs again", |it| it.status == Status::Running).await.token;
-    assert!(third > second, "{third:?} after {second:?}");
+    let third =
+        shows(&ash, &child, "the child runs again", |it| it.status == Status::Running).await.token;
+    assert!(third > second, "token {third:?} should exceed {second:?}");
     here.assert_no_overlap(&child);
     let tokens: Vec<Option<FencingToken>> = here.of(&child).iter().map(|run| run.token).collect();
     assert_eq!(tokens, [first, third]);

@@ -18,7 +18,7 @@ const QUOTA: u64 = 16 << 20;
 const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
+async fn leases_survive_reconnects_to_a_full_store() {
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
     let cluster = EtcdCluster::start_with(settings).await;
     let (name, table) = ("full", Table::default());
@@ -30,7 +30,7 @@ async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
     wait_for_members(&members).await;
     let ids: [ChildId; 9] = owned_by("any", &["any"]);
     accepted(members[0], &ids).await;
-    eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
+    eventually("all children write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
     let server = cluster.leader().await;
     let leases = server.leases().await;
 
@@ -39,7 +39,7 @@ async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
         route.break_connections();
     }
     for member in &members {
-        eventually("it says that there is no space", WITHIN, || async {
+        eventually("the member reports NOSPACE", WITHIN, || async {
             match health(member).await {
                 Health::Degraded { reason } if reason.contains("NOSPACE") => Ok(()),
                 other => Err(other),
@@ -47,19 +47,19 @@ async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
         })
         .await;
     }
-    throughout("strict children run on", TTL * 3, || table.runs_on(&ids)).await;
-    assert_eq!(server.leases().await, leases, "no lease ended");
+    throughout("strict children keep running", TTL * 3, || table.runs_on(&ids)).await;
+    assert_eq!(server.leases().await, leases, "no lease should expire");
 
     cluster.free_space().await;
     for member in &members {
-        eventually("the store serves it", RECOVERED_WITHIN, || async {
+        eventually("the member is healthy", RECOVERED_WITHIN, || async {
             let health = health(member).await;
             if health == Health::Healthy { Ok(()) } else { Err(health) }
         })
         .await;
     }
-    let late = [ChildId::new("late").expect("an id")];
+    let late = [ChildId::new("late").expect("valid id")];
     accepted(members[1], &late).await;
-    eventually("it writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
-    table.runs_on(&ids).expect("nothing was stopped");
+    eventually("the child writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
+    table.runs_on(&ids).expect("no child should stop");
 }

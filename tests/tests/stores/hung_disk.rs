@@ -22,7 +22,7 @@ const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
 const RECOVERED_WITHIN: Duration = Duration::from_secs(45);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_disk_hangs() {
+async fn strict_child_runs_once_while_its_member_uses_a_leader_with_a_hung_disk() {
     let cluster = EtcdCluster::start().await;
     let (name, table) = ("hung-disk", Table::default());
     let leader = cluster.leader().await;
@@ -45,10 +45,10 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
     let children: [_; 5] = owned_by("ash", &NAMES);
     accepted(&birch, &children).await;
     let all_write = || async { table.takes_writes_of(&children) };
-    eventually("all write", WITHIN, all_write).await;
+    eventually("all children write", WITHIN, all_write).await;
 
     let hung = cluster.hang_leader().await;
-    assert_eq!(hung.endpoint(), leader.endpoint(), "the one that serves ash");
+    assert_eq!(hung.endpoint(), leader.endpoint(), "ash should be using the hung server");
     throughout("no child runs twice", TTL * 4, || {
         table.assert_strict();
         Ok::<_, ()>(())
@@ -57,14 +57,14 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
     hung.release_disk();
     hung.ready().await;
     for member in members {
-        eventually("the store serves it", RECOVERED_WITHIN, || async {
+        eventually("the member is healthy", RECOVERED_WITHIN, || async {
             let health = health(member).await;
             if health == Health::Healthy { Ok(()) } else { Err(health) }
         })
         .await;
     }
     wait_for_members(&members).await;
-    eventually("all write again", RECOVERED_WITHIN, all_write).await;
+    eventually("all children write again", RECOVERED_WITHIN, all_write).await;
     table.assert_strict();
     for child in &children {
         table.assert_deadlines_respected(child);
@@ -79,9 +79,9 @@ async fn renewals_by_a_leader_whose_disk_hangs_do_not_count() {
     let member = Member::join(&process(&[server.endpoint()]), "unproved", "ash").await;
     server.hang_disk().await;
     // The server blocks only when it syncs, so trigger a write.
-    timeout(TTL, server.put("another/application", "1")).await.expect_err("nothing is written");
-    eventually("its deadline passes", WITHIN, || async {
-        let deadline = member.presence.lease_deadline().expect("it has a lease");
+    timeout(TTL, server.put("another/application", "1")).await.expect_err("the write should block");
+    eventually("the lease deadline passes", WITHIN, || async {
+        let deadline = member.presence.lease_deadline().expect("member should have a lease");
         if deadline < member.now() { Ok(()) } else { Err(deadline.since(member.now())) }
     })
     .await;

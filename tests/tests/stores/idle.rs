@@ -41,13 +41,13 @@ async fn cluster(server: &EtcdServer) -> Vec<Supervisor> {
             .start()
     };
     let members: Vec<_> = join_all((0..MEMBERS).map(start)).await;
-    members.into_iter().map(|member| member.expect("it joins")).collect()
+    members.into_iter().map(|member| member.expect("join failed")).collect()
 }
 
 fn specs() -> Vec<ChildSpec> {
-    let kind = Kind::new("idle").expect("a kind");
-    let args = Args::new(&()).expect("arguments");
-    let id = |number| ChildId::new(format!("idle/{number}")).expect("an id");
+    let kind = Kind::new("idle").expect("valid kind");
+    let args = Args::new(&()).expect("valid args");
+    let id = |number| ChildId::new(format!("idle/{number}")).expect("valid id");
     (0..CHILDREN).map(|it| ChildSpec::of_kind(id(it), kind.clone(), args.clone())).collect()
 }
 
@@ -55,9 +55,10 @@ fn specs() -> Vec<ChildSpec> {
 async fn settles(members: &[Supervisor], children: usize) {
     for member in members {
         eventually("every member sees everything", STARTED_WITHIN, || async {
-            let seen = member.members().await.expect("it runs");
+            let seen = member.members().await.expect("members failed");
             let active = seen.iter().filter(|it| it.status == MemberStatus::Active).count();
-            let listed = member.which_children(Listing::Global).await.expect("it runs");
+            let listed =
+                member.which_children(Listing::Global).await.expect("which_children failed");
             let running = listed.iter().filter(|it| it.status == Status::Running).count();
             let matches =
                 active == members.len() && (listed.len(), running) == (children, children);
@@ -80,8 +81,8 @@ async fn wait_until_idle(server: &EtcdServer, children: usize) {
     let deadline = Instant::now() + IDLE_WITHIN;
     loop {
         let begun = Instant::now();
-        let before = server.messages().await.expect("etcd's metrics");
-        let after = eventually("members renew, or ask for more", WITHIN, || async {
+        let before = server.messages().await.expect("failed to read metrics");
+        let after = eventually("members send renewals or other requests", WITHIN, || async {
             let now = server.messages().await?;
             let is_over = now.renewals >= before.renewals + RENEWALS_PER_SAMPLE
                 || has_extra_requests(&now, &before);
@@ -91,7 +92,8 @@ async fn wait_until_idle(server: &EtcdServer, children: usize) {
         if !has_extra_requests(&after, &before) {
             // Allow one extra renewal at each end of the window.
             let due = begun.elapsed().as_secs_f64() / (TTL / 4).as_secs_f64() + 2.0;
-            let renewed = u32::try_from(after.renewals - before.renewals).expect("few");
+            let renewed =
+                u32::try_from(after.renewals - before.renewals).expect("value out of range");
             let renewed = f64::from(renewed) / f64::from(MEMBERS);
             assert!(renewed <= due, "{children} children: {renewed} renewals, {due} were due");
             return;
@@ -99,7 +101,7 @@ async fn wait_until_idle(server: &EtcdServer, children: usize) {
         // Requests caused by the starts may still be in progress, so retry until the deadline.
         assert!(
             Instant::now() < deadline,
-            "{children} children: the store is asked for more than renewals again and again: {after:?} after {before:?}"
+            "{children} children: idle members send more than renewals: {after:?} after {before:?}"
         );
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewal_that_gets_no_answer_stops_no_strict_child() {
+async fn lost_renewal_response_stops_no_strict_child() {
     let server = EtcdServer::start().await;
     let (route, table) = (server.route().await, Table::default());
     let ash = writing(&route.endpoints(), "renewal", "ash", &table);
@@ -22,7 +22,7 @@ async fn renewal_that_gets_no_answer_stops_no_strict_child() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewal_that_gets_no_answer_from_redis_stops_no_strict_child() {
+async fn lost_renewal_response_from_redis_stops_no_strict_child() {
     let server = RedisServer::start().await;
     let (route, table) = (server.route().await, Table::default());
     let ash = writing(&route.endpoints(), "renewal", "ash", &table);
@@ -35,10 +35,10 @@ async fn children_run_on(ash: Builder, route: &Route, table: &Table) {
     let ash = started(ash).await;
     let ids: [ChildId; 3] = owned_by("ash", &["ash"]);
     accepted(&ash, &ids).await;
-    eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
+    eventually("all children write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
     // Each iteration hits a different point in the renewal cycle.
     for _ in 0..by_tier(3, 5) {
         route.blackhole_connections();
-        throughout("all run on", TTL * 2, || table.runs_on(&ids)).await;
+        throughout("all children keep running", TTL * 2, || table.runs_on(&ids)).await;
     }
 }

@@ -34,8 +34,8 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 
 /// Returns the default test configuration for etcd at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> EtcdConfig {
-    let config = EtcdConfig::new(endpoints).expect("endpoints");
-    config.ttl(TTL).expect("a lease time").new_store()
+    let config = EtcdConfig::new(endpoints).expect("valid endpoints");
+    config.ttl(TTL).expect("valid TTL").new_store()
 }
 
 /// Creates an independent etcd backend, as a separate process would.
@@ -138,11 +138,11 @@ impl Member {
     }
 
     async fn join_with(store: &Arc<dyn Membership>, joining: Join) -> Self {
-        let session = eventually("it joins", WITHIN, || store.join(joining.clone()));
+        let session = eventually("the member joins", WITHIN, || store.join(joining.clone()));
         let member = Self::of(session.await, Arc::clone(store), joining);
         member.sees("the first snapshot", |observed| observed.synced > 0).await;
         let status = || member.presence.set_status(MemberStatus::Active);
-        eventually("it takes part", WITHIN, status).await;
+        eventually("the member is active", WITHIN, status).await;
         member
     }
 
@@ -167,15 +167,15 @@ impl Member {
         for member in &members {
             member.sees("all members", |observed| observed.up.len() == N).await;
         }
-        members.try_into().unwrap_or_else(|_| panic!("the test has lost count"))
+        members.try_into().unwrap_or_else(|_| panic!("wrong number of members"))
     }
 
     /// Waits for the store to recover, and rejoins if the member was evicted.
     pub(crate) async fn back(mut self) -> Self {
-        self.sees("that the store is back", |observed| observed.evicted || observed.is_healthy())
+        self.sees("the store's recovery", |observed| observed.evicted || observed.is_healthy())
             .await;
         // Eviction for an expired lease can arrive shortly after the store recovers.
-        let evicted = self.sees("its end", |observed| observed.evicted);
+        let evicted = self.sees("the end of the session", |observed| observed.evicted);
         if timeout(TTL, evicted).await.is_err() {
             return self;
         }
@@ -281,7 +281,7 @@ impl fmt::Debug for Member {
 /// Waits until every member reports degraded health with a reason.
 pub(crate) async fn all_are_degraded(members: &[Member]) {
     for member in members {
-        member.sees("that the store is away", Observed::is_degraded).await;
+        member.sees("the store outage", Observed::is_degraded).await;
         let reasons = member.observed().reasons;
         assert!(reasons.iter().all(|reason| !reason.is_empty()), "{reasons:?}");
     }
@@ -291,7 +291,7 @@ pub(crate) async fn all_are_degraded(members: &[Member]) {
 pub(crate) async fn all_recover(members: &[Member]) {
     for member in members {
         member
-            .sees("that the store is back", |observed| {
+            .sees("the store's recovery", |observed| {
                 !observed.is_degraded() && observed.is_synced()
             })
             .await;
@@ -316,7 +316,7 @@ pub(crate) async fn all_work(members: &[Member]) {
 
 /// Asserts for `duration` that no member observes a lost member or session.
 pub(crate) async fn assert_no_member_lost(members: &[Member], duration: Duration) {
-    throughout("nobody is lost", duration, || {
+    throughout("no member fails", duration, || {
         for member in members {
             if let Some(lost) = member.observed().lost() {
                 return Err(format!("{}: {lost}", member.me.name));
@@ -330,17 +330,17 @@ pub(crate) async fn assert_no_member_lost(members: &[Member], duration: Duration
 /// Attempts to join once and returns the expected error.
 pub(crate) async fn refusal(backend: &dyn Membership) -> MembershipError {
     let joined = timeout(WITHIN, backend.join(joining("refused", "intruder"))).await;
-    match joined.expect("an answer in time") {
+    match joined.expect("join timed out") {
         Err(error) => error,
-        Ok(session) => panic!("{session:?} has joined"),
+        Ok(session) => panic!("{session:?} should not have joined"),
     }
 }
 
 pub(crate) fn joining(cluster: &str, name: &str) -> Join {
     Join {
-        cluster: ClusterName::new(cluster).expect("a name"),
-        scope: Scope::new("test").expect("a name"),
-        name: NameChoice::Exactly(MemberName::new(name).expect("a name")),
+        cluster: ClusterName::new(cluster).expect("valid name"),
+        scope: Scope::new("test").expect("valid name"),
+        name: NameChoice::Exactly(MemberName::new(name).expect("valid name")),
         // `RandomState` provides randomness without another dependency.
         boot: BootId::from_random(u128::from(RandomState::new().hash_one(name))),
         metadata: MemberMetadata::default(),

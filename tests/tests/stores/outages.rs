@@ -58,7 +58,7 @@ async fn members_and_claims_survive_a_leader_crash() {
     leader.kill().await;
     assert_no_member_lost(&members, TTL).await;
     all_recover(&members).await;
-    assert_eq!(claims(&members).await, held, "the same tokens");
+    assert_eq!(claims(&members).await, held, "tokens should not change");
     leader.start_again().await;
     all_recover(&members).await;
 }
@@ -83,14 +83,14 @@ async fn frozen_for_long(servers: &[Arc<EtcdServer>], members: Vec<Member>) {
 }
 
 #[tokio::test]
-async fn long_pause_of_all_servers_degrades_all_members_and_all_come_back() {
+async fn members_degrade_and_recover_after_a_long_pause_of_all_servers() {
     let cluster = EtcdCluster::start().await;
     let members = three_members(&cluster, "pause").await;
     frozen_for_long(cluster.servers(), members.into()).await;
 }
 
 #[tokio::test]
-async fn long_pause_of_the_only_server_degrades_all_members_and_all_come_back() {
+async fn members_degrade_and_recover_after_a_long_pause_of_the_only_server() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "pause").await;
     frozen_for_long(&[server], members.into()).await;
@@ -109,7 +109,7 @@ async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     wait_for_members(&members).await;
     let ids: [ChildId; 30] = owned_by("any", &["any"]);
     for result in members[0].start_children(ids.iter().map(spec), Batch::EachAlone).await {
-        result.expect("it is accepted");
+        result.expect("start failed");
     }
     let settled = || async { ledger.runs_each_once(&ids) };
     eventually("each child runs once", WITHIN, settled).await;
@@ -117,13 +117,13 @@ async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     let before = ledger.runs().len();
 
     server.pause().await;
-    throughout("who cannot reach the store starts nothing", TTL * 2, || {
+    throughout("a member without the store starts nothing", TTL * 2, || {
         let now = ledger.runs();
         if now.len() == before { Ok(()) } else { Err(now) }
     })
     .await;
     server.unpause().await;
-    throughout("each child runs on", TTL * 2, || {
+    throughout("each child keeps running", TTL * 2, || {
         let runs = ledger.runs();
         let runs_on = |id: &ChildId| runs.iter().any(|run| run.id == *id && run.ended.is_none());
         if ids.iter().all(runs_on) { Ok(()) } else { Err(runs) }
@@ -134,12 +134,12 @@ async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     eventually("each child runs once again", WITHIN, settled).await;
     let moved = ledger.runs().len() - before;
     println!("{moved} of {} children were started anew", ids.len());
-    assert!(moved * 2 < ids.len(), "{moved} were started anew: {:#?}", ledger.runs());
+    assert!(moved * 2 < ids.len(), "{moved} children were restarted: {:#?}", ledger.runs());
 }
 
 async fn all_are_healthy(members: &[&Supervisor]) {
     for member in members {
-        eventually("the store serves it", WITHIN, || async {
+        eventually("the member is healthy", WITHIN, || async {
             let health = health(member).await;
             if health == Health::Healthy { Ok(()) } else { Err(health) }
         })
@@ -158,10 +158,10 @@ async fn pause_shorter_than_the_ttl_evicts_no_member() {
 }
 
 #[tokio::test]
-async fn loss_of_the_majority_degrades_all_members_and_its_return_heals_them() {
+async fn members_degrade_when_etcd_loses_quorum_and_recover_when_it_returns() {
     let cluster = EtcdCluster::start().await;
     let members = three_members(&cluster, "majority").await;
-    let [one, two, ..] = cluster.servers() else { panic!("three servers") };
+    let [one, two, ..] = cluster.servers() else { panic!("expected three servers") };
     one.kill().await;
     two.kill().await;
     all_are_degraded(&members).await;
@@ -181,7 +181,7 @@ async fn restart_of_the_only_server_evicts_no_member() {
 }
 
 #[tokio::test]
-async fn dead_endpoint_in_the_list_is_passed_over() {
+async fn dead_endpoint_is_skipped() {
     let server = EtcdServer::start().await;
     let nobody = free_address().expect("a free port");
     let route = server.route().await;
@@ -193,11 +193,11 @@ async fn dead_endpoint_in_the_list_is_passed_over() {
 }
 
 #[tokio::test]
-async fn silent_endpoint_in_the_list_is_passed_over() {
+async fn silent_endpoint_is_skipped() {
     let cluster = EtcdCluster::start().await;
     let members = three_members(&cluster, "silent").await;
     // A paused server accepts connections but never responds.
-    let [first, ..] = cluster.servers() else { panic!("three servers") };
+    let [first, ..] = cluster.servers() else { panic!("expected three servers") };
     first.pause().await;
     assert_no_member_lost(&members, TTL).await;
     all_recover(&members).await;
@@ -222,7 +222,7 @@ async fn member_fails_over_from_an_unresponsive_endpoint_at_any_position() {
 }
 
 #[tokio::test]
-async fn compaction_under_live_feeds_is_not_noticed() {
+async fn compaction_does_not_disturb_live_watches() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "compaction").await;
     // etcd needs up to 100 ms to bring a new watch up to date, and a compaction in that time cancels it.
@@ -236,16 +236,20 @@ async fn compaction_under_live_feeds_is_not_noticed() {
     }
     all_recover(&members).await;
     for member in &members {
-        assert_eq!(member.observed().resets, [false], "one snapshot, at the join: {member:?}");
+        assert_eq!(
+            member.observed().resets,
+            [false],
+            "only the initial snapshot is expected: {member:?}"
+        );
     }
 }
 
 #[tokio::test]
-async fn compaction_while_a_member_is_away_gives_it_a_new_snapshot() {
+async fn member_disconnected_during_a_compaction_reloads_the_snapshot() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "away").await;
     let [one, _, away] = &members;
-    let route = away.route.as_ref().expect("it has one");
+    let route = away.route.as_ref().expect("member has a route");
     route.cut_off();
     for round in 0..5 {
         one.writes("spec/a", &round.to_string()).await;

@@ -10,11 +10,11 @@ use crate::{
 };
 
 #[tokio::test]
-async fn server_that_is_cut_off_from_the_others_serves_nobody() {
+async fn partitioned_server_stops_serving_and_catches_up_after_healing() {
     let cluster = EtcdCluster::start().await;
-    let alone = cluster.followers().await.pop().expect("two follow");
+    let alone = cluster.followers().await.pop().expect("no follower");
     alone.set_partitioned(true).await;
-    eventually("it has no leader", WITHIN, || async {
+    eventually("the server has no leader", WITHIN, || async {
         if alone.answers().await { Err("it answers") } else { Ok(()) }
     })
     .await;
@@ -25,9 +25,9 @@ async fn server_that_is_cut_off_from_the_others_serves_nobody() {
 }
 
 #[tokio::test]
-async fn minority_is_degraded_and_the_majority_goes_on_without_it() {
+async fn minority_is_degraded_and_the_majority_continues() {
     let cluster = EtcdCluster::start().await;
-    let alone = cluster.followers().await.pop().expect("two follow");
+    let alone = cluster.followers().await.pop().expect("no follower");
     let routes = [cluster.route().await, cluster.route().await, alone.route().await];
     let members = Member::several("minority", routes).await;
     let [one, two, three] = &members;
@@ -38,12 +38,15 @@ async fn minority_is_degraded_and_the_majority_goes_on_without_it() {
         member.sees("that the third one is gone", |observed| observed.down == gone).await;
         member.writes(&format!("during/{}", member.me.name), "it works").await;
     }
-    assert!(three.observed().down.is_empty(), "it cannot know of anybody's end: {three:?}");
+    assert!(
+        three.observed().down.is_empty(),
+        "a partitioned member should see no failures: {three:?}"
+    );
     alone.set_partitioned(false).await;
-    three.sees("that it was given up", |observed| observed.evicted || observed.ended).await;
+    three.sees("its own eviction", |observed| observed.evicted || observed.ended).await;
     let route = alone.route().await;
     let back = process(&route.endpoints());
     let back = Member::join(&back, "minority", "back").await;
     one.sees("the newcomer", |observed| observed.up.contains_key(&back.me.name)).await;
-    assert_eq!(one.observed().down.len(), 1, "nobody else was lost");
+    assert_eq!(one.observed().down.len(), 1, "no other member should fail");
 }

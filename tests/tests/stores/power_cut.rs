@@ -42,13 +42,13 @@ impl Members {
     /// Waits until all members have joined, and asserts that none has exited.
     async fn all_take_part(&mut self, server: &EtcdServer) {
         let running = std::sync::Mutex::new(&mut self.running);
-        eventually("all take part", BACK_WITHIN, || async {
+        eventually("all members are active", BACK_WITHIN, || async {
             let mut away = Vec::new();
             for (at, member) in
                 running.lock().expect("no panic under this lock").iter_mut().enumerate()
             {
                 let end = member.end();
-                assert!(end.is_none(), "member {at} has ended with {end:?}: it says why above");
+                assert!(end.is_none(), "member {at} exited with {end:?}; see its log above");
                 if member.last("takes part").is_none() {
                     away.push(at);
                 }
@@ -62,7 +62,7 @@ impl Members {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server() {
+async fn members_regain_their_names_after_a_power_failure_with_one_server() {
     let server = EtcdServer::start().await;
     let dir = temp_dir();
     let mut members = Members::new(&[server.endpoint()], &dir);
@@ -77,7 +77,7 @@ async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_names_are_back_after_a_power_cut_of_everybody_and_three_servers() {
+async fn members_regain_their_names_after_a_power_failure_with_three_servers() {
     let cluster = EtcdCluster::start().await;
     let dir = temp_dir();
     let mut members = Members::new(&cluster.endpoints(), &dir);

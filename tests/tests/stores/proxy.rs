@@ -57,7 +57,7 @@ impl ByteBudget {
 
     /// Consumes `count` bytes and returns whether they fit in the budget.
     fn take(&self, count: usize) -> bool {
-        let count = u64::try_from(count).expect("it is small");
+        let count = u64::try_from(count).expect("value out of range");
         let rest = |left: u64| match left {
             Self::ALL => None,
             left => Some(left.checked_sub(count).unwrap_or(Self::ALL)),
@@ -103,7 +103,7 @@ impl Proxy {
         let (target, gates, allows) = (target.clone(), gate.clone(), budget.clone());
         on_shared_runtime(async move {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-            let address = listener.local_addr().expect("it is bound");
+            let address = listener.local_addr().expect("local_addr failed");
             let accepting =
                 shared_runtime().spawn(accept(listener, target, gates, allows)).abort_handle();
             Self { address, gate, budget, accepting }

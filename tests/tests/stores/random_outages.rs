@@ -40,8 +40,8 @@ impl Rng {
     }
 
     fn below(&mut self, count: usize) -> usize {
-        let count = u64::try_from(count).expect("it is small");
-        usize::try_from(self.next() % count).expect("it is small")
+        let count = u64::try_from(count).expect("value out of range");
+        usize::try_from(self.next() % count).expect("value out of range")
     }
 
     fn of<T: Copy>(&mut self, choices: &[T]) -> T {
@@ -118,14 +118,14 @@ impl Plan {
     async fn start(&mut self, ids: &[ChildId]) {
         let specs = ids.iter().map(spec);
         for result in self.members[0].start_children(specs, Batch::EachAlone).await {
-            result.expect("it is accepted");
+            result.expect("start failed");
         }
         self.accepted.extend_from_slice(ids);
     }
 
     /// Tries to start a child during a fault, and tracks it if the start is acknowledged.
     async fn tries_to_start(&mut self, by: usize, number: usize) {
-        let id = ChildId::new(format!("during-{number}")).expect("an id");
+        let id = ChildId::new(format!("during-{number}")).expect("valid id");
         if self.members[by].start_child(spec(&id)).await.is_ok() {
             self.accepted.push(id);
         }
@@ -196,7 +196,7 @@ impl Plan {
                     return Err(format!("{health:?}"));
                 }
                 for id in &self.accepted {
-                    if member.lookup(id).await.expect("an answer").is_none() {
+                    if member.lookup(id).await.expect("lookup failed").is_none() {
                         return Err(format!("{id} is lost"));
                     }
                 }
@@ -216,7 +216,7 @@ async fn run(seed: u64) {
     let mut plan = Plan::begin(seed, count).await;
     for number in 0..FAULTS {
         let fault = Fault::draw(&mut draw, count);
-        let duration = TTL / 2 * u32::try_from(1 + draw.below(5)).expect("it is small");
+        let duration = TTL / 2 * u32::try_from(1 + draw.below(5)).expect("value out of range");
         let by = draw.below(count);
         println!("  seed {seed}: {fault:?} for {duration:?}");
         plan.run_fault(fault, duration, by, number).await;
@@ -229,7 +229,7 @@ fn seeds() -> Range<u64> {
     let Ok(chosen) = env::var(SEEDS) else { return 0..by_tier(1, 3) };
     let range =
         chosen.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    range.unwrap_or_else(|| panic!("{SEEDS} is {chosen:?}: say FROM..TO"))
+    range.unwrap_or_else(|| panic!("{SEEDS} is {chosen:?}: expected FROM..TO"))
 }
 
 /// Runs the seeds sequentially to limit machine load.

@@ -20,7 +20,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(60);
 async fn all_list(members: &[&Supervisor], ids: &[ChildId]) -> Result<(), String> {
     for member in members {
         for id in ids {
-            if member.lookup(id).await.expect("an answer").is_none() {
+            if member.lookup(id).await.expect("lookup failed").is_none() {
                 return Err(format!("{id} is lost"));
             }
         }
@@ -37,28 +37,28 @@ async fn children_outlive(restored: Restored) {
     let members: [Supervisor; 3] = futures_util::future::join_all(members)
         .await
         .try_into()
-        .unwrap_or_else(|_| panic!("three members"));
+        .unwrap_or_else(|_| panic!("expected three members"));
     let members = members.each_ref();
     wait_for_members(&members).await;
     let ids: [ChildId; 12] = owned_by("any", &["any"]);
     let (before, after) = ids.split_at(6);
     accepted(members[0], before).await;
-    eventually("all write", WITHIN, || async { table.takes_writes_of(before) }).await;
+    eventually("all children write", WITHIN, || async { table.takes_writes_of(before) }).await;
     let source = cluster.leader().await;
     source.back_up().await;
     accepted(members[1], after).await;
-    eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
+    eventually("all children write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
 
     cluster.restore_as(&source, restored).await;
-    eventually("all are listed, and write", BACK_WITHIN, || async {
+    eventually("all children are listed and write", BACK_WITHIN, || async {
         all_list(&members, &ids).await?;
         table.takes_writes_of(&ids).map_err(|missing| format!("{missing:#?}"))
     })
     .await;
     wait_for_members(&members).await;
-    let late = [ChildId::new("late").expect("an id")];
+    let late = [ChildId::new("late").expect("valid id")];
     accepted(members[2], &late).await;
-    eventually("it writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
+    eventually("the child writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
     table.assert_strict();
 }
 

@@ -17,7 +17,7 @@ struct Files(TempDir);
 
 impl Files {
     fn new(password: &str, authority: &Authority) -> Self {
-        let files = Self(tempdir().expect("a directory"));
+        let files = Self(tempdir().expect("failed to create directory"));
         files.rotate(password, authority);
         files
     }
@@ -27,7 +27,7 @@ impl Files {
         for (name, content) in
             [("password", password), ("ca", &authority.pem), ("cert", &me.cert), ("key", &me.key)]
         {
-            fs::write(self.0.path().join(name), content).expect("a file");
+            fs::write(self.0.path().join(name), content).expect("failed to write file");
         }
     }
 

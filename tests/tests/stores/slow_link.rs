@@ -24,7 +24,7 @@ async fn member_loads_a_large_snapshot_over_a_slow_link() {
     let value = "v".repeat(BYTES);
     for at in 0..RECORDS {
         let put = writer.record(&format!("spec/{at}"), &value);
-        let outcomes = writer.records.put(vec![put]).await.expect("it is written");
+        let outcomes = writer.records.put(vec![put]).await.expect("write failed");
         assert_eq!(outcomes, [PutOutcome::Applied]);
     }
 
@@ -34,19 +34,19 @@ async fn member_loads_a_large_snapshot_over_a_slow_link() {
     let mut join = joining("slow", "newcomer");
     join.within = JOINS_WITHIN;
     let joining = timeout(JOINS_WITHIN, store.join(join));
-    let mut session = joining.await.expect("in time").expect("it joins");
+    let mut session = joining.await.expect("join timed out").expect("join failed");
     let synced = async {
         let mut observed = 0;
         while let Some(event) = session.events.next().await {
             match event {
                 Event::Shared(records) => observed += records.len(),
                 Event::Synced => return observed,
-                Event::Evicted => panic!("it lost its lease while it read"),
+                Event::Evicted => panic!("the lease expired during the snapshot"),
                 _ => {}
             }
         }
         panic!("the session has ended");
     };
-    let observed = timeout(JOINS_WITHIN, synced).await.expect("the snapshot ends in time");
+    let observed = timeout(JOINS_WITHIN, synced).await.expect("timed out waiting for Synced");
     assert_eq!(observed, RECORDS);
 }

@@ -55,7 +55,7 @@ impl Process {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("the process is there");
+        kill_process(Pid::from_child(&self.child), signal).expect("failed to send signal");
     }
 
     fn lines(&self) -> MutexGuard<'_, Vec<Line>> {
@@ -75,7 +75,7 @@ impl Process {
 
     /// Returns the exit status if the process has exited.
     pub(crate) fn end(&mut self) -> Option<ExitStatus> {
-        self.child.try_wait().expect("it can be asked")
+        self.child.try_wait().expect("try_wait failed")
     }
 
     /// Returns the times of the last and first writes with the most recent token.
@@ -111,7 +111,7 @@ async fn members(url: &str, database: &str) -> [Process; 2] {
     let members =
         ["ash", "birch"].map(|name| Process::start("strict_singleton", &[url, name, database]));
     for member in &members {
-        eventually("both take part", WITHIN, || async {
+        eventually("both members are active", WITHIN, || async {
             member.last("takes part").ok_or_else(|| member.since(None))
         })
         .await;
@@ -121,7 +121,7 @@ async fn members(url: &str, database: &str) -> [Process; 2] {
 
 /// Waits for a stable writer. Returns it and the other member.
 async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
-    let is_ash = eventually("one writes, and has for a while", WITHIN, || async {
+    let is_ash = eventually("one member has written for a while", WITHIN, || async {
         let (ash, birch) = (ash.writes(), birch.writes());
         let (last, first) = ash.max(birch).ok_or("nobody has written")?;
         if last.duration_since(first) > SETTLED { Ok(ash > birch) } else { Err("it has begun") }
@@ -150,14 +150,14 @@ async fn freeze(endpoint: String, cluster: String) -> Duration {
 async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     old.signal(Signal::STOP);
     let stopped = Instant::now();
-    let (polled, line) = old.last("polled").expect("it was polled");
+    let (polled, line) = old.last("polled").expect("the writer should have been polled");
     let (stale, deadline) = (token(&line), polled + valid_for(&line));
-    let (taken, line) = eventually("another takes over", WITHIN, || async {
+    let (taken, line) = eventually("another member takes over", WITHIN, || async {
         let lines = new.since(Some(stopped));
         lines.into_iter().find(|(_, line)| line.contains("polled")).ok_or("nobody takes over")
     })
     .await;
-    assert!(token(&line) > stale, "token {} after {stale}", token(&line));
+    assert!(token(&line) > stale, "token {} should exceed {stale}", token(&line));
     eventually("three lease times are over", WITHIN, || async {
         if stopped.elapsed() > TTL * 3 { Ok(()) } else { Err("not yet") }
     })
@@ -168,7 +168,7 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     let woken = Instant::now();
     old.signal(Signal::CONT);
     let is_refused =
-        eventually("the old thread is refused, or was told to stop", WITHIN, || async {
+        eventually("the old writer thread is fenced, or is told to stop", WITHIN, || async {
             let lines = old.since(None);
             let says = |part: &str| {
                 let mut lines = lines.iter();
@@ -191,17 +191,21 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     if acted.as_ref().is_some_and(|(_, it)| it.contains("polled") && !valid_for(it).is_zero()) {
         return None;
     }
-    assert_eq!(acted, None, "it goes on with its old token");
+    assert_eq!(acted, None, "the writer kept using its stale token");
     if !is_refused {
         return None;
     }
     let late = (taken + SLACK).checked_duration_since(deadline);
-    Some(late.unwrap_or_else(|| panic!("another ran {:?} before the deadline", deadline - taken)))
+    Some(
+        late.unwrap_or_else(|| {
+            panic!("a successor ran {:?} before the deadline", deadline - taken)
+        }),
+    )
 }
 
 /// Checks self-fencing (R16) and fencing tokens (R18) in batches of parallel clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
+async fn frozen_writer_is_fenced_and_dropped_when_it_resumes() {
     let server = EtcdServer::start().await;
     let (batches, clusters) = by_tier((1, 3), (5, 10));
     let mut late = Vec::new();
@@ -209,7 +213,7 @@ async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
         let runs = (0..clusters)
             .map(|run| tokio::spawn(freeze(server.endpoint(), format!("strict-{batch}-{run}"))));
         for run in runs.collect::<Vec<_>>() {
-            late.push(run.await.expect("a frozen writer"));
+            late.push(run.await.expect("the freeze task panicked"));
         }
     }
     assert_eq!(late.len(), batches * clusters);
@@ -223,7 +227,7 @@ async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
 
 /// The same binary must work on every backend, selected only by URL.
 #[tokio::test]
-async fn service_monitor_runs_over_every_backend_by_its_url_alone() {
+async fn service_monitor_runs_on_every_backend_selected_by_url() {
     let (server, other) = (EtcdServer::start().await, RedisServer::start().await);
     let [gossip, libp2p] = ["gossip", "libp2p"].map(|scheme| {
         let all @ [seed, ..] = [(); 3].map(|()| free_address().expect("a free port"));
@@ -234,7 +238,7 @@ async fn service_monitor_runs_over_every_backend_by_its_url_alone() {
     for urls in [&gossip[..], &libp2p, &etcd, &redis] {
         let arguments: Vec<&str> = urls.iter().map(String::as_str).collect();
         let process = Process::start("service_monitor", &arguments);
-        eventually("it shows what it says", WITHIN, || async {
+        eventually("the example finishes", WITHIN, || async {
             process.last("gone on all of them").ok_or_else(|| process.since(None))
         })
         .await;

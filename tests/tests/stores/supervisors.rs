@@ -99,7 +99,8 @@ impl Drop for Span {
 /// Reads the host's monotonic clock, which is comparable across processes.
 pub(crate) fn monotonic() -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
-    let [seconds, nanos] = [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("a time"));
+    let [seconds, nanos] =
+        [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("negative timestamp"));
     Duration::from_secs(seconds) + Duration::from_nanos(nanos)
 }
 
@@ -132,15 +133,15 @@ pub(crate) fn bare(endpoints: &[String], cluster: &str, name: &str) -> Builder {
 
 /// Starts a member and waits until it is ready.
 pub(crate) async fn started(builder: Builder) -> Supervisor {
-    let member = builder.start().await.expect("a start");
-    timeout(WITHIN, member.ready()).await.expect("ready in time").expect("ready");
+    let member = builder.start().await.expect("start failed");
+    timeout(WITHIN, member.ready()).await.expect("ready timed out").expect("ready failed");
     member
 }
 
 /// Starts children through the member `by` and asserts that each is accepted.
 pub(crate) async fn accepted(by: &Supervisor, ids: &[ChildId]) {
     for id in ids {
-        by.start_child(spec(id)).await.expect("it is accepted");
+        by.start_child(spec(id)).await.expect("start_child failed");
     }
 }
 
@@ -148,7 +149,7 @@ pub(crate) async fn accepted(by: &Supervisor, ids: &[ChildId]) {
 pub(crate) async fn wait_for_members(members: &[&Supervisor]) {
     for member in members {
         eventually("the members see each other", WITHIN, || async {
-            let seen = member.members().await.expect("the members");
+            let seen = member.members().await.expect("members failed");
             if seen.len() == members.len() { Ok(()) } else { Err(seen) }
         })
         .await;
@@ -156,20 +157,20 @@ pub(crate) async fn wait_for_members(members: &[&Supervisor]) {
 }
 
 pub(crate) fn spec(id: &ChildId) -> ChildSpec {
-    let kind = Kind::new(KIND).expect("a kind");
+    let kind = Kind::new(KIND).expect("valid kind");
     ChildSpec::of_kind(id.clone(), kind, Args::new(&()).expect("JSON"))
 }
 
 /// Returns the first `N` child IDs that placement assigns to `member`.
 pub(crate) fn owned_by<const N: usize>(member: &str, members: &[&str]) -> [ChildId; N] {
     let names: Vec<_> =
-        members.iter().map(|name| MemberName::new(*name).expect("a name")).collect();
+        members.iter().map(|name| MemberName::new(*name).expect("valid name")).collect();
     let candidates: Vec<_> = names.iter().map(|name| Candidate::new(name, 1)).collect();
     let owns = |id: &String| {
         owner(ChildKey::new(id), &candidates).is_some_and(|it| it.name().as_str() == member)
     };
     let mut ids = (0..).map(|n| format!("child-{n}")).filter(owns);
-    [(); N].map(|()| ChildId::new(ids.next().expect("endless")).expect("an id"))
+    [(); N].map(|()| ChildId::new(ids.next().expect("the iterator is infinite")).expect("valid id"))
 }
 
 /// Waits until `member`'s view of the child satisfies the predicate.
@@ -180,7 +181,7 @@ pub(crate) async fn shows(
     matches: impl Fn(&ChildInfo) -> bool,
 ) -> ChildInfo {
     eventually(what, WITHIN, || async {
-        let shown = member.lookup(id).await.expect("an answer");
+        let shown = member.lookup(id).await.expect("lookup failed");
         shown.clone().filter(|child| matches(child)).ok_or(shown)
     })
     .await
@@ -198,7 +199,7 @@ pub(crate) async fn health(member: &Supervisor) -> Health {
 
 async fn snapshot(member: &Supervisor) -> (Snapshot, Events) {
     let mut events = member.events();
-    let first = timeout(WITHIN, events.next()).await.expect("a snapshot in time");
+    let first = timeout(WITHIN, events.next()).await.expect("timed out waiting for the snapshot");
     let Some(EventItem::Snapshot(snapshot)) = first else { panic!("no snapshot: {first:?}") };
     (snapshot, events)
 }

@@ -27,7 +27,7 @@ pub(crate) fn shared_runtime() -> &'static Runtime {
             .thread_name("shared-runtime")
             .enable_all()
             .build()
-            .expect("a runtime")
+            .expect("failed to build runtime")
     });
     &RUNTIME
 }
@@ -39,14 +39,14 @@ pub(crate) async fn on_shared_runtime<T: Send + 'static>(
 ) -> T {
     match shared_runtime().spawn(timeout(ANSWER_WITHIN, work)).await {
         Ok(Ok(done)) => done,
-        Ok(Err(_late)) => panic!("what a server was asked has no end in {ANSWER_WITHIN:?}"),
+        Ok(Err(_late)) => panic!("a server request timed out after {ANSWER_WITHIN:?}"),
         Err(error) => panic::resume_unwind(error.into_panic()),
     }
 }
 
 /// Returns the path of a binary in Cargo's target directory.
 pub(crate) fn program(name: &str) -> PathBuf {
-    let mut path = env::current_exe().expect("the test has a path");
+    let mut path = env::current_exe().expect("test executable path");
     path.pop();
     path.pop();
     path.push(name);

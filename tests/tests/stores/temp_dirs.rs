@@ -31,7 +31,10 @@ static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
 /// Creates an empty directory that is removed on drop.
 pub(crate) fn temp_dir() -> TempDir {
     let prefix = format!("{PREFIX}{}-", process::id());
-    tempfile::Builder::new().prefix(&prefix).tempdir_in(&*PARENT).expect("a directory")
+    tempfile::Builder::new()
+        .prefix(&prefix)
+        .tempdir_in(&*PARENT)
+        .expect("failed to create directory")
 }
 
 /// Removes the directories of test processes that no longer exist, and kills the servers that still

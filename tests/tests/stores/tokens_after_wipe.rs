@@ -19,13 +19,13 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Sets the epoch as if the store had been created a day ago.
 async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set");
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("clock is before 1970");
     let yesterday =
-        u64::try_from(now.saturating_sub(DAY).as_millis()).expect("a time of today's calendars");
+        u64::try_from(now.saturating_sub(DAY).as_millis()).expect("timestamp out of range");
     let epoch = first_epoch(WallTime::from_millis(yesterday));
-    let config = EtcdConfig::new([server.endpoint()]).expect("endpoints");
-    let cluster = ClusterName::new(cluster).expect("a name");
-    Epoch::bump(&config, &cluster, Some(epoch)).await.expect("an epoch");
+    let config = EtcdConfig::new([server.endpoint()]).expect("valid endpoints");
+    let cluster = ClusterName::new(cluster).expect("valid name");
+    Epoch::bump(&config, &cluster, Some(epoch)).await.expect("epoch bump failed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,9 +38,9 @@ async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     let [child] = owned_by("ash", &NAMES);
     // Advance the revision, so that the claim's revision exceeds those of the wiped store.
     server.advance_revision(100).await;
-    ash.start_child(spec(&child)).await.expect("it is accepted");
+    ash.start_child(spec(&child)).await.expect("start_child failed");
     let all = [child];
-    eventually("it writes", WITHIN, || async { table.takes_writes_of(&all) }).await;
+    eventually("the child writes", WITHIN, || async { table.takes_writes_of(&all) }).await;
     let [child] = &all;
     let former = table.of(child).pop().expect("a run").token;
 
@@ -48,19 +48,20 @@ async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     server.wipe().await;
     // `birch` has its own backend instance, so it knows nothing about the store before the wipe.
     let birch = started(writing(&[server.endpoint()], cluster, "birch", &table)).await;
-    birch.start_child(spec(child)).await.expect("it is accepted");
-    let latter = eventually("it runs at birch", BACK_WITHIN, || async {
+    birch.start_child(spec(child)).await.expect("start_child failed");
+    let latter = eventually("the child runs on birch", BACK_WITHIN, || async {
         let runs = table.of(child);
         runs.iter().find(|run| run.member.as_str() == "birch").cloned().ok_or(runs)
     });
     let latter = latter.await.token;
-    assert!(latter > former, "{latter:?} after {former:?}");
+    assert!(latter > former, "token {latter:?} should exceed {former:?}");
 
     // With `new=yes`, `birch` does not wait for the old lease. Only the fencing token stops `ash`
     // from writing.
     route.break_connections();
     route.reconnect();
     wait_for_members(&[&ash, &birch]).await;
-    eventually("it writes again", BACK_WITHIN, || async { table.takes_writes_of(&all) }).await;
+    eventually("the child writes again", BACK_WITHIN, || async { table.takes_writes_of(&all) })
+        .await;
     table.assert_tokens_grow();
 }

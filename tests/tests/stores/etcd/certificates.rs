@@ -38,21 +38,21 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        let key = KeyPair::generate().expect("a key");
-        let pem = params.self_signed(&key).expect("a certificate").pem();
+        let key = KeyPair::generate().expect("failed to generate key");
+        let pem = params.self_signed(&key).expect("failed to sign certificate").pem();
         Self { issuer: Issuer::new(params, key), pem }
     }
 
     /// Issues a localhost certificate that is valid for both servers and clients.
     pub(crate) fn issue(&self, name: &str) -> Identity {
         let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
-        let mut params = CertificateParams::new(hosts).expect("hosts");
+        let mut params = CertificateParams::new(hosts).expect("invalid host names");
         params.distinguished_name.push(DnType::CommonName, name);
         // etcd also connects to itself as a client.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate().expect("a key");
-        let cert = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
+        let key = KeyPair::generate().expect("failed to generate key");
+        let cert = params.signed_by(&key, &self.issuer).expect("failed to sign certificate").pem();
         Identity { cert, key: key.serialize_pem() }
     }
 
@@ -76,7 +76,7 @@ impl JwtKeys {
     pub(super) fn new(settings: &Settings) -> Self {
         Self(settings.token_ttl.map(|_| {
             // RSA is the only key type that etcd can read in rcgen's output format.
-            let key = KeyPair::generate_for(&PKCS_RSA_SHA256).expect("a key");
+            let key = KeyPair::generate_for(&PKCS_RSA_SHA256).expect("failed to generate key");
             (key.public_key_pem(), key.serialize_pem())
         }))
     }

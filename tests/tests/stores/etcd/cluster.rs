@@ -125,7 +125,7 @@ impl EtcdCluster {
     /// Returns the index of `server` in this cluster's routes.
     pub(crate) fn position(&self, server: &EtcdServer) -> usize {
         let is_it = |it: &Arc<EtcdServer>| std::ptr::eq(it.as_ref(), server);
-        self.servers.iter().position(is_it).expect("it is one of them")
+        self.servers.iter().position(is_it).expect("server is not in this cluster")
     }
 
     /// Returns all servers except the leader.

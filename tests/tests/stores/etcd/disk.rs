@@ -40,9 +40,9 @@ impl HungDisk {
         let strace = strace.unwrap_or_else(|error| panic!("this test needs strace: {error}"));
         let mut hung = Self(strace);
         eventually("strace holds the server", WITHIN, || {
-            if hung.0.try_wait().expect("it is a child").is_some() {
+            if hung.0.try_wait().expect("try_wait failed").is_some() {
                 let text = hung.0.stderr.take().map(io::read_to_string);
-                panic!("strace held nothing; for a server in a container it takes root: {text:?}");
+                panic!("strace exited; attaching to a container needs root: {text:?}");
             }
             ready(is_held(process))
         })
@@ -62,7 +62,8 @@ impl Drop for HungDisk {
 /// Returns the server's write-ahead log files. Only these are blocked: blocking the database too
 /// would stop the stale lease renewals that the tests need.
 fn logs(process: u32) -> Vec<PathBuf> {
-    let open = fs::read_dir(format!("/proc/{process}/fd")).expect("in a container it takes root");
+    let open =
+        fs::read_dir(format!("/proc/{process}/fd")).expect("inspecting a container needs root");
     let files = open.flatten().filter_map(|it| fs::read_link(it.path()).ok());
     let logs: Vec<_> = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).collect();
     assert!(!logs.is_empty(), "the server has no log open");

@@ -54,7 +54,11 @@ impl EtcdServer {
 
     /// Raises the revision by writing an unrelated key `writes` times.
     pub(crate) async fn advance_revision(&self, writes: usize) {
-        assert_eq!(burst(self.operators_address(), writes, 1).await, writes, "accepted writes");
+        assert_eq!(
+            burst(self.operators_address(), writes, 1).await,
+            writes,
+            "all writes should be accepted"
+        );
     }
 
     /// Compacts the history up to the current revision.
@@ -84,7 +88,7 @@ impl EtcdServer {
             Ok(answer)
         })
         .await;
-        String::from_utf8_lossy(&answer.expect("an answer")).into_owned()
+        String::from_utf8_lossy(&answer.expect("request failed")).into_owned()
     }
 
     /// Authenticates as [`USER`] and returns the auth token.
@@ -92,7 +96,7 @@ impl EtcdServer {
         let body = format!(r#"{{"name":"{USER}","password":"{PASSWORD}"}}"#);
         let answer = self.post("/v3/auth/authenticate", None, &body).await;
         let token = answer.split_once(r#""token":""#).and_then(|(_, rest)| rest.split('"').next());
-        token.unwrap_or_else(|| panic!("no login: {answer}")).to_owned()
+        token.unwrap_or_else(|| panic!("no auth token in {answer}")).to_owned()
     }
 
     /// Checks that the server accepts the auth token `login`. The error holds the response.

@@ -188,7 +188,7 @@ impl EtcdServer {
     }
 
     fn operators_address(&self) -> SocketAddr {
-        self.targets.operators.address().expect("it runs")
+        self.targets.operators.address().expect("server should be running")
     }
 
     pub(crate) async fn ready(&self) {

@@ -19,7 +19,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 impl EtcdServer {
     /// Writes until the server raises its NOSPACE alarm. Requires a small `quota_bytes`.
     pub(crate) async fn fill(&self) {
-        assert!(self.settings.quota_bytes.is_some(), "it would take gigabytes");
+        assert!(self.settings.quota_bytes.is_some(), "filling the store needs a small quota");
         eventually("the store is full", WITHIN, || async {
             burst(self.operators_address(), 8, CHUNK).await;
             let alarms = self.admin(&["alarm", "list"]).await;
@@ -31,7 +31,7 @@ impl EtcdServer {
     /// Returns the database size in bytes.
     async fn bytes(&self) -> u64 {
         let status = self.json(&["endpoint", "status"]).await;
-        status[0]["Status"]["dbSize"].as_u64().expect("a size")
+        status[0]["Status"]["dbSize"].as_u64().expect("missing dbSize")
     }
 }
 
@@ -42,7 +42,7 @@ pub(super) async fn free_space(servers: &[&EtcdServer]) {
     first.compact().await;
     // Compaction is asynchronous, so repeat the defragmentation until the database shrinks.
     join_all(servers.iter().map(|server| {
-        eventually("there is room", WITHIN, || async {
+        eventually("the store has free space", WITHIN, || async {
             server.admin(&["defrag"]).await;
             let bytes = server.bytes().await;
             if bytes < EMPTY_BYTES { Ok(()) } else { Err(bytes) }

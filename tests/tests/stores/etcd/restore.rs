@@ -115,7 +115,7 @@ impl EtcdServer {
     /// 3.5, with filler writes before clients can connect.
     async fn raise_above(&self, seen: u64) {
         let missing = (seen + ABOVE).saturating_sub(self.revision().await);
-        let writes = usize::try_from(missing).expect("it is small");
+        let writes = usize::try_from(missing).expect("value out of range");
         self.advance_revision(writes).await;
         self.delete(super::gateway::KEY).await;
         self.compact().await;

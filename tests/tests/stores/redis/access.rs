@@ -16,7 +16,7 @@ const RIGHTS: &str = include_str!("../../../../docs/backends/redis.md");
 async fn refused(config: RedisConfig) -> String {
     let error = refusal(&RedisMembership::new(config)).await;
     let text = format!("{error} {error:?}");
-    assert!(!text.contains("donkey"), "it holds the password: {text}");
+    assert!(!text.contains("donkey"), "the error contains the password: {text}");
     error.to_string()
 }
 
@@ -31,20 +31,23 @@ async fn with_user(rights: &str) -> std::sync::Arc<RedisServer> {
 }
 
 #[tokio::test]
-async fn user_with_the_rights_of_the_manual_takes_part() {
-    let line = RIGHTS.lines().find(|line| line.starts_with("ACL SETUSER")).expect("it is there");
-    let rights = line.split_once("~{").expect("keys").1;
+async fn documented_acl_permissions_are_sufficient() {
+    let line = RIGHTS
+        .lines()
+        .find(|line| line.starts_with("ACL SETUSER"))
+        .expect("no ACL line in the manual");
+    let rights = line.split_once("~{").expect("no key pattern").1;
     let server = with_user(&format!("~{{{}", rights.replace("shop", "rights"))).await;
     let config = config(&[server.endpoint()]).credentials(USER, PASSWORD);
     let backend = std::sync::Arc::new(RedisMembership::new(config));
     let one = Member::join(&backend, "rights", "one").await;
     one.writes("key", "value").await;
     one.publishes("report", b"text").await;
-    let claims = one.claims.as_ref().expect("it has claims");
+    let claims = one.claims.as_ref().expect("Redis has claims");
     let key = [pogo_core::record::Key::new("claim")];
-    claims.acquire(&key).await.expect("it may");
-    claims.release(&key).await.expect("it may");
-    one.presence.leave().await.expect("it may");
+    claims.acquire(&key).await.expect("acquire failed");
+    claims.release(&key).await.expect("release failed");
+    one.presence.leave().await.expect("leave failed");
 }
 
 #[tokio::test]
@@ -58,7 +61,7 @@ async fn authentication_and_permission_errors_give_a_remedy() {
 }
 
 #[tokio::test]
-async fn member_without_a_password_is_told_to_give_one() {
+async fn missing_password_error_asks_for_one() {
     let lines = vec!["user other on >other ~* +@all".to_owned()];
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
     server.admin(&["acl", "setuser", "default", "resetpass", ">secret"]).await;
@@ -93,7 +96,7 @@ async fn replica_is_rejected_and_a_listed_primary_is_used() {
 }
 
 #[tokio::test]
-async fn unreachable_host_is_named() {
+async fn unreachable_host_is_named_in_the_error() {
     let closed = free_address().expect("a free port");
     let text = refused(config(&[closed.to_string()])).await;
     assert!(
@@ -149,7 +152,7 @@ async fn slot_owner_is_found_through_any_cluster_node() {
     has.serves_cluster().await;
     asks.meets(&has).await;
     Member::join(&process(&[asks.endpoint()]), "cluster", "plain").await;
-    let nodes = RedisConfig::new([asks.endpoint()], Servers::Cluster).expect("an address");
+    let nodes = RedisConfig::new([asks.endpoint()], Servers::Cluster).expect("valid address");
     let backend = std::sync::Arc::new(RedisMembership::new(nodes.new_store()));
     let one = Member::join(&backend, "cluster", "one").await;
     one.writes("key", "value").await;

@@ -97,7 +97,7 @@ impl Server for RedisServer {
                 config.tls(tls.identity_pem(me.cert, me.key))
             }
         });
-        eventually("it knows what the server keeps", WITHIN, || backend.learn(cluster)).await;
+        eventually("the server's durability is known", WITHIN, || backend.learn(cluster)).await;
         backend
     }
 
@@ -135,7 +135,7 @@ impl Server for RedisServer {
         let log = logs.first().expect("a log").clone();
         let before = self.length(&log).await;
         drop(tokio::spawn(on_shared_runtime(async move {
-            eventually("something is written", WITHIN, || async {
+            eventually("a write succeeds", WITHIN, || async {
                 let now = self.length(&log).await;
                 if now > before { Ok(()) } else { Err(now) }
             })
@@ -157,7 +157,7 @@ impl Server for RedisServer {
         let mut bytes = 0;
         for key in self.keys(&format!("{{pogo:{cluster}}}*said*")).await {
             let usage = self.admin(&["memory", "usage", &key, "samples", "0"]).await;
-            bytes += usage.parse::<u64>().expect("a number");
+            bytes += usage.parse::<u64>().expect("valid number");
         }
         bytes
     }

@@ -26,13 +26,13 @@ pub(super) async fn members<const N: usize>(server: &RedisServer, name: &str) ->
     for _ in 0..N {
         routes.push(server.route().await);
     }
-    let routes: [Route; N] = routes.try_into().expect("as many");
+    let routes: [Route; N] = routes.try_into().expect("wrong number of routes");
     Member::several_over(process, name, routes).await
 }
 
 /// Acquires a claim with retries and returns its fencing token.
 pub(super) async fn claim(member: &Member, key: &str) -> u64 {
-    let claims = member.claims.as_ref().expect("it has claims");
+    let claims = member.claims.as_ref().expect("Redis has claims");
     eventually("a claim is held", WITHIN, || async {
         match claims.acquire(&[Key::new(key)]).await {
             Ok(outcomes) => match outcomes.first() {
@@ -102,12 +102,12 @@ async fn members_detect_server_data_loss_and_tokens_increase() {
         }
         let back = all_come_back(members).await;
         for member in &back {
-            assert_eq!(member.observed().resets, [true], "it is to put back what it knows");
+            assert_eq!(member.observed().resets, [true], "the reset should report data loss");
         }
         let next = claim(&back[0], "one").await;
-        assert!(next > token, "{next} after {token}");
+        assert!(next > token, "token {next} should exceed {token}");
         token = next;
-        members = back.try_into().unwrap_or_else(|_| panic!("the test has lost count"));
+        members = back.try_into().unwrap_or_else(|_| panic!("wrong number of members"));
     }
 }
 
@@ -117,9 +117,14 @@ async fn full_server_rejects_new_records_and_keeps_sessions() {
     let members: [Member; 3] = members(&server, "full").await;
     server.admin(&["config", "set", "maxmemory", "1mb"]).await;
     let put = members[0].record("new", "value");
-    let error = members[0].records.put(vec![put]).await.expect_err("there is no room").to_string();
+    let error = members[0]
+        .records
+        .put(vec![put])
+        .await
+        .expect_err("a full server should reject writes")
+        .to_string();
     assert!(error.contains("maxmemory") && error.contains("OOM"), "{error}");
-    members[0].sees("that it is full", Observed::is_degraded).await;
+    members[0].sees("that the server is full", Observed::is_degraded).await;
     assert_no_member_lost(&members, TTL * 2).await;
     members[1].publishes("report", b"it runs").await;
     server.admin(&["config", "set", "maxmemory", "0"]).await;
@@ -130,11 +135,11 @@ async fn full_server_rejects_new_records_and_keeps_sessions() {
 async fn reader_misses_no_change_if_the_log_is_emptied() {
     let server = RedisServer::start().await;
     let members: [Member; 2] = members(&server, "cut").await;
-    let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
-    members[1].route.as_ref().expect("its own").cut_off();
+    let [log] = &server.keys("*:log").await[..] else { panic!("expected one log") };
+    members[1].route.as_ref().expect("member has a route").cut_off();
     members[0].writes("unheard", "value").await;
     server.admin(&["xtrim", log, "maxlen", "0"]).await;
-    members[1].route.as_ref().expect("its own").reconnect();
+    members[1].route.as_ref().expect("member has a route").reconnect();
     let key = Key::new("unheard");
     members[1].sees("what was written", |observed| observed.shared.contains_key(&key)).await;
     all_recover(&members).await;
@@ -145,8 +150,8 @@ async fn reader_misses_no_change_if_the_log_is_emptied() {
 async fn reader_misses_no_change_if_the_log_has_a_gap() {
     let server = RedisServer::start().await;
     let [writer, reader] = members(&server, "gap").await;
-    let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
-    let route = reader.route.as_ref().expect("its own");
+    let [log] = &server.keys("*:log").await[..] else { panic!("expected one log") };
+    let route = reader.route.as_ref().expect("member has a route");
     route.cut_off();
     // The first write completes the reader's pending blocking read.
     let keys = ["asked for", "cut", "kept"];
@@ -166,7 +171,7 @@ async fn reader_misses_no_change_if_the_log_has_a_gap() {
 async fn sessions_survive_server_clock_jumps() {
     let server = RedisServer::start().await;
     let members: [Member; 3] = members(&server, "clock").await;
-    let [meta] = &server.keys("*:test:meta").await[..] else { panic!("one scope") };
+    let [meta] = &server.keys("*:test:meta").await[..] else { panic!("expected one scope") };
     for hours in [-7_200_000, 7_200_000] {
         server.admin(&["hincrby", meta, "wall", &hours.to_string()]).await;
         assert_no_member_lost(&members, TTL * 2).await;
@@ -191,11 +196,11 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     let members: [Member; 3] = members(&server, "many").await;
     let [dies, lives, other] = members;
     let down = (dies.me.name.clone(), DownReason::Failed);
-    let deadline = dies.presence.lease_deadline().expect("it has a lease");
+    let deadline = dies.presence.lease_deadline().expect("member should have a lease");
     let left = deadline.since(dies.now());
     let dropped = Instant::now();
     drop(dies);
-    lives.sees("its end", |observed| observed.down.contains(&down)).await;
+    lives.sees("the other member's failure", |observed| observed.down.contains(&down)).await;
     let late = dropped.elapsed().saturating_sub(left);
     record_latency("Redis reports an expired lease", late, Duration::from_secs(1));
     drop(other);
@@ -203,17 +208,17 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
 
 /// Uses maximum-size records, so that the log reaches its byte limit before its entry limit.
 #[tokio::test]
-async fn log_takes_a_bounded_part_of_the_memory() {
+async fn log_memory_usage_is_bounded() {
     let server = RedisServer::start().await;
     let members: [Member; 1] = members(&server, "bytes").await;
     let value = "x".repeat(1 << 20);
     for number in 0..100 {
         let put = members[0].record(&format!("record/{}", number % 4), &format!("{number}{value}"));
-        let outcome = members[0].records.put(vec![put]).await.expect("there is room");
+        let outcome = members[0].records.put(vec![put]).await.expect("put failed");
         assert_eq!(outcome, [PutOutcome::Applied]);
     }
-    let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
-    let usage: u64 = server.admin(&["memory", "usage", log]).await.parse().expect("a number");
+    let [log] = &server.keys("*:log").await[..] else { panic!("expected one log") };
+    let usage: u64 = server.admin(&["memory", "usage", log]).await.parse().expect("valid number");
     assert!(usage < 90 << 20, "{usage} bytes");
     all_recover(&members).await;
 }
@@ -229,7 +234,7 @@ fn slow_calls(log: &str) -> BTreeSet<String> {
 /// Redis is single-threaded, so a slow call blocks all clients. Machine load can slow any call, so
 /// the test fails only if the same call is slow in every round.
 #[tokio::test]
-async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
+async fn no_call_of_a_member_with_ten_thousand_children_blocks_the_server() {
     const CHILDREN: usize = 10_000;
     const ROUNDS: usize = 8;
     let server = RedisServer::start().await;
@@ -241,17 +246,23 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
         server.admin(&["slowlog", "reset"]).await;
         let keys: Vec<Key> = (0..CHILDREN).map(|it| Key::new(format!("child/{it}"))).collect();
         let report = |key: &Key| OwnedUpdate { key: key.clone(), value: Some(vec![7; 100].into()) };
-        leaves.presence.publish(keys.iter().map(report).collect()).await.expect("it is there");
+        leaves.presence.publish(keys.iter().map(report).collect()).await.expect("publish failed");
         let specs = keys.iter().map(|key| leaves.record(key.as_str(), "a spec of a child"));
-        leaves.records.put(specs.collect()).await.expect("there is room");
+        leaves.records.put(specs.collect()).await.expect("put failed");
         claim(&leaves, "first").await;
-        leaves.claims.as_ref().expect("it has claims").acquire(&keys).await.expect("they are free");
+        leaves
+            .claims
+            .as_ref()
+            .expect("Redis has claims")
+            .acquire(&keys)
+            .await
+            .expect("acquire failed");
         let another = process(&[server.endpoint()]);
         let late = Member::join(&another, &format!("slow-{round}"), "late").await;
         late.sees("all records", |observed| observed.shared.len() == CHILDREN).await;
-        leaves.presence.leave().await.expect("it is there");
+        leaves.presence.leave().await.expect("leave failed");
         let down = (leaves.me.name.clone(), DownReason::Left);
-        stays.sees("that it left", |observed| observed.down.contains(&down)).await;
+        stays.sees("the other member's leave", |observed| observed.down.contains(&down)).await;
         let slow = slow_calls(&server.admin(&["slowlog", "get", "1000"]).await);
         let both =
             always.map_or_else(|| slow.clone(), |it| it.intersection(&slow).cloned().collect());

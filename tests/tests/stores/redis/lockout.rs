@@ -28,12 +28,12 @@ async fn member_list_and_log_show_why_the_store_is_unusable() {
     let lines = vec!["user ann on >sesame ~* +@all".to_owned()];
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
     let http = free_address().expect("a free port").to_string();
-    let log = NamedTempFile::new().expect("a file");
+    let log = NamedTempFile::new().expect("failed to open file");
     let url = format!("redis://ann:sesame@{}", server.endpoint());
     let _agent = Command::new(program("pogo"))
         .args(["agent", "--name", "a", "--http", &http, "--backend", &url])
         .stdout(Stdio::null())
-        .stderr(log.reopen().expect("a file"))
+        .stderr(log.reopen().expect("failed to open file"))
         .kill_on_drop(true)
         .spawn()
         .expect("the agent starts");
@@ -57,7 +57,7 @@ async fn member_list_and_log_show_why_the_store_is_unusable() {
             .await;
         admin(remedy).await;
         wait_for_list(&http, "the agent has recovered", is_healthy).await;
-        let logged = fs::read_to_string(&log).expect("a log");
+        let logged = fs::read_to_string(&log).expect("failed to read log");
         assert!(logged.contains(reason) && !logged.contains("sesame"), "{logged}");
     }
 }

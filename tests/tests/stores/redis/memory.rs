@@ -57,10 +57,10 @@ async fn volatile_eviction_deletes_no_key_of_a_member() {
 #[tokio::test]
 async fn eviction_does_not_shorten_the_claim_delay_after_an_epoch_change() {
     let server = evicting_server().await;
-    let slow = config(&[server.endpoint()]).ttl(Duration::from_secs(600)).expect("a lease time");
-    Epoch::bump(&slow, &ClusterName::new("delay").expect("a name"), Some(7))
+    let slow = config(&[server.endpoint()]).ttl(Duration::from_secs(600)).expect("valid TTL");
+    Epoch::bump(&slow, &ClusterName::new("delay").expect("valid name"), Some(7))
         .await
-        .expect("an epoch");
+        .expect("epoch bump failed");
     evict_all(&server).await;
     let [member] = members(&server, "delay").await;
     let claims = member.claims.as_ref().expect("Redis has claims");
@@ -88,7 +88,7 @@ async fn log_is_trimmed_once_all_members_have_read_it() {
     const WRITES: u64 = 20;
     let server = RedisServer::start().await;
     let route = server.route().await;
-    let patient = config(&route.endpoints()).ttl(Duration::from_secs(40)).expect("a lease time");
+    let patient = config(&route.endpoints()).ttl(Duration::from_secs(40)).expect("valid TTL");
     let patient = Arc::new(RedisMembership::new(patient));
     let reader = Member::join(&patient, "trim", "reader").await;
     let writer = Member::join(&process(&[server.endpoint()]), "trim", "writer").await;
@@ -137,5 +137,5 @@ async fn children_can_be_stopped_on_a_full_server() {
         outcomes.expect("the stop is written"),
         [PutOutcome::Ambiguous, PutOutcome::Applied]
     );
-    assert_eq!(member.records.get(&[Key::new("new")]).await.expect("a response"), [None]);
+    assert_eq!(member.records.get(&[Key::new("new")]).await.expect("get failed"), [None]);
 }

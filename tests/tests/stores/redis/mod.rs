@@ -188,7 +188,7 @@ impl RedisServer {
 
     /// Runs a command through `redis-cli`.
     pub(crate) async fn redis_cli(&self, args: &[&str]) -> Result<String, String> {
-        let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
+        let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
         let port = address.port().to_string();
         let mut command = vec!["redis-cli", "-h", "127.0.0.1", "-p", &port];
         let files = ["server.crt", "server.key", "ca.crt"].map(|file| self.machine.path(file));
@@ -210,7 +210,7 @@ impl RedisServer {
 
     /// Returns the number of entries in the stream `log`.
     pub(crate) async fn length(&self, log: &str) -> u64 {
-        self.admin(&["xlen", log]).await.parse().expect("a number")
+        self.admin(&["xlen", log]).await.parse().expect("valid number")
     }
 
     /// Returns the keys that match `pattern`.
@@ -221,7 +221,7 @@ impl RedisServer {
 
     /// Waits until this Redis Cluster node reports `cluster_state:ok`.
     pub(crate) async fn serves_cluster(&self) {
-        eventually("the cluster is whole", READY_WITHIN, || async {
+        eventually("the cluster is ready", READY_WITHIN, || async {
             let info = self.admin(&["cluster", "info"]).await;
             if info.contains("cluster_state:ok") { Ok(()) } else { Err(info) }
         })
@@ -237,7 +237,7 @@ impl RedisServer {
 
     /// Returns the port on which Redis Cluster nodes talk to each other.
     fn bus_port(&self) -> String {
-        let address: SocketAddr = self.machine.binds().peer.parse().expect("an address");
+        let address: SocketAddr = self.machine.binds().peer.parse().expect("valid address");
         address.port().to_string()
     }
 
@@ -267,11 +267,11 @@ impl RedisServer {
 
     /// Returns the host and port that other servers and redirected clients use.
     pub(crate) async fn host_and_port(&self) -> [String; 2] {
-        let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
+        let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
         let host = if address.ip().is_unspecified() {
             let ask = ["sh", "-c", "hostname -i"].map(ToOwned::to_owned);
-            let all = self.machine.run(&ask).await.expect("it has an address");
-            all.split_whitespace().next().expect("an address").to_owned()
+            let all = self.machine.run(&ask).await.expect("no IP address");
+            all.split_whitespace().next().expect("no IP address").to_owned()
         } else {
             address.ip().to_string()
         };
@@ -279,12 +279,12 @@ impl RedisServer {
     }
 
     fn config(&self) -> String {
-        let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
+        let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
         let data = self.data.load(Ordering::Relaxed);
         let (mut text, path) = (String::new(), |file: &str| self.machine.path(file));
         let appends = !self.settings.no_persistence && !self.is_restored.load(Ordering::Relaxed);
         let port = if self.settings.tls.is_some() { "tls-port" } else { "port" };
-        let mut add_line = |line: String| writeln!(text, "{line}").expect("it fits");
+        let mut add_line = |line: String| writeln!(text, "{line}").expect("write to a String");
         add_line(format!("bind {}", address.ip()));
         add_line(format!("{port} {}", address.port()));
         if let Some((_, _)) = &self.settings.tls {
@@ -311,8 +311,8 @@ impl RedisServer {
 
 /// Returns the default test configuration for Redis at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> RedisConfig {
-    let config = RedisConfig::new(endpoints, Servers::Plain).expect("addresses");
-    config.ttl(TTL).expect("a lease time").new_store()
+    let config = RedisConfig::new(endpoints, Servers::Plain).expect("valid addresses");
+    config.ttl(TTL).expect("valid TTL").new_store()
 }
 
 /// Creates an independent Redis backend, as a separate process would.

@@ -28,7 +28,9 @@ impl Workload {
         let (ledger, ids) = (Ledger::default(), owned_by::<2>("b", &["a", "b"]));
         let a = join(url, "a", &ledger).await;
         accepted(&a, &ids[..1]).await;
-        a.start_child(spec(&ids[1]).exclusivity(Exclusivity::Strict)).await.expect("a start");
+        a.start_child(spec(&ids[1]).exclusivity(Exclusivity::Strict))
+            .await
+            .expect("start_child failed");
         let workload = Self { a, ids, ledger };
         workload.wait_until_running_on("a").await;
         workload

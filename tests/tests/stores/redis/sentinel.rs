@@ -37,7 +37,7 @@ impl Sentinel {
         let machine = primary.subnet.add_machine(&SENTINEL).await;
         let [host, port] = primary.host_and_port().await;
         let address = machine.binds().client;
-        let (bind, own) = address.rsplit_once(':').expect("an address");
+        let (bind, own) = address.rsplit_once(':').expect("valid address");
         let text = format!(
             "bind {bind}\nport {own}\nprotected-mode no\ndir {}\nsentinel monitor {MASTER} {host} {port} 1\n\
              sentinel down-after-milliseconds {MASTER} 2000\nsentinel failover-timeout {MASTER} 3000\n",
@@ -53,7 +53,7 @@ impl Sentinel {
     pub(super) fn backend(&self) -> Arc<RedisMembership> {
         let servers = Servers::Sentinels { master: MASTER.to_owned() };
         let config = RedisConfig::new([self.endpoint()], servers);
-        let config = config.expect("an address").ttl(TTL).expect("a lease time");
+        let config = config.expect("valid address").ttl(TTL).expect("valid TTL");
         Arc::new(RedisMembership::new(config.new_store()))
     }
 
@@ -88,7 +88,7 @@ impl Sentinel {
     }
 
     pub(super) async fn redis_cli(&self, args: &[&str]) -> String {
-        let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
+        let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
         let port = address.port().to_string();
         let command = ["redis-cli", "-h", "127.0.0.1", "-p", &port];
         let command = command.iter().chain(args).map(|word| (*word).to_owned());
@@ -98,7 +98,7 @@ impl Sentinel {
 }
 
 pub(super) async fn wait_for_replication(replica: &RedisServer) {
-    eventually("the replica is in step", FAILOVER, || async {
+    eventually("the replica is in sync", FAILOVER, || async {
         // Sentinel disconnects clients when it changes the role, so errors are retried.
         let role = replica.redis_cli(&["role"]).await?;
         if role.contains("connected") { Ok(()) } else { Err(role) }
@@ -126,7 +126,7 @@ async fn members_detect_writes_lost_in_a_failover() {
     members[0].writes("last", "word").await;
     let last = Key::new("last");
     for member in &members {
-        member.sees("the last word", |observed| observed.shared.contains_key(&last)).await;
+        member.sees("the last write", |observed| observed.shared.contains_key(&last)).await;
     }
     primary.kill().await;
     replica.set_paused(false).await;
@@ -137,7 +137,7 @@ async fn members_detect_writes_lost_in_a_failover() {
     }
     all_work(&members).await;
     let after = claim(&members[0], "one").await;
-    assert!(after > before, "{after} after {before}");
+    assert!(after > before, "token {after} should exceed {before}");
     // The backend only reports the rollback. Restoring the records is the supervisor's job.
     assert!(members.iter().all(|it| it.observed().resets == [true]), "{members:?}");
 }

@@ -70,8 +70,8 @@ async fn members_recover_from_outages_of_a_cluster_node() {
     server.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
     server.serves_cluster().await;
     let members = three(&server, "cluster", |endpoints| {
-        let nodes = RedisConfig::new(endpoints, Servers::Cluster).expect("addresses");
-        nodes.ttl(TTL).expect("a lease time").new_store()
+        let nodes = RedisConfig::new(endpoints, Servers::Cluster).expect("valid addresses");
+        nodes.ttl(TTL).expect("valid TTL").new_store()
     });
     let members = members.await;
     fails_in_three_ways(&server, members).await;
@@ -79,22 +79,22 @@ async fn members_recover_from_outages_of_a_cluster_node() {
 
 /// The old primary resumes as a replica and is promoted again when its successor is paused.
 #[tokio::test]
-async fn members_follow_a_primary_there_and_back() {
+async fn members_follow_a_failover_and_a_failback() {
     let (first, second) = RedisServer::start_with_replica().await;
     let sentinel = Sentinel::of(&first).await;
     let mut members = Vec::new();
     for name in ["ash", "birch", "cedar"] {
         members.push(Member::join(&sentinel.backend(), "back", name).await);
     }
-    let mut members: [Member; 3] = members.try_into().expect("three");
+    let mut members: [Member; 3] = members.try_into().expect("expected three members");
     let mut token = claim(&members[0], "one").await;
     for (sleeps, follows) in [(&first, &second), (&second, &first)] {
         sentinel.knows_replica_of(sleeps).await;
         sleeps.set_paused(true).await;
         sentinel.wait_for_promotion(follows).await;
-        members = all_come_back(members).await.try_into().expect("three");
+        members = all_come_back(members).await.try_into().expect("expected three members");
         let next = claim(&members[0], "one").await;
-        assert!(next >= token, "{next} after {token}");
+        assert!(next >= token, "token {next} is below {token}");
         token = next;
         sleeps.set_paused(false).await;
         wait_for_replication(sleeps).await;

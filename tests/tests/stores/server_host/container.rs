@@ -143,7 +143,10 @@ impl Machine for Container {
         let ports = self.engine.ports;
         on_shared_runtime(async move {
             let [client, metrics] = [ports.client, ports.metrics].map(async |port| {
-                let port = container.get_host_port_ipv4(port.tcp()).await.expect("it is published");
+                let port = container
+                    .get_host_port_ipv4(port.tcp())
+                    .await
+                    .expect("port should be published");
                 SocketAddr::from((Ipv4Addr::LOCALHOST, port))
             });
             Endpoints { client: client.await, metrics: metrics.await }
@@ -159,11 +162,11 @@ impl Machine for Container {
 
     async fn process(&self) -> u32 {
         let pid = docker(["inspect", "--format", "{{.State.Pid}}", &self.name]).await;
-        pid.expect("it runs").parse().expect("a number")
+        pid.expect("server should be running").parse().expect("valid number")
     }
 
     async fn set_paused(&self, is_paused: bool) {
-        let container = self.made().expect("it was started");
+        let container = self.made().expect("container should be started");
         let done = on_shared_runtime(async move {
             let mut tries = 0;
             loop {
@@ -197,7 +200,7 @@ impl Machine for Container {
     }
 
     async fn set_partitioned(&self, is_partitioned: bool) {
-        let network = &self.network.as_ref().expect("it has peers").name;
+        let network = &self.network.as_ref().expect("container should have a network").name;
         let verb = if is_partitioned { "disconnect" } else { "connect" };
         docker_output(["network", verb, network, &self.name]).await;
     }
@@ -289,7 +292,7 @@ async fn remove_old() {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace root").to_path_buf()
 }
 
 async fn docker<'a>(args: impl IntoIterator<Item = &'a str>) -> Result<String, String> {

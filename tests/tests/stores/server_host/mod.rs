@@ -52,7 +52,7 @@ impl Engine {
         match text.as_deref() {
             Ok("process") => true,
             Ok("container") | Err(_) => false,
-            Ok(other) => panic!("{variable} is {other:?}: say \"container\" or \"process\""),
+            Ok(other) => panic!("{variable} is {other:?}: expected \"container\" or \"process\""),
         }
     }
 }
@@ -71,12 +71,12 @@ pub(crate) trait Machine: Debug + Send + Sync {
 
     /// Reads a file from the server's directory.
     fn read(&self, file: &str) -> Vec<u8> {
-        fs::read(self.dir().join(file)).expect("the file is there")
+        fs::read(self.dir().join(file)).expect("failed to read file")
     }
 
     /// Writes a file to the server's directory.
     fn write(&self, file: &str, content: &[u8]) {
-        fs::write(self.dir().join(file), content).expect("a file");
+        fs::write(self.dir().join(file), content).expect("failed to write file");
     }
 
     /// Writes `files` and starts the server, which must not be running.

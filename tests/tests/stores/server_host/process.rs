@@ -36,8 +36,8 @@ impl LocalProcess {
 
     fn signal(&self, signal: Signal) {
         let child = self.child.lock().expect("no panic under this lock");
-        let pid = Pid::from_child(child.as_ref().expect("it runs"));
-        kill_process(pid, signal).expect("it takes signals");
+        let pid = Pid::from_child(child.as_ref().expect("server should be running"));
+        kill_process(pid, signal).expect("failed to send signal");
     }
 }
 
@@ -53,7 +53,7 @@ impl Machine for LocalProcess {
     }
 
     fn path(&self, file: &str) -> String {
-        self.dir.path().join(file).to_str().expect("a path that is text").to_owned()
+        self.dir.path().join(file).to_str().expect("path is not UTF-8").to_owned()
     }
 
     fn dir(&self) -> &Path {
@@ -65,30 +65,39 @@ impl Machine for LocalProcess {
             self.write(file, content);
         }
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log"));
-        let log = log.expect("a log");
+        let log = log.expect("failed to open log");
         let args = self.engine.command(self.path(self.engine.settings));
         let child = Command::new(&args[0])
             .args(&args[1..])
             .stdin(Stdio::null())
-            .stdout(log.try_clone().expect("a log"))
+            .stdout(log.try_clone().expect("failed to clone file handle"))
             .stderr(log)
             .spawn();
         let child = child.unwrap_or_else(|error| panic!("{} is needed: {error}", args[0]));
-        fs::write(self.path(PID), child.id().to_string()).expect("a file");
+        fs::write(self.path(PID), child.id().to_string()).expect("failed to write file");
         *self.child.lock().expect("no panic under this lock") = Some(child);
         Endpoints { client: self.client, metrics: self.metrics }
     }
 
     async fn kill(&self) {
-        let mut child =
-            self.child.lock().expect("no panic under this lock").take().expect("it runs");
-        child.kill().expect("it can be killed");
-        let status = child.wait().expect("it ends");
-        assert!(status.signal().is_some(), "it had ended before, with {status}");
+        let mut child = self
+            .child
+            .lock()
+            .expect("no panic under this lock")
+            .take()
+            .expect("server should be running");
+        child.kill().expect("kill failed");
+        let status = child.wait().expect("wait failed");
+        assert!(status.signal().is_some(), "the server had already exited with {status}");
     }
 
     async fn process(&self) -> u32 {
-        self.child.lock().expect("no panic under this lock").as_ref().expect("it runs").id()
+        self.child
+            .lock()
+            .expect("no panic under this lock")
+            .as_ref()
+            .expect("server should be running")
+            .id()
     }
 
     async fn set_paused(&self, is_paused: bool) {
