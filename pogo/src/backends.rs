@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_scheme_is_refused_with_the_known_ones() {
+    fn unknown_scheme_error_lists_valid_schemes() {
         assert_eq!(
             error("carrier://pigeon"),
             "unknown backend \"carrier\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
@@ -122,7 +122,7 @@ mod tests {
 
     #[cfg(not(feature = "gossip"))]
     #[test]
-    fn backend_that_is_not_built_in_names_its_feature() {
+    fn disabled_backend_error_names_its_feature() {
         let text = "gossip is not part of this build: build with the feature `gossip`";
         assert_eq!(error("gossip://127.0.0.1"), text);
     }
@@ -137,7 +137,7 @@ mod tests {
 
     #[cfg(not(feature = "etcd"))]
     #[test]
-    fn etcd_names_its_feature_where_it_is_not_built_in() {
+    fn etcd_error_names_its_feature_if_disabled() {
         let text = "etcd is not part of this build: build with the feature `etcd`";
         assert_eq!(error("etcd://127.0.0.1"), text);
     }
@@ -152,7 +152,7 @@ mod tests {
 
     #[cfg(not(feature = "libp2p"))]
     #[test]
-    fn libp2p_names_its_feature_where_it_is_not_built_in() {
+    fn libp2p_error_names_its_feature_if_disabled() {
         let text = "libp2p is not part of this build: build with the feature `libp2p`";
         assert_eq!(error("libp2p://127.0.0.1"), text);
     }
@@ -174,7 +174,7 @@ mod tests {
 
     #[cfg(not(feature = "redis"))]
     #[test]
-    fn redis_names_its_feature_where_it_is_not_built_in() {
+    fn redis_error_names_its_feature_if_disabled() {
         let text = "redis is not part of this build: build with the feature `redis`";
         assert_eq!(error("redis+sentinel://127.0.0.1"), text);
     }

@@ -37,7 +37,7 @@ fn names(members: Vec<MemberView>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn supervisors_with_one_url_form_a_cluster_and_one_name_gets_a_suffix() {
+async fn supervisors_with_the_same_url_form_a_cluster_and_a_duplicate_name_gets_a_suffix() {
     let url = "memory://facade-one?name=a%20b";
     let first = member(url).start().await.unwrap();
     let second = member(url).start().await.unwrap();
@@ -57,7 +57,7 @@ async fn supervisors_with_one_url_form_a_cluster_and_one_name_gets_a_suffix() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn name_set_in_code_wins_over_that_of_the_url() {
+async fn name_set_in_code_overrides_the_name_in_the_url() {
     let supervisor = member("memory://facade-name?name=url").name("code").start().await.unwrap();
     supervisor.ready().await.unwrap();
     assert_eq!(names(supervisor.members().await.unwrap()), ["code"]);

@@ -8,7 +8,7 @@ use pogo::{
 use crate::{WITHIN, member};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_knows_the_name_it_got_before_it_is_ready() {
+async fn assigned_name_is_available_before_the_member_is_ready() {
     let url = "memory://facade-suffix?name=a";
     let (first, second) = (member(url).start().await.unwrap(), member(url).start().await.unwrap());
     assert_eq!(first.me().await.unwrap().id.name.as_str(), "a");
@@ -20,7 +20,7 @@ async fn member_knows_the_name_it_got_before_it_is_ready() {
 
 #[cfg(feature = "gossip")]
 #[tokio::test(flavor = "multi_thread")]
-async fn member_and_its_children_know_the_address_that_the_others_see() {
+async fn member_and_its_children_know_the_advertised_address() {
     let tell = |(): (), cx: ChildContext| async move {
         let address = cx.member_view().await?.address.ok_or("it has no address")?;
         cx.ready_at(format!("http://{address}"));

@@ -5,7 +5,7 @@ use pogo::{Args, ChildSpec, Restart, metrics_text, prelude::*};
 use crate::{Idle, WITHIN, member};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn service_that_embeds_pogo_has_the_metrics_of_the_agent() {
+async fn embedded_supervisor_exports_the_same_metrics_as_the_agent() {
     let builder = member("memory://facade-metrics?name=a");
     let fail = |(): (), _cx: ChildContext| async { Err("no route".into()) };
     let supervisor = builder.kind_fn("fail", fail).start().await.unwrap();
@@ -37,7 +37,7 @@ async fn service_that_embeds_pogo_has_the_metrics_of_the_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn member_that_failed_is_missing_until_it_is_back() {
+async fn failed_member_counts_as_missing_until_it_rejoins() {
     use pogo::memory::MemoryBackend;
 
     let backend = MemoryBackend::isolated();

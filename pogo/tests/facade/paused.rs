@@ -27,7 +27,7 @@ async fn daily((): (), cx: ChildContext) -> Exit {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_a_child_outlasts_the_jumps_of_a_paused_clock() {
+async fn waiting_for_a_child_does_not_time_out_when_a_paused_clock_advances() {
     let builder = Supervisor::builder("test").backend("memory://facade-paused");
     let member = builder.kind_fn("daily", daily).start().await.unwrap();
     let spec = spec("x");
@@ -52,7 +52,7 @@ async fn wait_times_out_in_real_time_while_the_clock_is_paused() {
     let (id, before) = ("nobody".parse().unwrap(), Instant::now());
     let error = member.wait_running(&id, Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(error, WaitError::Timeout { last: None, .. }), "{error:?}");
-    assert_eq!(before.elapsed(), Duration::ZERO, "nothing waited by the paused clock");
+    assert_eq!(before.elapsed(), Duration::ZERO, "the paused clock should not advance");
 }
 
 async fn until(
