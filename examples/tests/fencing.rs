@@ -92,7 +92,7 @@ fn losses(seed: u64, sends_token: bool) -> Result<u64, KitError> {
     cluster.settle()?;
     for _ in 0..3 {
         cluster.run_for(Duration::from_millis(1_500 + seed % 7 * 100))?;
-        let holder = cluster.holders("clerk/1")?.pop().expect("it has settled");
+        let holder = cluster.holders("clerk/1")?.pop().expect("child should have a holder");
         cluster.pause(holder.as_str(), Duration::from_secs(25))?;
         cluster.run_for(Duration::from_secs(30))?;
         cluster.settle()?;
@@ -102,13 +102,13 @@ fn losses(seed: u64, sends_token: bool) -> Result<u64, KitError> {
 }
 
 #[test]
-fn child_that_writes_without_its_token_is_found_within_ten_seeds() {
+fn unfenced_writes_lose_an_update_within_ten_seeds() {
     let found = (0..10).find(|seed| losses(*seed, false).expect("no invariant is violated") > 0);
     assert!(found.is_some(), "no seed produced a lost update");
 }
 
 #[test]
-fn child_that_gives_its_token_loses_nothing() {
+fn fenced_writes_lose_no_updates() {
     for seed in 0..by_tier(100, 1000) {
         assert_eq!(losses(seed, true).expect("no invariant is violated"), 0, "seed {seed}");
     }

@@ -18,7 +18,7 @@ use std::{
 
 /// Returns the path of an example's binary, relative to this test's binary.
 fn program(example: &str) -> PathBuf {
-    let mut path = env::current_exe().expect("the test has a path");
+    let mut path = env::current_exe().expect("test executable path");
     path.pop();
     path.pop();
     path.push("examples");
@@ -53,7 +53,7 @@ fn service_monitor_runs_each_monitor_once() {
 fn custom_backend_keeps_children_when_a_member_leaves() {
     let output = run("custom_backend");
     let on = |member: &str| output.lines().filter(|line| line.ends_with(member)).count();
-    assert_eq!(on("runs on right"), 6, "at first or after the other has left: {output}");
+    assert_eq!(on("runs on right"), 6, "all children should end up on `right`: {output}");
     assert!(on("runs on left") > 0, "{output}");
 }
 
