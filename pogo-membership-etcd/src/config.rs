@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoint_gets_its_port_or_is_refused() {
+    fn endpoint_gets_a_default_port_or_is_rejected() {
         for (text, wanted) in [
             ("10.0.0.1", "10.0.0.1:2379"),
             ("etcd-0.etcd:4001", "etcd-0.etcd:4001"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_that_etcd_does_not_grant_is_refused() {
+    fn ttl_that_etcd_cannot_grant_is_rejected() {
         let config = || EtcdConfig::new(["a"]).unwrap();
         for millis in [0, 1_000, 2_500, 601_000] {
             assert!(config().ttl(Duration::from_millis(millis)).is_err(), "{millis}");

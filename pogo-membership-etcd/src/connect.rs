@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_that_lose_events_are_known_by_their_version() {
+    fn server_versions_that_may_skip_watch_events_are_recognized() {
         for (version, may) in [
             ("3.3.27", true),
             ("3.4.23", true),

@@ -58,7 +58,7 @@ mod tests {
     const DEFAULT_TTL: Duration = Duration::from_secs(3);
 
     #[test]
-    fn claims_wait_for_one_lease_time_after_a_lease_of_a_former_leader_ended() {
+    fn claims_are_delayed_by_one_ttl_after_a_lease_from_an_earlier_term_ends() {
         let ends = EarlyExpiry::default();
         let at = |seconds| Timestamp::ZERO + Duration::from_secs(seconds);
         assert!(!ends.note(lease_id(7, u64::MAX), 7, at(10), DEFAULT_TTL));
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn id_that_a_server_chose_is_of_another_term() {
+    fn server_assigned_lease_id_counts_as_from_another_term() {
         assert!(may_end_early(0x694d_8c2e_0a5b_f10a, 2));
         assert!(lease_id(u64::MAX, u64::MAX) > 0 && lease_id(0, 0) > 0);
     }

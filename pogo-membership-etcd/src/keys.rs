@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn no_scope_or_cluster_lies_within_another() {
+    fn no_scope_or_cluster_prefix_contains_another() {
         let plain = keys("a", "b");
         for other in [keys("a/v1", "b"), keys("a", "b/c"), keys("a", "b%2Fc"), keys("a%2F", "b")] {
             assert!(!other.scope().starts_with(plain.scope()), "{other:?}");
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_are_in_the_order_of_their_numbers() {
+    fn segments_sort_in_numeric_order() {
         let keys = keys("a", "b");
         let name = MemberName::new("m").unwrap();
         let at = |seq| keys.segment(&name, Incarnation::new(7), seq);

@@ -127,10 +127,19 @@ mod tests {
         };
         let at = |millis: u64, left: i64| sample(millis, millis, left);
         let first = at(0, 4);
-        assert!(!at(900, 4).is_renewed_since(&first), "4.9 s less 0.9 s are 4 s");
-        assert!(at(1_100, 4).is_renewed_since(&first), "no more than 3.9 s can be left");
+        assert!(
+            !at(900, 4).is_renewed_since(&first),
+            "4.9 s may have been left, so 4 s proves no renewal"
+        );
+        assert!(
+            at(1_100, 4).is_renewed_since(&first),
+            "without a renewal, at most 3.9 s would be left"
+        );
         assert!(!at(3_000, 1).is_renewed_since(&first));
         assert!(!at(5_000, 0).is_renewed_since(&first));
-        assert!(!sample(500, 1_900, 4).is_renewed_since(&first), "it may have looked at once");
+        assert!(
+            !sample(500, 1_900, 4).is_renewed_since(&first),
+            "the server may have read the TTL at the start of the request"
+        );
     }
 }

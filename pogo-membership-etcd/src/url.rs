@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn password_in_the_url_is_refused_and_not_shown_whatever_is_in_it() {
+    fn any_password_in_the_url_is_rejected_and_not_shown() {
         for url in
             ["etcd://ann:secret@a", "etcd://ann:secret/b@a/shop", "etcd://ann:12/secret@a/shop"]
         {
