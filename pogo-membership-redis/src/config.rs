@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_gets_its_port_or_is_refused() {
+    fn server_address_gets_a_default_port_or_is_rejected() {
         let port = |text: &str, servers: Servers| {
             RedisConfig::new([text], servers)
                 .map(|it| it.addresses.first().map(ToString::to_string))

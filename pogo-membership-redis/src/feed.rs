@@ -367,9 +367,13 @@ mod tests {
         let read =
             |ids: &[&str], after| parse_xread(stream(ids), after).unwrap().map(|it| it.len());
         assert_eq!(read(&["8-1", "9-1"], 7), Some(2));
-        assert_eq!(read(&["9-1"], 7), None, "what came next was cut off");
+        assert_eq!(read(&["9-1"], 7), None, "the next entry was trimmed");
         assert_eq!(read(&["8-1", "10-1"], 7), None);
-        assert_eq!(parse_xread(Value::Nil, 7).unwrap().map(|it| it.len()), Some(0), "no news");
+        assert_eq!(
+            parse_xread(Value::Nil, 7).unwrap().map(|it| it.len()),
+            Some(0),
+            "a nil reply has no entries"
+        );
     }
 
     #[test]

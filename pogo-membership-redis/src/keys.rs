@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn no_scope_or_cluster_lies_within_another() {
+    fn no_scope_or_cluster_prefix_contains_another() {
         let plain = keys("a", "b");
         for other in [keys("a:v1", "b"), keys("a}", "b"), keys("a", "b:c"), keys("a", "b%3Ac")] {
             assert!(!other.scope.starts_with(&plain.scope), "{other:?}");
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn all_keys_of_a_cluster_have_one_tag() {
+    fn all_keys_of_a_cluster_share_one_hash_tag() {
         let keys = keys("a}b", "c");
         let all =
             keys.script_keys.iter().cloned().chain([keys.members(), keys.shared(), keys.log()]);

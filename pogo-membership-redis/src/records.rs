@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn field_is_read_as_its_number_and_its_record() {
+    fn field_is_parsed_into_its_number_and_record() {
         assert_eq!(parts(b"00000000000000ffabc"), Some((255, &b"abc"[..])));
         assert_eq!(parts(b"00000000000000ff"), Some((255, &b""[..])));
         for unexpected in [&b""[..], b"ff", b"another program's value"] {

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form_names_its_servers_its_cluster_and_its_database() {
+    fn servers_cluster_and_database_are_parsed_from_every_url_form() {
         for (url, cluster, database, address) in [
             ("redis://10.0.0.1", "pogo", 0, "10.0.0.1:6379"),
             ("redis://10.0.0.1/shop?ttl=3s", "shop", 0, "10.0.0.1:6379"),
