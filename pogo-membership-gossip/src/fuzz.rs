@@ -57,7 +57,7 @@ pub fn handshake(bytes: &[u8]) {
         if let Some(hello) = bytes.first_chunk::<HELLO_BYTES>()
             && let Err((_, Some(answer))) = security.accept(hello, &SALTS.1).map(drop)
         {
-            assert!(check_answer_head(answer).is_err(), "a refusal that welcomes");
+            assert!(check_answer_head(answer).is_err(), "a rejection was parsed as an acceptance");
         }
         if let Some(answer) = bytes.first_chunk::<ANSWER_BYTES>()
             && let Ok((_, dialling)) = security.dial(SALTS.0)
@@ -112,7 +112,7 @@ pub fn records(bytes: &[u8]) {
         again.extend(data::decode(payload).into_iter().flatten());
         true
     });
-    assert!(extent.is_ok_and(|it| it.damaged + it.torn == 0), "what was written is damaged");
+    assert!(extent.is_ok_and(|it| it.damaged + it.torn == 0), "rewritten data is corrupt");
     assert_eq!(again, read);
 }
 
@@ -120,7 +120,10 @@ pub fn records(bytes: &[u8]) {
 pub fn key_file(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Ok(key) = Key::from_text(text) {
-        assert!(Key::from_text(&key.to_text()).is_ok_and(|again| again == key), "another key");
+        assert!(
+            Key::from_text(&key.to_text()).is_ok_and(|again| again == key),
+            "the key did not round-trip"
+        );
     }
 }
 

@@ -245,7 +245,7 @@ mod tests {
             .data("/var/lib/pogo");
         assert_eq!(parsed.config, expected);
         assert_eq!((parsed.cluster.as_str(), parsed.name.unwrap().as_str()), ("blue", "one"));
-        assert!(!format!("{expected:?}").contains("0001"), "the key shows");
+        assert!(!format!("{expected:?}").contains("0001"), "Debug output contains the key");
     }
 
     #[test]

@@ -66,7 +66,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn address_that_the_machine_has_lost_is_replaced_once() {
+    async fn address_removed_from_the_host_is_replaced_once() {
         let addr = |last| SocketAddr::from(([10, 0, 0, last], 7946));
         let (address_tx, address_rx) = watch::channel(addr(1));
         let (arrivals, mut events) = mpsc::unbounded_channel();
@@ -83,7 +83,7 @@ mod tests {
         assert_eq!(*address_rx.borrow(), addr(2));
         tokio::time::timeout(Duration::from_millis(20), events.recv())
             .await
-            .expect_err("it has it still");
+            .expect_err("the address should change only once");
         watcher.abort();
     }
 }

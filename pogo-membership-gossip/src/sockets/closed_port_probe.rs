@@ -54,7 +54,7 @@ mod tests {
             let (length, from) = socket.recv_from(&mut asked).await.unwrap();
             assert!(
                 security.open_datagram::<Packet>(&mut asked[..length]).is_ok(),
-                "a peer understands it"
+                "the probe should be a valid packet"
             );
             socket.send_to(b"here", from).await.unwrap();
         };
@@ -62,6 +62,6 @@ mod tests {
         assert!(!deserted.unwrap());
 
         let silent = timeout(Duration::from_millis(50), is_port_closed(addr, &security)).await;
-        assert!(silent.is_err(), "it says nothing");
+        assert!(silent.is_err(), "a silent port should give no result");
     }
 }

@@ -98,19 +98,21 @@ impl Peer {
                 }
             }
         };
-        timeout(LONG, next).await.expect("something happens")
+        timeout(LONG, next).await.expect("timed out waiting for an input")
     }
 
     async fn link(&mut self) -> LinkId {
         let input = self.next().await;
-        let Input::LinkUp { link, .. } = input else { panic!("no link: {input:?}") };
+        let Input::LinkUp { link, .. } = input else { panic!("expected LinkUp: {input:?}") };
         link
     }
 
     async fn dial_error(&mut self, to: SocketAddr) -> DialError {
         self.network.check_on(to);
         let input = self.next().await;
-        let Input::DialFailed { target, error } = input else { panic!("no error: {input:?}") };
+        let Input::DialFailed { target, error } = input else {
+            panic!("expected DialFailed: {input:?}")
+        };
         assert_eq!(target, Target::Peer(to));
         error
     }
@@ -119,7 +121,7 @@ impl Peer {
     async fn counts(&mut self, wanted: impl Fn(&Traffic) -> bool) {
         let waiting = async {
             while !wanted(&self.counters.read()) {
-                assert!(self.network.poll().is_none(), "nothing of this has an effect");
+                assert!(self.network.poll().is_none(), "the engine should receive no input");
                 // `ready` would hang, because counter updates do not wake it.
                 tokio::task::yield_now().await;
             }
@@ -151,7 +153,7 @@ async fn assert_works(peer: &mut Peer) {
 }
 
 #[tokio::test]
-async fn datagram_comes_with_its_sender() {
+async fn received_datagram_includes_its_sender() {
     let (one, mut other) = (peer().await, peer().await);
     one.network.send_datagram(other.addr, &packet(5));
     let input = other.next().await;
@@ -160,7 +162,7 @@ async fn datagram_comes_with_its_sender() {
 }
 
 #[tokio::test]
-async fn link_brings_messages_both_ways_in_order() {
+async fn link_delivers_messages_in_order_in_both_directions() {
     let (mut one, here, mut other, there) = linked().await;
     let sent = [put(1), put(1024 * 1024), Message::InStep, put(2)];
     for message in &sent {
@@ -177,7 +179,7 @@ async fn link_brings_messages_both_ways_in_order() {
 }
 
 #[tokio::test]
-async fn seed_is_looked_up_by_its_name() {
+async fn seed_hostname_is_resolved() {
     let mut other = peer().await;
     let seed = HostPort { host: "localhost".to_owned(), port: Some(other.addr.port()) };
     let mut one = peer_of(security("pogo", Some(7)), LONG, vec![seed]).await;
@@ -204,7 +206,7 @@ async fn dialled(
 ) -> (Vec<(SocketAddr, bool)>, Result<(), DialError>) {
     let answered = std::cell::RefCell::new(Vec::new());
     let ended = call.dial_each(to, |addr, _, is_last| answered.borrow_mut().push((addr, is_last)));
-    let ended = timeout(LONG, ended).await.expect("an end");
+    let ended = timeout(LONG, ended).await.expect("timed out waiting for the dial to end");
     (answered.into_inner(), ended)
 }
 
@@ -217,7 +219,7 @@ async fn silent_seed_address_does_not_block_the_others() {
     let (answered, ended) = dialled(call(&[silent.1, one.addr, other.addr], &[])).await;
     let who: BTreeSet<_> = answered.iter().map(|(addr, _)| *addr).collect();
     assert_eq!(who, BTreeSet::from([one.addr, other.addr]));
-    assert!(answered.iter().all(|(_, is_last)| !is_last), "one is still missed");
+    assert!(answered.iter().all(|(_, is_last)| !is_last), "one address is still pending");
     assert!(matches!(ended, Err(DialError::Unreachable(_))), "{ended:?}");
 
     let (answered, ended) = dialled(call(&[one.addr, other.addr], &[])).await;
@@ -247,15 +249,18 @@ fn connected_addresses_are_not_redialled() {
         assert_eq!(call.select_addresses(found.clone()).unwrap(), wanted, "{found:?}");
     }
     let (done, found) = call(&[me, one], &[one]);
-    assert!(done.select_addresses(found).unwrap().is_empty(), "nobody is new");
+    assert!(done.select_addresses(found).unwrap().is_empty(), "no new address should be selected");
     let (call, _) = call(&[], &[]);
     assert!(call.select_addresses(Vec::new()).unwrap().is_empty());
     let crowd = (2..2000).map(loopback).collect();
-    assert!(call.select_addresses(crowd).unwrap().len() < 50, "not all at once");
+    assert!(
+        call.select_addresses(crowd).unwrap().len() < 50,
+        "the number of dials should be limited"
+    );
 }
 
 #[tokio::test]
-async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
+async fn peer_shutdown_causes_one_link_down_and_refused_dials() {
     let (mut one, here, other, there) = linked().await;
     let Peer { mut network, addr, .. } = other;
     network.send(there, &put(4));
@@ -265,7 +270,7 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
     assert!(matches!(one.next().await, Input::LinkDown(link) if link == here));
     assert_eq!(one.dial_error(addr).await, DialError::Refused);
     one.network.send(here, &put(1));
-    assert!(one.network.poll().is_none(), "a link goes down once");
+    assert!(one.network.poll().is_none(), "LinkDown should be reported once");
 }
 
 /// The engine may learn during the dial that the peer is alive, so an unverified refusal must not
@@ -294,7 +299,7 @@ async fn local_close_flushes_and_is_reported_only_to_the_peer() {
 }
 
 #[tokio::test]
-async fn link_that_does_not_keep_up_is_closed() {
+async fn link_to_a_slow_reader_is_closed() {
     let (mut one, here, other, _) = linked().await;
     // `other` is never polled, so its buffer fills, then the kernel's, then our send queue.
     let mut sent = 0;
@@ -304,7 +309,7 @@ async fn link_that_does_not_keep_up_is_closed() {
         tokio::task::yield_now().await;
         match one.network.poll() {
             Some(input) => break input,
-            None => assert!(sent < 20 * OUTBOUND_BYTES, "no end of it"),
+            None => assert!(sent < 20 * OUTBOUND_BYTES, "the send queue should be bounded"),
         }
     };
     assert!(matches!(down, Input::LinkDown(link) if link == here), "{down:?}");
@@ -313,7 +318,7 @@ async fn link_that_does_not_keep_up_is_closed() {
 }
 
 #[tokio::test]
-async fn dial_where_nobody_answers_gives_up_in_time() {
+async fn unanswered_dial_times_out() {
     let silent = TcpListener::bind(loopback(0)).await.unwrap();
     let addr = silent.local_addr().unwrap();
     let mut one = peer_of(security("pogo", Some(7)), CONNECT_TIMEOUT, Vec::new()).await;
@@ -380,7 +385,11 @@ async fn invalid_handshakes_are_counted_and_closed() {
         outsider.shutdown().await.unwrap();
         let mut answer = Vec::new();
         // The close may be a reset, because the listener did not read everything.
-        drop(timeout(LONG, outsider.read_to_end(&mut answer)).await.expect("it is closed"));
+        drop(
+            timeout(LONG, outsider.read_to_end(&mut answer))
+                .await
+                .expect("the connection should close"),
+        );
     }
     peer.counts(|it| it.refused_streams.total() == 5).await;
     let counted = peer.counters.read().refused_streams;
@@ -391,7 +400,7 @@ async fn invalid_handshakes_are_counted_and_closed() {
 }
 
 #[tokio::test]
-async fn bad_frames_close_their_link_alone() {
+async fn bad_frames_close_only_their_own_link() {
     let mut peer = peer_of(security("pogo", None), LONG, Vec::new()).await;
     for (bad, reason) in [
         (&[0xff, 0xff, 0xff, 0xff][..], "oversized"),
@@ -445,11 +454,11 @@ async fn many_unauthenticated_connections_do_not_block_a_peer() {
 }
 
 #[tokio::test]
-async fn port_in_use_is_named_with_what_to_do() {
+async fn port_in_use_error_gives_the_address_and_a_remedy() {
     let peer = peer().await;
     for addr in [peer.addr, loopback(0)] {
         let Err(MembershipError::Misconfigured { reason, .. }) = bind(addr).await else {
-            assert_eq!(addr.port(), 0, "opened twice");
+            assert_eq!(addr.port(), 0, "a port in use was bound again");
             continue;
         };
         let start = format!("{} is in use by another program", peer.addr);
@@ -458,7 +467,7 @@ async fn port_in_use_is_named_with_what_to_do() {
 }
 
 #[tokio::test]
-async fn address_of_another_machine_is_refused_with_what_to_do() {
+async fn non_local_bind_address_is_rejected_with_a_remedy() {
     let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
     let error = bind(elsewhere).await.unwrap_err().to_string();
     assert!(error.contains("192.0.2.1 is not an address of this machine"), "{error}");

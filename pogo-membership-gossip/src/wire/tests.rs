@@ -128,7 +128,7 @@ fn datagram_with_another_key_or_cluster_is_rejected() {
 }
 
 #[test]
-fn no_altered_or_cut_datagram_opens() {
+fn altered_or_truncated_datagram_is_rejected() {
     for security in contexts() {
         let whole = security.seal_datagram(&packet(), &[1; 24]).unwrap();
         for at in 0..whole.len() {
@@ -137,7 +137,7 @@ fn no_altered_or_cut_datagram_opens() {
             assert!(security.open_datagram::<Packet>(&mut altered).is_err(), "byte {at}");
             assert!(
                 security.open_datagram::<Packet>(&mut whole[..at].to_vec()).is_err(),
-                "cut at {at}"
+                "truncated at {at}"
             );
         }
         assert_eq!(security.open_datagram::<Packet>(&mut [VERSION; 2000]), Err(Refusal::Oversized));
@@ -146,13 +146,13 @@ fn no_altered_or_cut_datagram_opens() {
 }
 
 #[test]
-fn packet_that_fits_no_datagram_is_not_sealed() {
+fn oversized_packet_is_not_sealed() {
     let packet = Packet { updates: (0..100).map(update).collect(), ..packet() };
     assert_eq!(contexts()[0].seal_datagram(&packet, &[1; 24]), Err(Refusal::Oversized));
 }
 
 #[test]
-fn stream_brings_messages_in_order_both_ways() {
+fn stream_delivers_messages_in_order_in_both_directions() {
     for security in contexts() {
         let mut stream = stream(&security, &security, 1).unwrap();
         let sent = [hello(), put(10), Message::InStep, put(1024 * 1024)];
@@ -174,7 +174,7 @@ fn stream_brings_messages_in_order_both_ways() {
 }
 
 #[test]
-fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
+fn replayed_reordered_reflected_and_spliced_frames_are_rejected() {
     for security in contexts() {
         let mut bytes = Vec::new();
         let mut one = stream(&security, &security, 1).unwrap();
@@ -186,31 +186,31 @@ fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
         assert_eq!(
             later.acceptor.1.open::<Message>(&mut sent[1].clone()),
             Err(Refusal::Seal),
-            "left out"
+            "skipped frame"
         );
         assert_eq!(
             later.dialler.1.open::<Message>(&mut sent[0].clone()),
             Err(Refusal::Seal),
-            "reflected"
+            "reflected frame"
         );
         let mut other = stream(&security, &security, 2).unwrap();
         assert_eq!(
             other.acceptor.1.open::<Message>(&mut sent[0].clone()),
             Err(Refusal::Seal),
-            "spliced"
+            "spliced frame"
         );
 
         assert_eq!(one.acceptor.1.open::<Message>(&mut sent[0].clone()), Ok(put(1)));
         assert_eq!(
             one.acceptor.1.open::<Message>(&mut sent[0].clone()),
             Err(Refusal::Seal),
-            "repeated"
+            "replayed frame"
         );
     }
 }
 
 #[test]
-fn frame_above_the_limit_is_neither_sent_nor_expected() {
+fn oversized_frame_is_neither_sent_nor_accepted() {
     let [security, _] = contexts();
     let mut stream = stream(&security, &security, 1).unwrap();
     let mut bytes = vec![1, 2, 3];
@@ -251,7 +251,7 @@ fn key_or_cluster_mismatch_is_rejected_with_the_reason() {
 }
 
 #[test]
-fn hello_of_another_version_is_answered_and_of_another_protocol_is_not() {
+fn version_mismatch_gets_a_reply_and_a_foreign_protocol_does_not() {
     let [security, _] = contexts();
     let (mut hello, _) = security.dial([1; 24]).unwrap();
     hello[4] = 2;

@@ -23,7 +23,7 @@ use super::{
 };
 
 #[tokio::test]
-async fn port_in_use_is_an_error_that_names_it() {
+async fn port_in_use_error_names_the_port() {
     let member = Member::join(keyed(), "one").await;
     let second = GossipConfig::new(member.addr());
     let error = Member::try_join(second, "two").await.map(drop).unwrap_err();
@@ -64,7 +64,7 @@ async fn join_with_a_key_is_rejected_by_a_plaintext_cluster() {
 }
 
 #[tokio::test]
-async fn garbage_is_counted_and_the_cluster_works_on() {
+async fn garbage_is_counted_and_the_cluster_keeps_working() {
     let (one, two) = pair(keyed()).await;
     let udp = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     for length in [0, 1, 44, 45, 46, 1000, 1400, 1401, 9000] {
@@ -81,7 +81,7 @@ async fn garbage_is_counted_and_the_cluster_works_on() {
             drop(tcp.read_to_end(&mut Vec::new()).await);
         }
     }
-    eventually("all is counted", || {
+    eventually("all garbage is counted", || {
         let traffic = one.traffic();
         traffic.refused_datagrams.total() >= 27 && traffic.refused_streams.total() >= 24
     })
@@ -90,7 +90,7 @@ async fn garbage_is_counted_and_the_cluster_works_on() {
 }
 
 #[tokio::test]
-async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
+async fn replayed_datagrams_are_harmless_and_replayed_streams_are_rejected() {
     let mut one = Member::join(keyed(), "one").await;
     let tcp = TcpListener::bind(free_address().unwrap()).await.unwrap();
     let addr = tcp.local_addr().unwrap();
@@ -105,7 +105,7 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     let three = Member::join(seeded(keyed(), proxy.addr), "member-three").await;
     two.sees_up(&three).await;
     assert_works(&three, &two).await;
-    eventually("the proxy hears both", || {
+    eventually("the proxy has traffic from both members", || {
         let (datagrams, streams) = proxy.recorded();
         datagrams > 10 && streams > 0
     })
@@ -127,7 +127,7 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     for member in [&mut one, &mut two] {
         member.drain_events();
         let is_change = |it: &&Event| matches!(it, Event::MemberUp(_) | Event::MemberDown(..));
-        assert_eq!(member.seen.iter().find(is_change), None, "nobody goes or comes");
+        assert_eq!(member.seen.iter().find(is_change), None, "membership should not change");
     }
 }
 
@@ -137,7 +137,11 @@ async fn answered(to: SocketAddr, hello: &[u8]) -> Vec<u8> {
     tcp.write_all(hello).await.unwrap();
     let mut answer = Vec::new();
     // A rejected connection is closed promptly, whereas an accepted one would stay open.
-    drop(timeout(Duration::from_secs(5), tcp.read_to_end(&mut answer)).await.expect("it closes"));
+    drop(
+        timeout(Duration::from_secs(5), tcp.read_to_end(&mut answer))
+            .await
+            .expect("the connection should close"),
+    );
     answer
 }
 
@@ -150,13 +154,21 @@ async fn call_stream_requires_the_key_and_cannot_pose_as_gossip() {
         [SecurityContext::new(&cluster, Some(&key(8))), SecurityContext::new(&cluster, None)];
     for outsider in unauthenticated {
         let (hello, _) = outsider.for_calls().dial([1; 24]).unwrap();
-        assert_eq!(answered(one.addr(), &hello).await.len(), HEAD_BYTES, "it is turned away");
+        assert_eq!(
+            answered(one.addr(), &hello).await.len(),
+            HEAD_BYTES,
+            "the handshake should be rejected"
+        );
     }
     // Swap the magic bytes of a gossip hello and a calls hello.
     for (security, begin) in [(ours.clone(), b"pogc"), (ours.for_calls(), b"pogo")] {
         let (mut hello, _) = security.dial([2; 24]).unwrap();
         hello[..4].copy_from_slice(begin);
-        assert_eq!(answered(one.addr(), &hello).await.len(), HEAD_BYTES, "its seal is another");
+        assert_eq!(
+            answered(one.addr(), &hello).await.len(),
+            HEAD_BYTES,
+            "swapped magic bytes should fail authentication"
+        );
     }
     assert_works(&one, &two).await;
 }

@@ -50,13 +50,13 @@ async fn quorum_probes_report_contacts_while_enabled() {
     let asked = || presence.contacts().iter().find(|(boot, _)| *boot == other).map(|it| it.1);
     eventually("a round trip", || asked().is_some()).await;
     let first = asked();
-    eventually("another one", || asked() > first).await;
+    eventually("another round trip", || asked() > first).await;
     drop(two);
-    eventually("that it is gone", || asked().is_none()).await;
+    eventually("the member's departure", || asked().is_none()).await;
 }
 
 #[tokio::test]
-async fn leaving_is_seen_as_leaving_and_dropping_as_a_crash() {
+async fn leave_is_reported_as_left_and_drop_as_failed() {
     let (mut one, two) = pair(keyed()).await;
     two.session.presence.leave().await.unwrap();
     one.sees_down(&two.session, DownReason::Left).await;
@@ -72,7 +72,7 @@ async fn leaving_is_seen_as_leaving_and_dropping_as_a_crash() {
 }
 
 #[tokio::test]
-async fn one_backend_gives_all_its_sessions_one_endpoint() {
+async fn sessions_of_one_backend_share_an_endpoint() {
     let backend = GossipMembership::isolated(keyed()).unwrap();
     let mut one = Member::join_by(backend.clone(), "one").await.unwrap();
     let two = Member::join_by(backend.clone(), "member-two").await.unwrap();
@@ -92,7 +92,7 @@ async fn dropping_the_last_session_handle_closes_the_sockets() {
     let records = Arc::clone(&two.session.records);
     drop((one, two));
     assert_eq!(backend.endpoints().len(), 1);
-    assert!(TcpListener::bind(addr).await.is_err(), "it listens no more");
+    assert!(TcpListener::bind(addr).await.is_err(), "the port should still be bound");
     drop(records);
     assert_eq!(backend.endpoints(), []);
     // Rebind the same address as soon as the old transport has closed.
@@ -107,7 +107,7 @@ async fn dropping_the_last_session_handle_closes_the_sockets() {
 }
 
 #[tokio::test]
-async fn backend_that_joins_again_gets_its_port_again_at_once() {
+async fn rejoining_backend_rebinds_its_port_immediately() {
     let addr = free_address().unwrap();
     let config = GossipConfig::new(addr).key(super::key(7));
     let mut one = Member::join(config.clone(), "one").await;
@@ -152,31 +152,34 @@ async fn one_address_serves_one_cluster_with_one_set_of_settings() {
 }
 
 #[tokio::test]
-async fn join_that_is_given_up_leaves_nothing_behind() {
+async fn cancelled_join_releases_its_endpoint() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = seeded(loopback(), silent.local_addr().unwrap());
     let backend = GossipMembership::isolated(config).unwrap();
     assert!(backend.waits_for_others());
     let join = backend.join(joining("pogo", "one"));
-    assert!(timeout(Duration::from_millis(300), join).await.is_err(), "it joined nobody");
+    assert!(
+        timeout(Duration::from_millis(300), join).await.is_err(),
+        "the join should still be pending"
+    );
     eventually("the endpoint ends", || backend.endpoints().is_empty()).await;
 }
 
 #[tokio::test]
-async fn peer_whose_seeds_do_not_answer_forms_a_cluster_alone_when_its_time_is_over() {
+async fn peer_with_silent_seeds_forms_a_cluster_alone_after_the_join_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let config = loopback().seeds([silent.local_addr().unwrap().to_string()]).unwrap();
     let backend = GossipMembership::isolated(config).unwrap();
     assert!(!backend.waits_for_others());
     let mut join = joining("pogo", "one");
     join.within = Duration::from_millis(500);
-    let session = timeout(WITHIN, backend.join(join)).await.expect("in time").unwrap();
+    let session = timeout(WITHIN, backend.join(join)).await.expect("join timed out").unwrap();
     assert_eq!(session.me.name.as_str(), "one");
 }
 
 /// An endpoint leaves with its last session, so a concurrent join must get a new endpoint.
 #[tokio::test]
-async fn join_as_the_last_session_ends_is_seen_by_the_others() {
+async fn join_that_races_with_the_end_of_the_last_session_is_visible_to_peers() {
     let mut one = Member::join(loopback(), "one").await;
     let backend = GossipMembership::isolated(seeded(loopback(), one.addr())).unwrap();
     for round in 0..20 {

@@ -83,7 +83,7 @@ impl Member {
 
     async fn join_by(backend: GossipMembership, name: &str) -> Result<Self, MembershipError> {
         let join = timeout(WITHIN, backend.join(joining("pogo", name))).await;
-        let session = join.expect("an answer in time")?;
+        let session = join.expect("join timed out")?;
         session.presence.set_status(MemberStatus::Active).await?;
         Ok(Self { backend, session, seen: Vec::new() })
     }
@@ -108,7 +108,7 @@ impl Member {
             match timeout(left, self.session.events.next()).await {
                 Ok(Some(event)) => self.seen.push(event),
                 Ok(None) => panic!("the feed ended before {what}: {:?}", self.seen),
-                Err(late) => panic!("no {what} in {:?}: {late}", self.seen),
+                Err(late) => panic!("timed out waiting for {what} in {:?}: {late}", self.seen),
             }
         }
     }
@@ -141,13 +141,13 @@ impl Member {
     async fn puts(&self, key: &str, value: &[u8]) {
         let put = Put { key: RecordKey::new(key), record: record(value), expect: Expect::Newer };
         let outcomes = timeout(WITHIN, self.session.records.put(vec![put])).await;
-        assert_eq!(outcomes.expect("an answer in time").unwrap(), [PutOutcome::Applied]);
+        assert_eq!(outcomes.expect("write timed out").unwrap(), [PutOutcome::Applied]);
     }
 
     async fn reads(&self, key: &str) -> Option<Vec<u8>> {
         let keys = [RecordKey::new(key)];
         let got = timeout(WITHIN, self.session.records.get(&keys)).await;
-        let got = got.expect("an answer in time").unwrap().pop().unwrap();
+        let got = got.expect("read timed out").unwrap().pop().unwrap();
         Some(got?.value?.to_vec())
     }
 }
@@ -189,7 +189,7 @@ async fn pair(config: GossipConfig) -> (Member, Member) {
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() {
-        assert!(began.elapsed() < WITHIN, "never: {what}");
+        assert!(began.elapsed() < WITHIN, "timed out waiting until: {what}");
         tokio::task::yield_now().await;
     }
 }

@@ -31,8 +31,10 @@ use super::{Member, eventually, joining, keyed, loopback, seeded, wall};
 /// Waits until the data directory is unlocked.
 async fn becomes_free(dir: &Path) {
     let lock = dir.join("lock");
-    eventually("the folder is free", || File::open(&lock).is_ok_and(|it| it.try_lock().is_ok()))
-        .await;
+    eventually("the data directory is unlocked", || {
+        File::open(&lock).is_ok_and(|it| it.try_lock().is_ok())
+    })
+    .await;
 }
 
 async fn deletes(member: &Member, key: &str) {
@@ -43,7 +45,7 @@ async fn deletes(member: &Member, key: &str) {
 }
 
 #[tokio::test]
-async fn records_survive_a_stop_of_all_members_and_deletions_too() {
+async fn records_and_deletions_survive_a_full_cluster_restart() {
     let base = TempDir::new().unwrap();
     let dirs = ["one", "two"].map(|name| base.path().join(name));
     for round in 0..3 {
@@ -52,7 +54,7 @@ async fn records_survive_a_stop_of_all_members_and_deletions_too() {
         for before in 0..round {
             for member in [&one, &two] {
                 let kept = member.reads(&format!("kept/{before}")).await;
-                assert_eq!(kept.as_deref(), Some(&b"v"[..]), "of round {before}");
+                assert_eq!(kept.as_deref(), Some(&b"v"[..]), "record from round {before}");
                 assert_eq!(member.reads(&format!("deleted/{before}")).await, None);
             }
         }
@@ -75,7 +77,10 @@ async fn members_with_and_without_a_data_directory_form_one_cluster() {
     drop((plain, kept));
     becomes_free(base.path()).await;
     let again = Member::join(keyed().data(base.path()), "kept").await;
-    assert!(again.reads("spec/0").await.is_some(), "the one without a folder wrote it");
+    assert!(
+        again.reads("spec/0").await.is_some(),
+        "the record of the member without a data directory should persist"
+    );
 }
 
 #[tokio::test]

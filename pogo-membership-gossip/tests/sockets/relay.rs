@@ -143,7 +143,7 @@ impl Network {
             if let Some(from) = self.named_in(&first) {
                 break from;
             }
-            assert!(first.len() < 100_000, "a stream to {to} does not say who dials");
+            assert!(first.len() < 100_000, "a stream to {to} does not identify its dialler");
             if !matches!(read.read_buf(&mut first).await, Ok(1..)) {
                 return;
             }
