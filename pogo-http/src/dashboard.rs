@@ -167,7 +167,10 @@ mod tests {
                 let file = part.strip_prefix("assets/").or_else(|| part.strip_prefix("./"));
                 let is_file = |it: &&str| matches!(it.rsplit_once('.'), Some((_, "js" | "css")));
                 let Some(file) = file.filter(is_file) else { continue };
-                assert!(ASSETS.iter().any(|(it, _)| *it == file), "{name} names {file}");
+                assert!(
+                    ASSETS.iter().any(|(it, _)| *it == file),
+                    "{name} references missing asset {file}"
+                );
             }
         }
     }

@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_new_forms_need_upgraded_members() {
+    fn only_extended_schedule_syntax_needs_upgraded_members() {
         assert!(
             ["@every 90s", "0/5 * * * *", "CRON_TZ=UTC @daily"]
                 .into_iter()

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_hidden_in_every_form_and_the_result_is_refused() {
+    fn env_values_are_redacted_in_every_form_and_redacted_specs_are_rejected() {
         for env in [json!({"A": "1234"}), json!({"A": 1234}), json!(["A=1234"]), json!("A=1234")] {
             let original = spec(&json!({"env": env}));
             assert_eq!(Access::All.redact(Arc::clone(&original)), original);
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn other_arguments_are_left_alone() {
+    fn other_arguments_are_not_redacted() {
         for args in [json!({"env": "staging"}), json!({"args": ["env", REDACTED]}), json!(null)] {
             assert_eq!(Access::Read.redact(spec(&args)), spec(&args));
             assert_eq!(check(&spec(&args)), Ok(()));

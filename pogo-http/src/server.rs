@@ -356,7 +356,7 @@ mod tests {
         assert_eq!(status(&mut third).await, "200");
         let mut rest = Vec::new();
         let end = timeout(WITHIN, first.read_to_end(&mut rest)).await.unwrap();
-        assert!(end.is_ok() || rest.is_empty(), "it was closed");
+        assert!(end.is_ok() || rest.is_empty(), "the connection should be closed");
         second.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.unwrap();
         let mut text = String::new();
         while text.matches("yes").count() < 2 {
@@ -402,6 +402,9 @@ mod tests {
         };
         let (address, _server) = serve_two(Router::new().route("/endless", get(endless))).await;
         let _reader = ask(address, "/endless").await;
-        assert!(timeout(WITHIN, dropped).await.unwrap().is_err(), "the answer is dropped");
+        assert!(
+            timeout(WITHIN, dropped).await.unwrap().is_err(),
+            "the response body should be dropped"
+        );
     }
 }

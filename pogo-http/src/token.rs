@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn token_of_a_file_is_read_however_it_was_saved() {
+    fn token_file_with_a_bom_crlf_or_utf16_is_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("token");
         let wide: Vec<u8> = "\u{feff}abc\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();

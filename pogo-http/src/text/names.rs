@@ -124,7 +124,7 @@ mod tests {
     use crate::text::printable_name;
 
     #[test]
-    fn names_that_look_the_same_are_the_same() {
+    fn visually_identical_names_are_normalized_to_the_same_name() {
         for text in [" café ", "cafe\u{301}", "\u{feff}café\r\n", "\u{202a}café\u{202c}"] {
             assert_eq!(name(text).unwrap(), "café", "{text:?}");
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn name_that_is_present_is_found_as_typed_and_as_shown() {
+    fn stored_name_matches_both_its_raw_and_its_escaped_form() {
         assert_eq!(may_mean("web"), ["web"]);
         assert_eq!(may_mean(" web "), [" web ", "web"]);
         for stored in [" web ", "a\u{202e}b", "\u{200b}", "\u{202e}a", "cafe\u{301}", "\"a\""] {

@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_id_is_one_segment() {
+    fn any_id_encodes_to_one_path_segment() {
         assert_eq!(segment("service_monitor/10.0.0.1"), "service_monitor%2F10%2E0%2E0%2E1");
         assert_eq!(segment(".."), "%2E%2E");
         assert_eq!(segment("ü ?#%"), "%C3%BC%20%3F%23%25");

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_of_all_scripts_stay() {
+    fn letters_of_all_scripts_are_not_escaped() {
         for text in
             ["größer", "می\u{200c}خواهم", "👩\u{200d}🔬", "क\u{94d}\u{200d}ष", "שלום", "日本"]
         {

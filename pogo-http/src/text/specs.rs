@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_scheduled_programs_stop_being_temporary() {
+    fn temporary_becomes_permanent_only_for_scheduled_programs() {
         for (kind, schedule, expected) in [
             ("command", Some("@daily"), Restart::Permanent),
             ("command", None, Restart::Temporary),
