@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn begin_and_end_of_each_run_are_in_the_file_at_once() {
+    fn run_start_and_end_are_written_immediately() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("spans");
         let lines = || -> Vec<Value> {

@@ -67,7 +67,7 @@ fn survives(args: &[&str]) -> Vec<Value> {
     assert!(output.status.success(), "{output:?}");
 
     let [ready] = of_kind(&events, "ready")[..] else { panic!("{events:?}") };
-    assert_eq!(&events[0], ready, "it comes first");
+    assert_eq!(&events[0], ready, "`ready` should be the first event");
     assert_eq!((&ready["nodes"], &ready["children"]), (&3.into(), &60.into()));
     assert!(ready["all_running_ms"].as_f64().unwrap() > 0.0, "{ready}");
 
@@ -90,7 +90,7 @@ fn children_survive_the_loss_of_members_in_one_process() {
 fn children_survive_processes_that_are_killed() {
     let _alone = one_cluster();
     let events = survives(&["--kill-every", "3s", "--for", "8s"]);
-    assert_eq!(events[0]["backend"], "gossip://127.0.0.1:0", "by default");
+    assert_eq!(events[0]["backend"], "gossip://127.0.0.1:0", "unexpected default backend");
 }
 
 /// Reads the agents' process ids from the demo's output.
@@ -118,7 +118,7 @@ fn lives(process: &str) -> bool {
 
 #[cfg(unix)]
 #[test]
-fn no_agent_outlives_its_demo_however_that_ends() {
+fn no_agent_outlives_the_demo_however_it_exits() {
     let _alone = one_cluster();
     for signal in ["-INT", "-KILL"] {
         let mut demo = demo(&["--kill-every", "0"]).stdout(Stdio::piped()).spawn().unwrap();
@@ -137,7 +137,7 @@ fn no_agent_outlives_its_demo_however_that_ends() {
 }
 
 #[test]
-fn services_of_a_file_are_watched() {
+fn services_from_a_file_are_monitored() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let closed_address = free_address().unwrap();
@@ -168,7 +168,7 @@ fn services_of_a_file_are_watched() {
 }
 
 #[test]
-fn pipe_gets_plain_lines() {
+fn piped_output_is_plain_lines() {
     let output =
         demo(&["--backend", MEMORY, "--kill-every", "0", "--for", "100ms"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -233,7 +233,7 @@ fn interrupt_ends_a_demo_with_its_summary() {
 
 #[cfg(unix)]
 #[test]
-fn interrupt_amid_a_failover_ends_a_demo_with_its_summary() {
+fn interrupt_during_a_failover_ends_the_demo_with_a_summary() {
     let mut running = Running::start(&["--children", "20", "--kill-every", "2s"]);
     assert_eq!(running.next()["event"], "killed");
     let summary = running.end_by("-INT");
@@ -243,7 +243,7 @@ fn interrupt_amid_a_failover_ends_a_demo_with_its_summary() {
 
 #[cfg(feature = "libp2p")]
 #[test]
-fn demo_over_libp2p_loses_no_child_either() {
+fn demo_over_libp2p_loses_no_children() {
     let backend = "libp2p://127.0.0.1:0";
     let args = ["--backend", backend, "--children", "30", "--kill-every", "4s", "--for", "10s"];
     let (output, events) = events(&args);
@@ -252,7 +252,7 @@ fn demo_over_libp2p_loses_no_child_either() {
 }
 
 #[test]
-fn flags_that_make_no_sense_are_refused() {
+fn invalid_flags_are_rejected() {
     for (args, words) in [
         (
             &["--kill-every", "4 parsecs"][..],

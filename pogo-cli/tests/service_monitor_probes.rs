@@ -66,7 +66,7 @@ async fn listening_port_is_healthy() {
 }
 
 #[tokio::test]
-async fn closed_port_refuses() {
+async fn closed_port_is_reported_as_refused() {
     let (_socket, address) = closed();
     assert_eq!(outcome(&tcp(address)).await, Err(ProbeError::Refused));
     assert_eq!(outcome(&http(address, "/", None)).await, Err(ProbeError::Refused));
@@ -110,7 +110,7 @@ async fn server_can_finish_its_response_after_the_probe_has_a_result() {
 }
 
 #[tokio::test]
-async fn answer_counts_whether_or_not_the_server_keeps_the_connection() {
+async fn probe_succeeds_whether_or_not_the_server_closes_the_connection() {
     let answers = [
         "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nthat was it",
         "HTTP/1.1 200 OK\r\ncontent-length: 1000000\r\n\r\nmore to come",
@@ -142,7 +142,7 @@ async fn non_http_response_fails_the_probe() {
 }
 
 #[tokio::test]
-async fn server_that_never_answers_times_out_in_time() {
+async fn unresponsive_server_times_out() {
     // The kernel accepts the connection, but the server never reads from it.
     let (_listener, address) = listen().await;
     let service = http(address, "/", None).timeout(Duration::from_millis(50));
@@ -152,7 +152,7 @@ async fn server_that_never_answers_times_out_in_time() {
 }
 
 #[tokio::test]
-async fn failures_in_a_row_are_counted_until_the_service_is_back() {
+async fn consecutive_failures_are_counted_until_the_service_recovers() {
     let mut tally = Tally::default();
     let (_listener, address) = listen().await;
     tally.count(&probe(&tcp(address)).await);

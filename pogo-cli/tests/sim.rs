@@ -46,7 +46,7 @@ fn path(path: &Path) -> &str {
 }
 
 #[test]
-fn seeds_take_turns_over_modes_and_backends_and_the_summary_comes_last() {
+fn seeds_rotate_over_modes_and_backends_and_the_summary_is_last() {
     let directory = tempfile::tempdir().unwrap();
     let save = path(directory.path());
     let args =
@@ -68,18 +68,18 @@ fn seeds_take_turns_over_modes_and_backends_and_the_summary_comes_last() {
 }
 
 #[test]
-fn scenario_by_name_ends_with_a_table() {
+fn named_scenario_prints_a_summary_table() {
     let args = ["--scenario", "join", "--backend", "hub", "--seeds", "0..6"];
     let output = sim(&[&args[..], &["--check-determinism"]].concat());
     assert!(output.status.success(), "{output:?}");
     let text = text(&output);
     let heads: Vec<_> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
     assert_eq!(heads[..3], ["mode", "available", "all"], "{text}");
-    assert!(output.stderr.is_empty(), "no progress where there is no terminal: {output:?}");
+    assert!(output.stderr.is_empty(), "progress should be shown only on a terminal: {output:?}");
 }
 
 #[test]
-fn plan_that_was_printed_runs_the_same_and_tells_of_its_child() {
+fn printed_plan_replays_deterministically_and_can_trace_one_child() {
     let printed = sim(&["--scenario", "chaos", "--backend", "hub", "--seeds", "7", "--print"]);
     assert!(printed.status.success() && text(&printed).starts_with("seed 7\n"), "{printed:?}");
     let (_folder, file) = in_directory("a.plan", &text(&printed));
@@ -95,7 +95,7 @@ fn plan_that_was_printed_runs_the_same_and_tells_of_its_child() {
 }
 
 #[test]
-fn plan_that_breaks_a_law_is_told_with_the_command_that_repeats_it() {
+fn invariant_violation_is_reported_with_a_replay_command() {
     let (_folder, file) = in_directory("broken.plan", BROKEN);
     let output = sim(&["--plan", path(&file)]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
@@ -110,7 +110,7 @@ fn plan_that_breaks_a_law_is_told_with_the_command_that_repeats_it() {
 }
 
 #[test]
-fn plan_is_made_smaller_and_saved_where_asked() {
+fn plan_is_shrunk_and_saved_to_the_given_path() {
     let (directory, file) = in_directory("broken.plan", BROKEN);
     let save = directory.path().join("small plans");
     let output = sim(&["--plan", path(&file), "--shrink", "--save", path(&save), "--json"]);
@@ -131,7 +131,7 @@ fn plan_is_made_smaller_and_saved_where_asked() {
 }
 
 #[test]
-fn coverage_tells_states_and_the_matrix() {
+fn coverage_reports_states_and_the_matrix() {
     let args = ["--scenario", "chaos", "--backend", "hub", "--seeds", "0..2", "--coverage"];
     let output = sim(&args);
     assert!(output.status.success(), "{output:?}");
@@ -143,7 +143,7 @@ fn coverage_tells_states_and_the_matrix() {
 }
 
 #[test]
-fn time_ends_a_batch_that_has_no_end() {
+fn time_limit_ends_an_unbounded_batch() {
     let output = sim(&["--scenario", "join", "--backend", "hub", "--minutes", "0.01", "--json"]);
     assert!(output.status.success(), "{output:?}");
     let events = events(&output);
@@ -155,7 +155,7 @@ fn time_ends_a_batch_that_has_no_end() {
 /// Uses `/proc` to wait until the SIGINT handler is installed.
 #[cfg(target_os = "linux")]
 #[test]
-fn interrupt_ends_it_with_the_summary_so_far() {
+fn interrupt_ends_the_batch_with_a_partial_summary() {
     use std::process::Stdio;
 
     use crate::agent::process::wait_for;
@@ -166,7 +166,7 @@ fn interrupt_ends_it_with_the_summary_so_far() {
         .spawn()
         .unwrap();
     let status = format!("/proc/{}/status", process.id());
-    wait_for("a handler of interrupts", || {
+    wait_for("the SIGINT handler is installed", || {
         let status = fs::read_to_string(&status).unwrap();
         let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
         let caught = u64::from_str_radix(caught.trim(), 16).unwrap();
@@ -182,7 +182,7 @@ fn interrupt_ends_it_with_the_summary_so_far() {
 }
 
 #[test]
-fn bad_input_is_refused_with_what_is_wrong() {
+fn invalid_input_is_rejected_with_the_cause() {
     let (_folder, file) = in_directory("no.plan", "seed 1\n5 fly m0\n");
     for (args, words) in [
         (&["--seeds", "5..5"][..], "the range is empty"),

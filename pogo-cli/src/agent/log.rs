@@ -223,6 +223,6 @@ mod tests {
         }
         log.finish();
         assert_eq!(log.counts.dropped.load(Ordering::Relaxed), 10);
-        assert!(log.counts.backlog.reserve(QUEUE_BYTES, QUEUE_BYTES), "the queue is empty");
+        assert!(log.counts.backlog.reserve(QUEUE_BYTES, QUEUE_BYTES), "the queue should be empty");
     }
 }

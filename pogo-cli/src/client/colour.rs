@@ -74,6 +74,6 @@ mod tests {
         ] {
             assert_eq!(severity(text), found, "{text}");
         }
-        assert_eq!(paint("running"), "running", "a test has no terminal");
+        assert_eq!(paint("running"), "running", "output should be plain without a terminal");
     }
 }

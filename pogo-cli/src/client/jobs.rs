@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn wait_survives_a_restart_of_the_agent_but_not_its_loss() {
+    async fn wait_retries_through_a_short_agent_outage_and_fails_after_a_long_one() {
         let after_outage = |seconds| {
             let end = Instant::now() + Duration::from_secs(seconds);
             fetch_with_reconnect(move || async move {

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn failover_line_has_the_promised_keys() {
+    fn failover_event_serializes_with_the_expected_keys() {
         assert_eq!(
             serde_json::to_value(Event::Failover(failover())).unwrap(),
             json!({
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn sentences_name_what_went_wrong() {
+    fn failover_text_reports_timing_losses_and_duplicates() {
         assert_eq!(
             Event::Failover(failover()).to_string(),
             "failover of pogo-1: detected in 0.23 ms, 98 children running again in 12 ms"

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn killed_member_is_gone_without_a_leave_and_may_come_back() {
+    async fn killed_member_is_reported_as_failed_and_can_restart() {
         let backend = AllBackends::open("memory://killed-member").unwrap();
         let mut cluster = InProcessCluster::new(backend, ServiceMonitor::default());
         cluster.start_all(&["pogo-1", "pogo-2"].map(str::to_owned)).await.unwrap();
@@ -189,7 +189,7 @@ mod tests {
                 break reason;
             }
         };
-        assert_eq!(reason, DownReason::Failed, "a leave would be `Left`");
+        assert_eq!(reason, DownReason::Failed, "a killed member should be reported as failed");
         cluster.start("pogo-1").await.unwrap();
         assert_eq!(other.members().await.unwrap().len(), 2);
         cluster.shutdown().await;

@@ -271,7 +271,7 @@ mod tests {
     use crate::kinds::service_monitor::Target;
 
     #[test]
-    fn monitors_are_spread_over_the_services_in_turn() {
+    fn monitors_are_assigned_to_services_round_robin() {
         let services = ["web", "db"]
             .map(|name| Service::new(name, Target::tcp("127.0.0.1:80").unwrap()).unwrap());
         let ids = |children| {

@@ -94,7 +94,7 @@ mod tests {
     use crate::kinds::service_monitor::{ProbeError, Tally, Target};
 
     #[test]
-    fn service_is_summed_up_over_its_monitors() {
+    fn service_report_aggregates_its_monitors() {
         let services = ["web", "idle"]
             .map(|name| Service::new(name, Target::tcp("127.0.0.1:80").unwrap()).unwrap());
         let board = Board::default();

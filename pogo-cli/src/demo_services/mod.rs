@@ -150,7 +150,7 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn unknown_key_is_refused_with_the_known_ones() {
+    fn unknown_key_error_lists_valid_keys() {
         let text = "[[service]]\nname = \"a\"\ntcp = \"a:1\"\n  intervall = \"5s\"\n";
         assert_refused(
             text,
@@ -185,13 +185,13 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn duplicate_name_is_refused_with_the_line_of_the_first() {
+    fn duplicate_name_error_gives_the_line_of_the_first_use() {
         let twice = format!("{GOOD}\n[[service]]\nname = \"web\"\ntcp = \"a:1\"\n");
         assert_refused(&twice, (13, 1), &["\"web\" is taken", "line 2"]);
     }
 
     #[test]
-    fn file_is_read_however_an_editor_saved_it() {
+    fn file_with_a_bom_crlf_or_utf16_is_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("services.toml");
         let wide = format!("\u{feff}{GOOD}").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -214,7 +214,7 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn empty_file_is_refused_with_what_to_write() {
+    fn empty_file_error_says_what_to_add() {
         for empty in ["", "# nothing yet\n", "service = []\n"] {
             assert_refused(empty, (1, 1), &["no services", "[[service]]"]);
         }
@@ -237,7 +237,7 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn missing_file_is_named() {
+    fn missing_file_error_names_the_path() {
         let error = read(Path::new("no/such/file.toml")).unwrap_err();
         assert!(error.to_string().starts_with("no/such/file.toml: "), "{error}");
     }

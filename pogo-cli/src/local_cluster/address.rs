@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn other_backends_need_nothing_filled_in() {
+    fn other_backend_urls_need_no_per_agent_values() {
         let template = Template::new("etcd://127.0.0.1:2379/demo?ttl=5s").unwrap();
         let place = template.reserve().unwrap();
         assert_eq!(place.address, None);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn reserved_port_is_nobody_elses_until_it_is_released() {
+    fn reserved_port_cannot_be_bound_until_released() {
         let template = Template::new("gossip://127.0.0.1:0").unwrap();
         let [mut one, other] = [0, 1].map(|_| template.reserve().unwrap());
         assert_ne!(one.address, other.address);

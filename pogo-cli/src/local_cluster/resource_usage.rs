@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proc_files_are_understood() {
+    fn proc_files_are_parsed() {
         assert_eq!(time_on_cpu("1500000000 12 3\n"), Some(Duration::from_millis(1500)));
         assert_eq!(time_on_cpu(""), None);
         let status = "Name:\tpogo\nVmPeak:\t  900 kB\nVmRSS:\t     512 kB\n";
@@ -61,7 +61,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn this_process_uses_something() {
+    fn own_process_has_nonzero_cpu_and_memory_usage() {
         let usage = Usage::of(std::process::id()).unwrap();
         assert!(usage.cpu > Duration::ZERO && usage.resident > 100_000, "{usage:?}");
     }

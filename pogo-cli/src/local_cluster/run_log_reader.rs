@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn spans_of_several_agents_become_one_ledger() {
+    fn run_logs_of_several_agents_are_merged() {
         let ledger = Ledger::default();
         let mut reader = SpanReader::new(ledger.clone());
         let mut agents = [1, 2].map(|process| Agent::join(&mut reader, process));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_line_waits_for_its_end() {
+    fn partial_line_is_buffered_until_complete() {
         let ledger = Ledger::default();
         let mut reader = SpanReader::new(ledger.clone());
         let mut agent = Agent::join(&mut reader, 1);
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_while_a_process_dies_counts_after_its_end() {
+    fn records_read_during_a_kill_are_applied_after_the_process_exits() {
         let ledger = Ledger::default();
         let mut reader = SpanReader::new(ledger.clone());
         let [mut victim, mut successor] = [1, 2].map(|process| Agent::join(&mut reader, process));
@@ -295,7 +295,7 @@ mod tests {
         let over = monotonic();
         successor.write("begin", monotonic());
         reader.pass().unwrap();
-        assert_eq!((running(&ledger), ledger.overlaps()), (1, 0), "not known to be dead yet");
+        assert_eq!((running(&ledger), ledger.overlaps()), (1, 0), "the kill is not confirmed yet");
         reader.end_process(1, over).unwrap();
         assert_eq!((running(&ledger), ledger.overlaps()), (1, 0));
         assert_eq!(ledger.by_member().keys().collect::<Vec<_>>(), ["m2"]);
@@ -330,7 +330,7 @@ mod tests {
         victim.write("begin", monotonic());
         successor.write("begin", monotonic());
         reader.end_process(1, monotonic()).unwrap();
-        assert_eq!(ledger.overlaps(), 1, "both ran before the first was gone");
+        assert_eq!(ledger.overlaps(), 1, "both runs started before the first process exited");
         assert_eq!(ledger.by_member().keys().collect::<Vec<_>>(), ["m2"]);
     }
 

@@ -206,7 +206,7 @@ mod tests {
         drop(first);
         drop(second);
         let _third = ledger.begin("a", "m2");
-        assert_eq!(ledger.overlaps(), 1, "runs one after the other do not overlap");
+        assert_eq!(ledger.overlaps(), 1, "sequential runs should not overlap");
     }
 
     #[test]
@@ -228,7 +228,11 @@ mod tests {
         let ledger = Ledger::default();
         let all = ids(&["a"]);
         let first = ledger.begin("a", "m1");
-        assert_eq!(ledger.standing(&all).longest_gap, Duration::ZERO, "no run went before");
+        assert_eq!(
+            ledger.standing(&all).longest_gap,
+            Duration::ZERO,
+            "the first run should have no gap"
+        );
         drop(first);
         let ended = ledger.now();
         while ledger.now() < ended + Duration::from_millis(5) {}
@@ -239,7 +243,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn waiting_ends_with_the_last_child_that_begins() {
+    async fn all_running_resolves_when_the_last_child_starts() {
         let ledger = Ledger::default();
         let all = ids(&["a", "b"]);
         let _a = ledger.begin("a", "m1");

@@ -244,7 +244,7 @@ mod tests {
         backwards.reverse();
         for runs in [records, backwards] {
             let timeline = timeline(&runs);
-            assert_eq!(timeline.overlaps(), 1, "290 lies before 300, 205 after 200: {timeline:?}");
+            assert_eq!(timeline.overlaps(), 1, "only the run at 290 should overlap: {timeline:?}");
             let standing = timeline.standing(&ids());
             assert_eq!((standing.running, standing.last_began_at), (1, ms(290)));
             assert_eq!(standing.longest_gap, ms(0));
@@ -264,14 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn successor_that_began_before_its_predecessor_was_over_is_a_duplicate() {
+    fn successor_that_starts_before_its_predecessor_ends_is_a_duplicate() {
         let mut timeline = timeline(&[(1, 1, 100, None), (2, 1, 230, None)]);
         timeline.end_process(1, ms(240));
         assert_eq!(timeline.overlaps(), 1);
     }
 
     #[test]
-    fn restarted_process_is_another_one() {
+    fn runs_of_a_restarted_process_are_tracked_separately() {
         let mut timeline = timeline(&[(1, 1, 100, None)]);
         timeline.end_process(1, ms(200));
         timeline.begin("a", RunKey { process: 2, run: 1 }, &"m1".into(), ms(300));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_name_only_children_that_began_since() {
+    fn changes_since_lists_only_children_started_after_that_time() {
         let mut timeline = timeline(&[(1, 1, 100, Some(500)), (3, 1, 520, None)]);
         timeline.begin("b", RunKey { process: 1, run: 1 }, &"m1".into(), ms(100));
         let changes = timeline.changes_since(ms(400));

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_quoted_where_a_shell_would_split_them() {
+    fn paths_are_shell_quoted_if_needed() {
         assert_eq!(quoted(Path::new("target/a-b_1.plan")), "target/a-b_1.plan");
         assert_eq!(quoted(Path::new("my plans/it's")), r"'my plans/it'\''s'");
     }

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_are_read_as_people_write_them() {
+    fn common_log_level_spellings_are_accepted() {
         for (wanted, read) in [
             ("INFO", "info"),
             ("warning", "warn"),

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn login_in_a_url_is_not_shown() {
+    fn url_credentials_are_redacted() {
         for (url, shown) in [
             ("etcd://me:pw@h:2379/c?ttl=5s", "etcd://h:2379/c?ttl=5s"),
             ("memory://x", "memory://x"),

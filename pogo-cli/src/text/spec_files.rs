@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_of_specs_has_the_forms_that_tools_write() {
+    fn spec_file_may_contain_json_arrays_or_json_lines() {
         let two = vec![json!({"id": "a"}), json!({"id": "b"})];
         for text in [
             r#"[{"id": "a"}, {"id": "b"}]"#,
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn specs_are_sent_in_as_many_parts_as_needed() {
+    fn specs_are_split_into_as_many_batches_as_needed() {
         let specs: Vec<Value> = (0..10).map(|n| json!({"id": n})).collect();
         assert_eq!(in_bodies(&specs, true).unwrap().len(), 1);
         assert_eq!(in_bodies(&specs[..0], false).unwrap(), [Bytes::from("[]")]);

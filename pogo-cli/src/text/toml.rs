@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copied_text_that_cannot_be_read_says_why() {
+    fn parse_errors_explain_copy_and_paste_mistakes() {
         for (text, expected) in [
             ("```toml\n[a]\n```\n", "code fences (```)"),
             ("a = \u{201c}b\u{201d}\n", "straight ones"),

@@ -13,7 +13,7 @@ fn call_through_both(one: &Agent, two: &Agent) {
     let args = json!({"name": "db", "tcp": one.address});
     one.run_child("m", &json!({"kind": "service_monitor", "args": args}));
     for agent in [one, two] {
-        let answer: Value = wait_for("its first probe has an answer", || {
+        let answer: Value = wait_for("the first probe has a result", || {
             let message = agent.done(&["call", "m", "\"status\"", "--within", "20s"]);
             let message: Value = serde_json::from_str(&message).unwrap();
             (message["up"] == true).then_some(message)

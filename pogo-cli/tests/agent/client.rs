@@ -60,7 +60,7 @@ fn specs_of_a_file_are_started_together() {
 }
 
 #[test]
-fn refusals_say_what_to_do() {
+fn client_errors_have_an_exit_code_and_a_helpful_message() {
     let agent = Agent::alone();
     agent.done(&["start", "a", "--kind", "idle"]);
     let again = ["start", "a", "--kind", "idle", "--args", "1"];

@@ -127,7 +127,7 @@ fn program_ends_with_an_agent_that_is_killed() {
 }
 
 #[test]
-fn exit_status_is_the_exit_of_the_child() {
+fn program_exit_status_determines_the_child_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let start = |id: &str, restart: &str, script: &str| {
@@ -135,7 +135,7 @@ fn exit_status_is_the_exit_of_the_child() {
         assert_eq!(agent.ask("PUT", &format!("/v1/children/{id}"), Some(&spec)).status, 200);
     };
     start("well", "transient", "exit 0");
-    wait_for("a good end is final", || {
+    wait_for("a successful exit is final", || {
         (agent.get("/v1/children/well").status == 404).then_some(())
     });
     start("ill", "transient", "exit 3");
@@ -147,14 +147,14 @@ fn exit_status_is_the_exit_of_the_child() {
 }
 
 #[test]
-fn settings_of_the_agent_are_not_passed_on() {
+fn program_does_not_inherit_pogo_variables() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let out = dir.path().join("out");
     let mut args = shell("env > $OUT.part; mv $OUT.part $OUT; read x < /dev/zero");
     args["env"] = json!({"OUT": out});
     agent.run_child("p", &json!({"kind": "command", "args": args}));
-    let text = wait_for("its environment", || fs::read_to_string(&out).ok());
+    let text = wait_for("the program's environment", || fs::read_to_string(&out).ok());
     assert!(!text.contains("POGO_"), "{text}");
     assert!(text.contains("PATH="), "{text}");
 }

@@ -55,7 +55,7 @@ fn agent_accepts_the_documented_examples() {
 }
 
 #[test]
-fn services_are_read_as_the_page_writes_them() {
+fn documented_services_example_is_parsed() {
     let blocks = blocks("toml services");
     let [text] = &blocks[..] else { panic!("{blocks:?}") };
     let (_dir, file) = written("services.toml", text);
@@ -94,6 +94,6 @@ fn every_key_is_documented() {
     assert!(keys.len() > 20, "{keys:?}");
     for key in keys {
         let named = [format!("`{key}`"), format!("[{key}]"), format!("[[{key}]]")];
-        assert!(named.iter().any(|name| page.contains(name)), "{key} is not on the page");
+        assert!(named.iter().any(|name| page.contains(name)), "{key} is not documented");
     }
 }

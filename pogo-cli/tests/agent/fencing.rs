@@ -67,7 +67,7 @@ fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
     agent.signal("STOP");
     for file in &files {
         wait_until_alive(file, false);
-        assert!(file.with_extension("term").exists(), "SIGTERM comes first");
+        assert!(file.with_extension("term").exists(), "SIGTERM should be sent first");
     }
     assert_eq!(lives(&available), Some(true));
     agent.signal("CONT");

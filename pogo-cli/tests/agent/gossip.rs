@@ -56,26 +56,29 @@ fn placed(agent: &Agent, count: usize, on: &[&str]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn any_agent_starts_lists_explains_and_stops_for_all() {
+fn any_agent_can_start_list_explain_and_stop_children() {
     let [a, b, c] = three();
     start(&a, 60);
     let seen = placed(&b, 60, &["a", "b", "c"]);
-    assert_eq!(placed(&a, 60, &["a", "b", "c"]), seen, "all agree on who runs what");
+    assert_eq!(placed(&a, 60, &["a", "b", "c"]), seen, "all members should agree on placement");
     for name in ["a", "b", "c"] {
-        assert!(seen.iter().any(|(_, member)| member == name), "{name} has its share: {seen:?}");
+        assert!(
+            seen.iter().any(|(_, member)| member == name),
+            "{name} should run some children: {seen:?}"
+        );
     }
     let (id, member) = &seen[7];
     let path = format!("/v1/children/{}", id.replace('/', "%2F"));
     assert_eq!(c.get(&format!("{path}/explain")).json()["owner"], member.as_str());
     assert_eq!(c.ask("DELETE", &path, None).status, 200);
     for agent in [&a, &b, &c] {
-        wait_for("it is gone", || (agent.get(&path).status == 404).then_some(()));
+        wait_for("the child is gone", || (agent.get(&path).status == 404).then_some(()));
     }
     assert_eq!(placed(&b, 59, &["a", "b", "c"]).len(), 59);
 }
 
 #[test]
-fn drained_agent_gives_its_children_away_and_leaves() {
+fn drained_agent_hands_over_its_children_and_leaves() {
     let [a, mut b, c] = three();
     start(&c, 60);
     let before = placed(&a, 60, &["a", "b", "c"]);
@@ -99,7 +102,7 @@ fn children_of_a_killed_agent_run_on_the_others() {
     placed(&a, 60, &["a", "b", "c"]);
     b.kill();
     for agent in [&a, &c] {
-        assert_eq!(placed(agent, 60, &["a", "c"]).len(), 60, "none is lost and none is left on b");
+        assert_eq!(placed(agent, 60, &["a", "c"]).len(), 60, "all children should run on a or c");
         assert_eq!(members(agent), ["a", "c"]);
     }
 }
@@ -133,7 +136,10 @@ fn generated_key_works_and_is_never_overwritten() {
     assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"), "{again:?}");
     assert_eq!(fs::read_to_string(&key).unwrap(), text);
     let printed = pogo(&["keygen"]).output().unwrap().stdout;
-    assert!(printed.len() == text.len() && printed != text.as_bytes(), "each key is new");
+    assert!(
+        printed.len() == text.len() && printed != text.as_bytes(),
+        "each generated key should be unique"
+    );
 
     let a = join("a", &[], Some(&key));
     let b = join("b", &[&a], Some(&key));

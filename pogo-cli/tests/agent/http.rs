@@ -45,7 +45,7 @@ fn child_is_started_listed_explained_replaced_and_stopped() {
 }
 
 #[test]
-fn each_spec_of_a_request_gets_its_own_answer() {
+fn each_spec_in_a_batch_gets_its_own_result() {
     let agent = Agent::alone();
     let spec = |id: &str, kind: &str, args: Value| json!({"id": id, "kind": kind, "args": args});
     let specs = json!([
@@ -85,7 +85,7 @@ fn each_spec_of_a_request_gets_its_own_answer() {
 }
 
 #[test]
-fn id_is_one_percent_encoded_segment_whatever_is_in_it() {
+fn any_id_works_as_one_percent_encoded_path_segment() {
     let agent = Agent::alone();
     for (id, path) in [
         ("a/b c?d#e%f", "a%2Fb%20c%3Fd%23e%25f"),
@@ -144,7 +144,7 @@ fn bad_requests_are_refused_with_a_reason() {
 }
 
 #[test]
-fn oversized_body_is_refused_and_the_agent_lives_on() {
+fn oversized_body_is_rejected_and_the_agent_keeps_serving() {
     let agent = Agent::alone();
     let announced = format!(
         "POST /v1/children HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\n\
@@ -197,12 +197,12 @@ fn events_begin_with_a_snapshot_and_end_with_the_agent() {
     let runs = |event: &Value| event["id"] == "one" && event["status"]["state"] == "running";
     assert!(events.any(|event| event["event"] == "child" && runs(&event)));
     agent.signal("TERM");
-    assert!(agent.end().success(), "an open stream does not hold the end");
+    assert!(agent.end().success(), "an open stream should not block shutdown");
     assert!(events.any(|event| event["event"] == "child-gone" || event["event"] == "run-exited"));
 }
 
 #[test]
-fn metrics_follow_what_happens() {
+fn metrics_reflect_agent_activity() {
     let agent = Agent::alone();
     agent.run_child("one", &json!({"kind": "idle", "args": null}));
     wait_for("the run is counted", || {

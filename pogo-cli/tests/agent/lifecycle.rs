@@ -36,7 +36,7 @@ fn sigterm_and_sigint_drain_and_exit_cleanly() {
 }
 
 #[test]
-fn span_that_began_is_on_disk_when_the_agent_is_killed() {
+fn run_start_record_survives_an_agent_kill() {
     let dir = tempfile::tempdir().unwrap();
     let spans = dir.path().join("spans");
     let flags = ["--backend", "memory://x", "--spans", spans.to_str().unwrap()];
@@ -49,7 +49,7 @@ fn span_that_began_is_on_disk_when_the_agent_is_killed() {
 }
 
 #[test]
-fn agent_that_cannot_serve_says_why_and_what_to_do() {
+fn agent_startup_errors_give_the_cause_and_a_remedy() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let (code, text) = refusal(&["--http", &address]);
@@ -86,12 +86,12 @@ fn agent_exits_cleanly_when_stdin_closes() {
 }
 
 #[test]
-fn operator_drains_an_agent_by_its_own_interface() {
+fn agent_can_be_drained_through_its_own_http_api() {
     let mut agent = Agent::alone();
     agent.run_child("one", &json!({"kind": "idle", "args": null}));
     let answer = agent.ask("POST", "/v1/members/solo/drain?within=5s", None);
     assert_eq!((answer.status, &answer.json()["result"]), (200, &"drained".into()));
-    assert_eq!(answer.json()["stopped"], json!(["one"]), "nobody else is there");
+    assert_eq!(answer.json()["stopped"], json!(["one"]), "no other member can take over the child");
     assert_eq!(agent.end().code(), Some(0));
 }
 

@@ -54,7 +54,7 @@ fn post(agent: &Agent, body: &str) -> Answer {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn refused_bodies_take_little_more_memory_than_they_have_bytes() {
+fn rejected_bodies_use_memory_proportional_to_their_size() {
     let measured = Measured::start();
     let agent = &measured.agent;
     let before = measured.peak_memory();
@@ -71,7 +71,7 @@ fn refused_bodies_take_little_more_memory_than_they_have_bytes() {
     let answer = post(agent, &long);
     assert_eq!((answer.status, &answer.json()[0]["code"]), (400, &json!("bad_spec")));
     let grown = measured.peak_memory() - before;
-    assert!(grown < 40, "bodies of 15 MiB at most took {grown} MiB");
+    assert!(grown < 40, "bodies of up to 15 MiB used {grown} MiB");
     assert_eq!(agent.children(), []);
 }
 
@@ -109,7 +109,7 @@ fn event_stream_limit_is_enforced() {
     assert!(refused.body.contains("128"), "{refused:?}");
     assert_eq!(agent.get("/v1/children").status, 200);
     readers.pop();
-    wait_for("a place is free", || follow().1.ends_with("200").then_some(()));
+    wait_for("a stream slot is free", || follow().1.ends_with("200").then_some(()));
 }
 
 #[test]

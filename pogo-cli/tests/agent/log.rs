@@ -60,7 +60,7 @@ fn member_failure_and_rejoin_are_logged_once() {
     assert!(a.get("/metrics").body.contains("\npogo_members_missing 1\n"));
     let _b = join();
     members(2);
-    wait_for("the return is reported", || {
+    wait_for("the rejoin is reported", || {
         (lines(&log, "a member is back").len() == 1).then_some(())
     });
     let reported = log_without_audit(&log);
@@ -84,11 +84,11 @@ fn failed_runs_and_quarantine_are_logged_with_a_reason() {
     assert!(last.contains("child=ill") && last.contains("exit status: 3"), "{last}");
     let failures = lines(&log, "a run failed");
     assert!(failures.iter().all(|it| it.contains("child=ill") && it.contains("exit status: 3")));
-    assert!(failures.len() > 2, "one for each run: {failures:?}");
+    assert!(failures.len() > 2, "each failed run should be logged: {failures:?}");
 }
 
 #[test]
-fn many_failures_at_once_are_summed_up() {
+fn many_simultaneous_failures_are_summarized() {
     let dir = tempfile::tempdir().unwrap();
     let config = settings(dir.path(), "[command]\nallow = [\"/bin/false\"]\n");
     let (agent, log) = logged(dir.path(), "a", &["--backend", "memory://x", "--config", &config]);
@@ -100,7 +100,7 @@ fn many_failures_at_once_are_summed_up() {
         let count = |line: &String| line.split_once("children=")?.1.split(' ').next()?.parse().ok();
         lines.iter().map(|line| count(line).unwrap_or(1_usize)).sum()
     };
-    let reported = wait_for("all are reported", || {
+    let reported = wait_for("all failures are reported", || {
         let reported = lines(&log, "failed");
         (all(&reported) >= 300).then_some(reported)
     });
@@ -130,7 +130,7 @@ fn broken_stderr_neither_crashes_nor_blocks_the_agent() {
         for n in 0..50 {
             assert_eq!(agent.ask("DELETE", &format!("/v1/children/c{n}"), None).status, 200);
         }
-        wait_for("all have ended", || agent.children().is_empty().then_some(()));
+        wait_for("all runs have ended", || agent.children().is_empty().then_some(()));
         agent.signal("TERM");
         assert_eq!(agent.end().code(), Some(0));
     }

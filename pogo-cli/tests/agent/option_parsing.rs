@@ -56,7 +56,7 @@ fn agent_ignores_a_remote_address_in_pogo_http() {
 }
 
 #[test]
-fn agent_whose_address_is_taken_says_how_to_name_another() {
+fn address_in_use_error_explains_how_to_choose_another() {
     let agent = Agent::alone();
     let mut command = pogo(&["agent", "--backend", "memory://x"]);
     let output = command.env("POGO_HTTP", format!("http://{}", agent.address)).output().unwrap();
@@ -149,7 +149,7 @@ fn errors_escape_terminal_control_characters() {
 }
 
 #[test]
-fn services_may_come_through_a_pipe_up_to_their_limit() {
+fn services_can_be_read_from_a_pipe_up_to_the_size_limit() {
     let mut demo = pogo(&["demo", "--services", "-"]);
     demo.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null());
     let mut demo = demo.spawn().unwrap();

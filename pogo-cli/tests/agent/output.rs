@@ -136,7 +136,7 @@ fn logs_name_the_crashed_member_that_has_the_earlier_output() {
 }
 
 #[test]
-fn burst_reaches_the_log_whole() {
+fn output_burst_is_logged_completely() {
     let dir = tempfile::tempdir().unwrap();
     let (log, input) = (dir.path().join("log"), dir.path().join("input"));
     let lines: Vec<_> = (0..BURST_LINES).map(|number| format!("file-{number}")).collect();

@@ -67,7 +67,7 @@ fn shown() -> BTreeMap<String, Labels> {
     let agent = Agent::spawn(&mut member(dir.path(), "solo", "gossip://127.0.0.1:0"));
     let args = json!({"name": "db", "tcp": agent.address});
     agent.run_child("m", &json!({"kind": "service_monitor", "args": args}));
-    let page = wait_for("its monitor has probed", || {
+    let page = wait_for("the monitor has probed", || {
         Some(agent.get("/metrics").body).filter(|page| page.contains("pogo_service_latency"))
     });
     let mut shown: BTreeMap<String, Labels> = BTreeMap::new();

@@ -81,7 +81,7 @@ impl Agent {
 
     /// Waits for the agent to exit.
     pub(crate) fn end(&mut self) -> ExitStatus {
-        wait_for("the end of the agent", || self.process.try_wait().unwrap())
+        wait_for("the agent exits", || self.process.try_wait().unwrap())
     }
 
     pub(crate) fn get(&self, path: &str) -> Answer {
@@ -122,7 +122,7 @@ impl Agent {
         let mut last = Instant::now();
         let mut events = lines.filter_map(move |line| {
             // Keep-alive comments reset the read timeout, so check the deadline here.
-            assert!(last.elapsed() < 2 * WITHIN, "no event comes");
+            assert!(last.elapsed() < 2 * WITHIN, "timed out waiting for an event");
             let event = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
             last = Instant::now();
             Some(event)

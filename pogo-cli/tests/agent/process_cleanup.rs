@@ -133,7 +133,7 @@ fn descendants_exit_before_the_run_ends() {
 }
 
 #[test]
-fn whole_program_gets_the_grace_not_its_first_process_alone() {
+fn grace_period_applies_to_all_processes_of_a_program() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     // The main process exits immediately, while a worker in its own session needs time to finish.
@@ -184,7 +184,7 @@ fn preexisting_process_survives_a_killed_shim() {
     all_live(&[own.clone(), other.clone()]);
     let first = id(&own);
     signal("KILL", parent(first));
-    wait_for("it runs again", || (lives(&own)? && id(&own) != first).then_some(()));
+    wait_for("the program runs again", || (lives(&own)? && id(&own) != first).then_some(()));
     assert_eq!(lives(&other), Some(true));
     signal("KILL", id(&other));
 }
@@ -208,11 +208,11 @@ fn program_waits_for_its_instance_from_a_killed_agent() {
     let second = agent(dir.path());
     second.run_child("p", &spec);
     signal("CONT", keeper);
-    wait_for("it runs again", || {
+    wait_for("the program runs again", || {
         let now = fs::read_to_string(&own).ok()?.trim().parse::<u32>().ok()?;
         (now != former).then_some(())
     });
-    assert!(!dir.path().join("twice").exists(), "both ran at once");
+    assert!(!dir.path().join("twice").exists(), "the old and new instances overlapped");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn open_file_limit_is_raised_for_the_agent_only() {
         |at| json!({"id": format!("p/{at}"), "kind": "command", "args": args(dir.path(), script)});
     let specs: Value = (0..100).map(spec).collect();
     assert_eq!(agent.ask("POST", "/v1/children", Some(&specs)).status, 200);
-    wait_for("all run", || {
+    wait_for("all children run", || {
         let running = agent.children().iter().filter(|it| it.2 == "running").count();
         (running == 100).then_some(())
     });
@@ -250,7 +250,7 @@ fn open_file_limit_is_raised_for_the_agent_only() {
 }
 
 #[test]
-fn programs_that_are_stopped_with_their_agent_are_not_complete_and_run_elsewhere() {
+fn programs_stopped_with_their_agent_do_not_complete_and_restart_elsewhere() {
     let _machine = crate::one_cluster();
     let dir = tempfile::tempdir().unwrap();
     let url = "gossip://127.0.0.1:0?preset=local";

@@ -33,7 +33,7 @@ fn history(agent: &Agent) -> History {
 }
 
 #[test]
-fn what_a_program_writes_is_read_from_every_member_and_survives_its_end() {
+fn program_output_is_readable_on_every_member_and_after_exit() {
     let dir = tempfile::tempdir().unwrap();
     let one = Agent::spawn(&mut member(dir.path(), "one", "gossip://127.0.0.1:0"));
     let backend = format!("gossip://127.0.0.1:0?seeds={}", one.gossip_address());
@@ -41,7 +41,7 @@ fn what_a_program_writes_is_read_from_every_member_and_survives_its_end() {
     let script = "echo out; echo err >&2; printf 'a\\033b'; exit 3";
     let spec = json!({"kind": "command", "args": shell(script), "restart": "temporary"});
     assert_eq!(two.ask("PUT", "/v1/children/p", Some(&spec)).status, 200);
-    let message = wait_for("its end is written down", || {
+    let message = wait_for("the exit status is logged", || {
         let lines = lines(&one, "p");
         lines.iter().any(|(_, text)| text.contains("exit status: 3")).then_some(lines)
     });
@@ -54,13 +54,16 @@ fn what_a_program_writes_is_read_from_every_member_and_survives_its_end() {
     // The other member proxies the request to the member that runs the child.
     let spec = json!({"kind": "command", "args": shell("echo here; read x < /dev/zero")});
     two.run_child("q", &spec);
-    wait_for("both tell it", || {
+    wait_for("both members serve the output", || {
         let reported = [lines(&one, "q"), lines(&two, "q")];
         reported.iter().all(|it| it.iter().any(|(_, text)| text == "here")).then_some(())
     });
     let text = two.done(&["logs", "q"]);
     assert!(text.contains("stdout here"), "{text}");
-    assert!(!one.done(&["logs", "p"]).contains('\u{1b}'), "a terminal is not steered");
+    assert!(
+        !one.done(&["logs", "p"]).contains('\u{1b}'),
+        "escape sequences should not reach the terminal"
+    );
     let output = two.command(&["logs", "none"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
 }
@@ -99,7 +102,7 @@ fn scheduled_program_runs_when_due_and_reports_its_outcome() {
     args["env"] = json!({"LOG": log});
     args["schedule"] = json!("* * * * * *");
     agent.run_child("p", &json!({"kind": "command", "args": args}));
-    let dues = wait_for("three rounds", || {
+    let dues = wait_for("three scheduled runs", || {
         let text = fs::read_to_string(&log).unwrap_or_default();
         (text.lines().count() >= 3).then(|| text.lines().map(str::to_owned).collect::<Vec<_>>())
     });
@@ -116,7 +119,7 @@ fn scheduled_program_runs_when_due_and_reports_its_outcome() {
     let expected: Vec<_> = seconds.filter(|due| !is_overlap(due)).take(dues.len()).collect();
     assert_eq!(dues, expected, "{runs:?}");
     let child = agent.get("/v1/children/p").json();
-    assert_eq!(child["status"]["state"], "running", "a program that fails is due again");
+    assert_eq!(child["status"]["state"], "running", "a failed program should stay scheduled");
     let last = wait_for("the outcome is published", || {
         let finding = agent.get("/v1/children/p").json()["finding"].clone();
         finding["last"]["outcome"].as_str().map(str::to_owned)
@@ -140,7 +143,7 @@ fn slow_scheduled_run_times_out_and_overlapping_runs_are_skipped() {
     args["schedule"] = json!("* * * * * *");
     args["time_limit"] = json!("2500ms");
     agent.run_child("p", &json!({"kind": "command", "args": args}));
-    wait_for("it has run out of time", || {
+    wait_for("the run times out", || {
         lines(&agent, "p")
             .iter()
             .any(|(_, text)| text.contains("took longer than 2500ms"))

@@ -12,7 +12,7 @@ fn file(text: &str) -> (tempfile::TempDir, PathBuf) {
 }
 
 #[test]
-fn flags_beat_the_environment_and_that_beats_the_file() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let (_dir, path) = file(
         "[membership]\nbackend = \"memory://file\"\n[agent]\nname = \"file\"\n\
          http = \"127.0.0.1:0\"\nlabels = { disk = \"ssd\", zone = \"a\" }\nweight = 7\n",
@@ -58,7 +58,7 @@ fn load_bound_and_placement_rules_are_explained() {
 }
 
 #[test]
-fn file_is_read_however_an_editor_saved_it() {
+fn file_with_a_bom_crlf_or_utf16_is_parsed() {
     let text = "[agent]\nname = \" caf\u{e9} \"\nhttp = \"http://127.0.0.1:0/\"\n[membership]\n\
                 backend = \"Memory://file/\"\n";
     let wide = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -105,7 +105,7 @@ fn invalid_file_error_has_a_position() {
         assert_eq!(output.status.code(), Some(2), "{output:?}");
         let message = String::from_utf8(output.stderr).unwrap();
         for word in words {
-            assert!(message.contains(word), "{word:?} in {message:?}");
+            assert!(message.contains(word), "{word:?} is missing in {message:?}");
         }
     }
     let output = pogo(&["agent", "--config", "no/such.toml"]).output().unwrap();

@@ -34,7 +34,7 @@ fn sigterm_ends_an_agent_that_waits_for_its_settings() {
     let dir = tempfile::tempdir().unwrap();
     let mut process = begin(&pipe(dir.path()));
     let status = Path::new("/proc").join(process.id().to_string()).join("status");
-    wait_for("it listens for SIGTERM", || {
+    wait_for("the agent handles SIGTERM", || {
         let status = fs::read_to_string(&status).unwrap();
         let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
         let caught = u64::from_str_radix(caught.trim(), 16).unwrap();
@@ -42,13 +42,13 @@ fn sigterm_ends_an_agent_that_waits_for_its_settings() {
     });
     let since = Instant::now();
     assert!(Command::new("kill").arg(process.id().to_string()).status().unwrap().success());
-    let status = wait_for("its end", || process.try_wait().unwrap());
+    let status = wait_for("the agent exits", || process.try_wait().unwrap());
     assert_eq!(status.code(), Some(0));
     record_latency("exit on SIGTERM during startup", since.elapsed(), Duration::from_secs(5));
 }
 
 #[test]
-fn settings_that_come_through_a_pipe_are_taken_once_written() {
+fn settings_can_be_read_from_a_pipe() {
     let dir = tempfile::tempdir().unwrap();
     let path = pipe(dir.path());
     let writer = std::thread::spawn({
@@ -86,11 +86,11 @@ fn rapidly_repeated_signals_count_as_one() {
     agent.signal("TERM");
     agent.signal("TERM");
     agent.signal("INT");
-    assert_eq!(agent.end().code(), Some(0), "it was left the time to drain");
+    assert_eq!(agent.end().code(), Some(0), "the agent should finish draining");
 }
 
 #[test]
-fn later_signal_ends_an_agent_at_once() {
+fn later_second_signal_stops_the_agent_immediately() {
     let dir = tempfile::tempdir().unwrap();
     let mut agent = with_slow_child(dir.path(), 600);
     let since = Instant::now();
@@ -98,7 +98,7 @@ fn later_signal_ends_an_agent_at_once() {
     wait_for("a second has passed", || {
         (since.elapsed() > Duration::from_millis(1_100)).then_some(())
     });
-    assert_eq!(agent.get("/healthz").status, 200, "it drains");
+    assert_eq!(agent.get("/healthz").status, 200, "the agent should still be draining");
     agent.signal("TERM");
     assert_eq!(agent.end().code(), Some(1));
 }
@@ -129,7 +129,7 @@ fn last_member_warns_when_specs_are_lost() {
 }
 
 #[test]
-fn sighup_changes_what_can_change_and_names_the_rest() {
+fn sighup_applies_reloadable_settings_and_reports_the_others() {
     let dir = tempfile::tempdir().unwrap();
     let (config, token) = (dir.path().join("pogo.toml"), dir.path().join("token"));
     let log = dir.path().join("log");

@@ -69,7 +69,7 @@ fn stop_waits_for_the_end_of_the_run_through_any_member() {
         let other = if host == "a" { &b } else { &a };
         wait_for("the script handles signals", || fs::remove_file(&begun).ok());
         other.done(&["stop", &id, "--wait", "20s"]);
-        assert!(end.exists(), "{id} on {host} still ran");
+        assert!(end.exists(), "{id} on {host} should have stopped");
         fs::remove_file(&end).unwrap();
     }
 }
@@ -87,17 +87,19 @@ fn monitor_status_is_visible_on_every_member() {
     a.run_child("db", &spec);
     let finding = |agent: &Agent| agent.get("/v1/children/db").json()["finding"].clone();
     for agent in [&a, &b] {
-        let up = wait_for("it is up", || Some(finding(agent)).filter(|it| it["up"] == true));
+        let up =
+            wait_for("the service is up", || Some(finding(agent)).filter(|it| it["up"] == true));
         assert!(up["latency_ms"].is_number() && up["since"].is_string(), "{up}");
     }
     let host = if a.get("/v1/children/db").json()["member"] == "a" { &a } else { &b };
-    wait_for("its metrics", || {
+    wait_for("the monitor's metrics", || {
         let metrics = host.get("/metrics").body;
         metrics.contains(r#"pogo_service_up{child="db",service="db"} 1"#).then_some(())
     });
     drop(service);
     for agent in [&a, &b] {
-        let down = wait_for("it is down", || Some(finding(agent)).filter(|it| it["up"] == false));
+        let down =
+            wait_for("the service is down", || Some(finding(agent)).filter(|it| it["up"] == false));
         assert_eq!(down["last_error"], "refused");
         for command in ["lookup", "explain"] {
             let text = agent.done(&[command, "db"]);
@@ -164,7 +166,7 @@ fn broken_pipe_ends_a_listing_without_error() {
 }
 
 #[test]
-fn member_that_failed_is_listed_for_a_while_with_its_address() {
+fn failed_member_is_listed_temporarily_with_its_address() {
     let dir = tempfile::tempdir().unwrap();
     let a = member(dir.path(), "a", None);
     let mut b = member(dir.path(), "b", Some(&a));

@@ -78,7 +78,7 @@ impl Page {
         loop {
             let mut answer = Vec::new();
             self.responses.read_until(0, &mut answer).unwrap();
-            assert_eq!(answer.pop(), Some(0), "the browser has ended");
+            assert_eq!(answer.pop(), Some(0), "the browser has exited");
             let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == self.last {
                 assert!(answer["error"].is_null(), "{method}: {answer}");

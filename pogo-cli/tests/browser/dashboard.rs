@@ -29,7 +29,7 @@ pub(crate) fn confirm(page: &mut Page, button: &str) {
 }
 
 #[test]
-fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
+fn stop_restart_and_cordon_buttons_take_effect() {
     let (one, mut two) = two_agents();
     for number in 0..6 {
         one.run_child(&format!("job%2F{number}"), &json!({"kind": "idle"}));
@@ -52,10 +52,10 @@ fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
     };
     let before = starts();
     confirm(&mut page, "[data-action=restart]");
-    wait_for("it has run again", || (starts() > before).then_some(()));
+    wait_for("the child has restarted", || (starts() > before).then_some(()));
     page.screenshot("child");
     confirm(&mut page, "[data-action=stop]");
-    wait_for("it is gone", || (one.get("/v1/children/job%2F3").status == 404).then_some(()));
+    wait_for("the child is gone", || (one.get("/v1/children/job%2F3").status == 404).then_some(()));
 
     page.value("location.hash = '#/'");
     confirm(&mut page, "[data-member=two] [data-action=cordon]");
@@ -105,7 +105,7 @@ fn page_fits_a_phone_and_controls_have_accessible_names() {
     page.screenshot("telephone");
     let wide =
         page.value("document.documentElement.scrollWidth - document.documentElement.clientWidth");
-    assert_eq!(wide, 0, "nothing is cut off at the side");
+    assert_eq!(wide, 0, "the page should not overflow horizontally");
     let nameless = page.value(
         "[...document.querySelectorAll('button, input, select, canvas')]
             .filter(it => it.checkVisibility())
@@ -113,11 +113,11 @@ fn page_fits_a_phone_and_controls_have_accessible_names() {
                 || it.labels?.length || it.getAttribute('aria-labelledby')))
             .map(it => it.outerHTML)",
     );
-    assert_eq!(nameless, json!([]), "a screen reader has a word for each");
+    assert_eq!(nameless, json!([]), "every control should have an accessible name");
 }
 
 #[test]
-fn page_asks_for_the_token_and_readers_have_no_buttons() {
+fn page_asks_for_a_token_and_hides_buttons_from_read_only_users() {
     let dir = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         let path = dir.path().join(name);

@@ -116,7 +116,7 @@ fn hundred_thousand_children_are_shown_searched_and_kept_up_to_date() {
     let (first, whole) = (marked("pogo-first-content"), marked("pogo-whole"));
     let rows =
         page.value("document.querySelectorAll('[data-id]:not([hidden])').length").as_u64().unwrap();
-    assert!(rows < 500, "only those in view are part of the page: {rows}");
+    assert!(rows < 500, "only visible rows should be rendered: {rows}");
     page.fill("[data-test=search]", "job/99999");
     page.wait("document.querySelectorAll('[data-id]:not([hidden])').length === 1");
     page.fill("[data-test=search]", "");

@@ -51,7 +51,7 @@ fn serve(runtime: &Runtime, scope: &str) -> (Supervisor, SocketAddr) {
 }
 
 #[test]
-fn idle_child_is_no_problem_on_the_dashboard_or_for_the_command() {
+fn idle_child_is_not_reported_as_a_problem_by_the_dashboard_or_cli() {
     let runtime = Runtime::new().unwrap();
     let (member, address) = serve(&runtime, "idle");
     runtime.block_on(member.start_child(ChildSpec::new::<Room>("x", &()).unwrap())).unwrap();

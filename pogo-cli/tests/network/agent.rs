@@ -38,7 +38,9 @@ impl Agent {
         let log = base.with_extension("log");
         program.env("POGO_LOG", "info");
         program.stdin(Stdio::null()).stdout(Stdio::null());
-        program.stderr(fs::File::options().create(true).append(true).open(&log).expect("a log"));
+        program.stderr(
+            fs::File::options().create(true).append(true).open(&log).expect("failed to open file"),
+        );
         Self { process: machine.start(program), log }
     }
 

@@ -53,12 +53,12 @@ impl Member {
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.process), signal).expect("the process is there");
+        kill_process(Pid::from_child(&self.process), signal).expect("failed to send signal");
     }
 
     fn wait_for_exit(&mut self) {
         eventually("the process ends", WITHIN, || {
-            self.process.try_wait().expect("it can be asked").ok_or("it lives")
+            self.process.try_wait().expect("try_wait failed").ok_or("it lives")
         });
     }
 }
@@ -83,9 +83,9 @@ struct Cluster {
 
 impl Cluster {
     fn over(backend: fn(usize, &Path) -> String) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("key"), "5e".repeat(32)).expect("a key");
-        fs::create_dir(dir.path().join("reports")).expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create directory");
+        fs::write(dir.path().join("key"), "5e".repeat(32)).expect("failed to write key");
+        fs::create_dir(dir.path().join("reports")).expect("failed to create directory");
         let mut cluster = Self { members: Vec::new(), lan: Lan::new(MEMBERS), backend, dir };
         for at in 0..MEMBERS {
             let member = cluster.start(at);
@@ -106,8 +106,9 @@ impl Cluster {
             program.arg(dir.join("reports")).arg(CALLING_MEMBERS.to_string());
         }
         let out = dir.join(format!("{at}.out"));
-        let file = File::options().create(true).append(true).open(&out).expect("a file");
-        let also = file.try_clone().expect("the same file");
+        let file =
+            File::options().create(true).append(true).open(&out).expect("failed to open file");
+        let also = file.try_clone().expect("failed to clone file handle");
         program.stdin(Stdio::null()).stdout(file).stderr(also);
         Member { process: machine.start(program), out }
     }
@@ -149,7 +150,7 @@ fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
             cluster.assert_callers_survive(PARTITION_TIME);
             let before = cluster.members[victim].output().lines().count();
             cluster.members[victim] = cluster.start(victim);
-            eventually("it takes part again", WITHIN, || {
+            eventually("the member rejoins", WITHIN, || {
                 let output = cluster.members[victim].output();
                 if output.lines().count() > before { Ok(()) } else { Err(output) }
             });
@@ -159,7 +160,7 @@ fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
         cluster.cut_off([5, 2][round % 2]);
         cluster.assert_callers_survive(SETTLE_TIME);
     }
-    fs::write(cluster.dir.path().join("reports/stop"), "").expect("the stop file");
+    fs::write(cluster.dir.path().join("reports/stop"), "").expect("failed to write stop file");
     for client in &cluster.members[..CALLING_MEMBERS] {
         client.wait_for_output("counted:", WITHIN);
     }
@@ -167,7 +168,7 @@ fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
 }
 
 #[test]
-fn calls_are_counted_once_while_members_on_gossip_are_killed_drained_and_cut_off() {
+fn calls_on_gossip_count_once_despite_kills_drains_and_partitions() {
     count_calls_under_faults(|at, key| {
         let (address, key) = (Lan::address(at), key.display());
         format!("gossip://{address}:7946?seeds={}&key={key}&preset=local", seeds())
@@ -176,7 +177,7 @@ fn calls_are_counted_once_while_members_on_gossip_are_killed_drained_and_cut_off
 
 #[cfg(feature = "libp2p")]
 #[test]
-fn calls_are_counted_once_while_members_on_libp2p_are_killed_drained_and_cut_off() {
+fn calls_on_libp2p_count_once_despite_kills_drains_and_partitions() {
     count_calls_under_faults(|at, key| {
         let (address, key) = (Lan::address(at), key.display());
         format!("libp2p://{address}:7946?seeds={}&psk={key}&preset=local", seeds())

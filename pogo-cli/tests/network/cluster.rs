@@ -43,9 +43,9 @@ impl Cluster {
 
     /// Like `new`, for any peer-to-peer backend. `parameter` is the URL parameter for the key file.
     pub(crate) fn over(scheme: &str, parameter: &str, count: usize, children: usize) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create directory");
         let key = dir.path().join("pogo.key");
-        fs::write(&key, "5e".repeat(32)).expect("a key");
+        fs::write(&key, "5e".repeat(32)).expect("failed to write key");
         let lan = Lan::new(count);
         let file = |at| dir.path().join(format!("{at}.spans"));
         let spans = Spans::of((0..count).map(file));

@@ -30,18 +30,21 @@ impl Container {
         command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
         command.arg(env!("CARGO_BIN_EXE_pogo"));
         command.args(["agent", "--json", "--http", "127.0.0.1:0", "--backend", "memory://x"]);
-        let mut outside = command.stdout(Stdio::piped()).spawn().expect("unshare, of util-linux");
+        let mut outside =
+            command.stdout(Stdio::piped()).spawn().expect("failed to run unshare (util-linux)");
         let mut line = String::new();
-        let output = outside.stdout.take().expect("a pipe");
-        BufReader::new(output).read_line(&mut line).expect("a line of the agent");
-        assert!(line.contains("ready"), "its standard output is passed on: {line:?}");
-        let [first, agent] = descendants(&[outside.id()])[..] else { panic!("two processes") };
+        let output = outside.stdout.take().expect("piped stdio");
+        BufReader::new(output).read_line(&mut line).expect("failed to read agent output");
+        assert!(line.contains("ready"), "agent stdout should be forwarded: {line:?}");
+        let [first, agent] = descendants(&[outside.id()])[..] else {
+            panic!("expected two processes")
+        };
         Self { outside, first, agent }
     }
 
     fn exit_code(&mut self) -> Option<i32> {
         eventually("the container ends", WITHIN, || {
-            let ended = self.outside.try_wait().expect("its state");
+            let ended = self.outside.try_wait().expect("try_wait failed");
             ended.ok_or_else(|| descendants(&[self.first]))
         })
         .code()
@@ -63,7 +66,13 @@ fn container_init_reaps_orphans_and_forwards_the_exit_code() {
     let target = container.first.to_string();
     let mut visitor = kill_with_parent("nsenter");
     visitor.args(["--target", &target, "--pid", "--mount", "sh", "-c", script]);
-    assert!(visitor.stdout(Stdio::null()).status().expect("nsenter, of util-linux").success());
+    assert!(
+        visitor
+            .stdout(Stdio::null())
+            .status()
+            .expect("failed to run nsenter (util-linux)")
+            .success()
+    );
     let orphans = || {
         let all = descendants(&[container.first]).into_iter().filter(|it| *it != container.agent);
         all.filter_map(|it| fs::read_to_string(format!("/proc/{it}/stat")).ok()).collect::<Vec<_>>()
@@ -74,7 +83,7 @@ fn container_init_reaps_orphans_and_forwards_the_exit_code() {
         if orphans.is_empty() { Ok(()) } else { Err(orphans) }
     });
     send(Signal::TERM, &[container.first]);
-    assert_eq!(container.exit_code(), Some(0), "the agent was told, and left");
+    assert_eq!(container.exit_code(), Some(0), "the agent should exit cleanly on SIGTERM");
 
     let mut container = Container::start();
     send(Signal::KILL, &[container.agent]);

@@ -13,9 +13,9 @@ fn demo_delayed_after_a_kill_counts_no_duplicates() {
         .args(["demo", "--nodes", "3", "--children", "30", "--kill-every", "2s", "--for", "3s"])
         .arg("--json")
         .output()
-        .expect("strace");
+        .expect("failed to run strace");
     let traced = String::from_utf8_lossy(&output.stderr);
-    assert!(traced.contains("(DELAYED)"), "nothing was held up: {traced}");
+    assert!(traced.contains("(DELAYED)"), "strace delayed no system call: {traced}");
     let text = String::from_utf8_lossy(&output.stdout);
     let events = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
     let failovers: Vec<_> = events.filter(|event| event["event"] == "failover").collect();

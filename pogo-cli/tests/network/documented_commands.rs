@@ -17,8 +17,8 @@ pub(crate) fn blocks(page: &str, heading: &str) -> Vec<String> {
 /// Returns the code blocks in `language` under `heading`.
 fn code(page: &str, heading: &str, language: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
-    let page = fs::read_to_string(path).expect("the page");
-    let (_, section) = page.split_once(&format!("\n{heading}\n")).expect("the heading");
+    let page = fs::read_to_string(path).expect("failed to read page");
+    let (_, section) = page.split_once(&format!("\n{heading}\n")).expect("heading not found");
     let section = section.split("\n#").next().unwrap_or_default();
     let fence = format!("```{language}\n");
     let blocks = section.split(&fence).skip(1).filter_map(|rest| rest.split("```").next());
@@ -33,8 +33,8 @@ const IN_PATH: &str = "export PATH=\"$PWD/target/release:$PATH\"\n";
 pub(crate) fn fresh_shell(mut program: Command, dir: &Path, commands: &str) -> Command {
     let built = dir.join("target/release");
     if !built.exists() {
-        fs::create_dir_all(&built).expect("a directory");
-        symlink(env!("CARGO_BIN_EXE_pogo"), built.join("pogo")).expect("a link");
+        fs::create_dir_all(&built).expect("failed to create directory");
+        symlink(env!("CARGO_BIN_EXE_pogo"), built.join("pogo")).expect("failed to create symlink");
     }
     let in_path = if commands.contains(IN_PATH) { "" } else { IN_PATH };
     program.args(["-e", "-c", &format!("{in_path}{commands}")]);
@@ -49,14 +49,14 @@ fn shell_output(dir: &Path, commands: &str) -> String {
     let commands = format!("trap 'kill -9 %1 2>/dev/null || :' EXIT\n{commands}wait %1\n");
     let machine = Namespace::new();
     let mut shell = fresh_shell(machine.program("bash"), dir, &commands);
-    let output = machine.inside(move || shell.output()).expect("a shell");
+    let output = machine.inside(move || shell.output()).expect("failed to run shell");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
-fn service_is_watched_by_the_commands_of_the_manual() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn documented_commands_monitor_a_service() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let blocks = blocks("docs/agent/cli.md", "## Run it as a service");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let shell_output = shell_output(dir.path(), block);
@@ -67,18 +67,18 @@ fn service_is_watched_by_the_commands_of_the_manual() {
 }
 
 #[test]
-fn schedule_of_the_manual_is_applied_as_a_file() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn documented_schedule_is_applied_from_a_file() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let page = "docs/production/operating.md";
     let (applied, specs) = (
         blocks(page, "## Children as files"),
         code("docs/children/schedules.md", "## Programs on a schedule", "json"),
     );
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
-    fs::create_dir(dir.path().join("children")).expect("a directory");
-    fs::write(dir.path().join("children/backup.json"), spec).expect("a file");
+    fs::create_dir(dir.path().join("children")).expect("failed to create directory");
+    fs::write(dir.path().join("children/backup.json"), spec).expect("failed to write file");
     let settings = "[command]\nallow = [\"/bin/sh\"]\n";
-    fs::write(dir.path().join("pogo.toml"), settings).expect("a file");
+    fs::write(dir.path().join("pogo.toml"), settings).expect("failed to write file");
     let agent = "pogo agent --name a --config pogo.toml &\n";
     let shell_output = shell_output(
         dir.path(),
@@ -89,11 +89,13 @@ fn schedule_of_the_manual_is_applied_as_a_file() {
 }
 
 #[test]
-fn job_of_the_manual_is_triggered_and_shows_its_history() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (page, section) = ("docs/children/schedules.md", "## Programs on a schedule");
-    fs::write(dir.path().join("job.json"), code(page, section, "json").concat()).expect("a file");
-    fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
+fn documented_job_is_triggered_and_shows_its_history() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
+    let (page, section) = ("docs/schedules.md", "## Programs on a schedule");
+    fs::write(dir.path().join("job.json"), code(page, section, "json").concat())
+        .expect("failed to write file");
+    fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n")
+        .expect("failed to write file");
     let commands = blocks(page, section).concat();
     let script = format!(
         "pogo agent --name a --config pogo.toml &\n{commands}pogo stop backup --wait 10s\nkill %1\n"
@@ -103,8 +105,8 @@ fn job_of_the_manual_is_triggered_and_shows_its_history() {
 }
 
 #[test]
-fn encrypted_agent_answers_the_commands_of_the_manual() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn documented_commands_work_with_an_encrypted_agent() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let blocks = blocks("docs/production/operating.md", "## Access control");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let stop = "pogo stop hello --wait 10s --http https://127.0.0.1:7900 --http-ca cert.pem";
@@ -114,7 +116,7 @@ fn encrypted_agent_answers_the_commands_of_the_manual() {
 
 #[test]
 fn workers_are_deployed_and_rolled_back_by_the_commands_of_the_manual() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let headings = [
         "## Start the workers",
         "## Deploy a change",

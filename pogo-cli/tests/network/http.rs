@@ -39,7 +39,7 @@ impl ApiClient {
     pub(crate) fn start<'a>(&self, ids: impl IntoIterator<Item = &'a String>) {
         let spec = |id| json!({ "id": id, "kind": "idle", "args": null });
         let specs: Value = ids.into_iter().map(spec).collect();
-        let outcomes = self.ask("POST", "/v1/children", &specs).expect("a start");
+        let outcomes = self.ask("POST", "/v1/children", &specs).expect("start request failed");
         assert!(each(&outcomes).all(|it| it["result"] == "accepted"), "{outcomes}");
     }
 
@@ -73,7 +73,7 @@ impl ApiClient {
 }
 
 fn each(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().expect("a list").iter()
+    list.as_array().expect("expected a JSON array").iter()
 }
 
 fn text(value: &Value) -> String {

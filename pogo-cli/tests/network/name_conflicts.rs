@@ -42,8 +42,8 @@ struct Hosts {
 
 impl Hosts {
     fn new(count: usize) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("pogo.key"), "5e".repeat(32)).expect("a key");
+        let dir = tempfile::tempdir().expect("failed to create directory");
+        fs::write(dir.path().join("pogo.key"), "5e".repeat(32)).expect("failed to write key");
         let spans = Spans::of((0..count).map(|at| dir.path().join(format!("{at}.spans"))));
         let (agents, lan) = (BTreeMap::new(), Lan::new(count));
         Self { agents, lan, spans, children: BTreeSet::new(), dir }
@@ -78,7 +78,7 @@ impl Hosts {
     /// Waits until the agent at a machine sees exactly these names.
     fn sees(&self, at: usize, names: &[&str]) {
         let wanted: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        eventually("it sees these members", WITHIN, || {
+        eventually("the member list matches", WITHIN, || {
             let seen = self.ask(at, |agent| agent.members()).map_err(|error| error.to_string())?;
             if seen == wanted { Ok(()) } else { Err(format!("{at} sees {seen:?}")) }
         });
@@ -94,7 +94,7 @@ impl Hosts {
 
     /// Waits until each child runs once on `machines` and each machine runs at least one child.
     fn run_on(&mut self, machines: &[usize]) {
-        eventually("each child runs once, and every member some", WITHIN, || {
+        eventually("each child runs once and every member has children", WITHIN, || {
             self.spans.read();
             let runs = self.spans.one_of_each(&self.children, machines)?;
             let busy: BTreeSet<usize> = runs.values().map(|(at, _)| *at).collect();
@@ -121,10 +121,10 @@ impl Hosts {
 
     /// Sends SIGTERM to an agent and waits for it to exit.
     fn leave(&mut self, at: usize) {
-        let agent = self.agents.get_mut(&at).expect("an agent");
-        kill_process(Pid::from_child(&agent.process), Signal::TERM).expect("it runs");
+        let agent = self.agents.get_mut(&at).expect("agent not found");
+        kill_process(Pid::from_child(&agent.process), Signal::TERM).expect("failed to send signal");
         let began = Instant::now();
-        eventually("it has ended", WITHIN, || match agent.process.try_wait() {
+        eventually("the agent exits", WITHIN, || match agent.process.try_wait() {
             Ok(Some(_)) => Ok(()),
             other => Err(format!("{other:?} after {:?}", began.elapsed())),
         });
@@ -169,7 +169,7 @@ fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
     assert_eq!(hosts.log(lost).matches(NAME_TAKEN).count(), 1, "{}", hosts.log(lost));
     let refused: io::Result<Value> =
         hosts.ask(lost, |agent| agent.ask("DELETE", "/v1/children/idle%2F000", &Value::Null));
-    let refused = refused.expect_err("it is nobody's member").to_string();
+    let refused = refused.expect_err("a non-member should reject the request").to_string();
     assert!(refused.contains("is already in use: set another `name`"), "{refused}");
 
     hosts.leave(3);
@@ -178,7 +178,7 @@ fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
 }
 
 #[test]
-fn lost_host_whose_name_was_given_away_runs_nothing_until_the_name_is_free() {
+fn returning_host_whose_name_was_reused_runs_nothing_until_the_name_is_free() {
     come_back_to_a_taken_name(2, &[0, 1, 2]);
 }
 
@@ -196,11 +196,11 @@ fn restarted_host_regains_its_name_and_children() {
     }
     hosts.sees(0, &names);
     hosts.start_children(0, 30, &[0, 1, 2]);
-    let before = eventually("all say the same", WITHIN, || hosts.agreed_placements());
+    let before = eventually("all members agree", WITHIN, || hosts.agreed_placements());
     // Dropping the agent kills it without a graceful leave.
     drop(hosts.agents.remove(&2));
     hosts.start(2, "m2", &[0, 1, 2]);
-    eventually("each child is where it was", WITHIN, || match hosts.agreed_placements() {
+    eventually("placement is restored", WITHIN, || match hosts.agreed_placements() {
         Ok(placements) if placements == before => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -220,7 +220,9 @@ fn last_member_to_leave_logs_how_many_children_are_lost() {
     assert!(!hosts.log(0).contains("children will be lost"), "{}", hosts.log(0));
     hosts.leave(1);
     let log = hosts.log(1);
-    let line =
-        log.lines().find(|line| line.contains("children will be lost")).expect("a word of it");
+    let line = log
+        .lines()
+        .find(|line| line.contains("children will be lost"))
+        .expect("the warning should be logged");
     assert!(line.contains("WARN") && line.contains("children=7"), "{line}");
 }

@@ -44,12 +44,12 @@ impl Namespace {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .expect("unshare, of util-linux");
-        let sent = holder.stdin.as_mut().expect("a pipe").write_all(b"!");
-        let echoed = holder.stdout.as_mut().expect("a pipe").read_exact(&mut [0]);
+            .expect("failed to run unshare (util-linux)");
+        let sent = holder.stdin.as_mut().expect("piped stdio").write_all(b"!");
+        let echoed = holder.stdout.as_mut().expect("piped stdio").read_exact(&mut [0]);
         assert!(
             sent.is_ok() && echoed.is_ok(),
-            "no network namespace could be made: `scripts/test.sh network` says what it takes"
+            "failed to create a network namespace: `scripts/test.sh network` lists the requirements"
         );
         let jobs = work_inside(&holder);
         let namespace = Self { holder, jobs, files: OnceLock::new() };
@@ -67,8 +67,8 @@ impl Namespace {
     pub(crate) fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (answer, answered) = mpsc::sync_channel(1);
         let job = move || drop(answer.send(work()));
-        self.jobs.send(Box::new(job)).expect("the thread inside lives");
-        answered.recv().expect("the work inside did not panic")
+        self.jobs.send(Box::new(job)).expect("the namespace thread exited");
+        answered.recv().expect("the job in the namespace panicked")
     }
 
     /// Runs a batch of `ip` commands in the namespace.
@@ -76,17 +76,19 @@ impl Namespace {
         let commands: Vec<_> = commands.into_iter().map(|it| it.as_ref().to_owned()).collect();
         let text = commands.join("\n") + "\n";
         let output = self.inside(move || {
-            let mut ip = command("ip", ["-batch", "-"]).spawn().expect("ip, of iproute2");
-            let sent = ip.stdin.take().expect("a pipe").write_all(text.as_bytes());
-            sent.and_then(|()| ip.wait_with_output()).expect("the outcome of ip")
+            let mut ip =
+                command("ip", ["-batch", "-"]).spawn().expect("failed to run ip (iproute2)");
+            let sent = ip.stdin.take().expect("piped stdio").write_all(text.as_bytes());
+            sent.and_then(|()| ip.wait_with_output()).expect("failed to wait for ip")
         });
         succeeded(&output, &commands.join("; "));
     }
 
     /// Overrides a file in /etc, such as `hosts`, for programs started later.
     pub(crate) fn file(&self, name: &str, text: &str) {
-        let dir = self.files.get_or_init(|| tempfile::tempdir().expect("a directory"));
-        fs::write(dir.path().join(name), text).expect("a file");
+        let dir =
+            self.files.get_or_init(|| tempfile::tempdir().expect("failed to create directory"));
+        fs::write(dir.path().join(name), text).expect("failed to write file");
     }
 
     /// Returns a [`kill_with_parent`] command that sees this machine's /etc overrides.
@@ -99,7 +101,7 @@ impl Namespace {
 
     /// Spawns `program` in the namespace. A [`kill_with_parent`] command is killed when `self` is dropped.
     pub(crate) fn start(&self, mut program: Command) -> Child {
-        self.inside(move || program.spawn().expect("the program starts"))
+        self.inside(move || program.spawn().expect("failed to start program"))
     }
 
     /// Adds an iptables rule, such as `INPUT -p tcp -j REJECT`, until the guard is dropped.
@@ -124,8 +126,8 @@ fn run<T: Send + 'static>(
 ) -> T {
     let (answer, answered) = mpsc::sync_channel(1);
     let job = move || drop(answer.send(work()));
-    jobs.send(Box::new(job)).expect("the thread inside lives");
-    answered.recv().expect("the work inside did not panic")
+    jobs.send(Box::new(job)).expect("the namespace thread exited");
+    answered.recv().expect("the job in the namespace panicked")
 }
 
 /// Returns a command whose process is killed when the spawning thread exits, even if the test is
@@ -139,11 +141,11 @@ pub(crate) fn kill_with_parent(program: impl AsRef<OsStr>) -> Command {
 /// Spawns a worker thread in `holder`'s namespace. It runs jobs until the sender is dropped.
 fn work_inside(holder: &Child) -> mpsc::Sender<Job> {
     let path = format!("/proc/{}/ns/net", holder.id());
-    let namespace = File::open(&path).expect("the holder has a network namespace");
+    let namespace = File::open(&path).expect("failed to open network namespace");
     let (jobs, received) = mpsc::channel::<Job>();
     thread::spawn(move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
-            .expect("a thread may move into a namespace that its process made");
+            .expect("failed to enter network namespace");
         drop(namespace);
         for job in received {
             job();
@@ -172,7 +174,9 @@ impl FirewallRule {
         let mut args = vec!["--wait".to_owned(), action.to_owned()];
         args.extend(self.rule.iter().cloned());
         let shown = args.join(" ");
-        let output = run(&self.jobs, move || command("iptables", args).output().expect("iptables"));
+        let output = run(&self.jobs, move || {
+            command("iptables", args).output().expect("failed to run iptables")
+        });
         succeeded(&output, &shown);
     }
 }

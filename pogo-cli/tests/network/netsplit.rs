@@ -37,7 +37,7 @@ fn partition_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize,
         let healed = now();
         for side in [majority, minority] {
             let duplicated = cluster.spans.duplicated(side, cut, healed);
-            assert!(duplicated.is_empty(), "round {round}: twice on {side:?}: {duplicated:?}");
+            assert!(duplicated.is_empty(), "round {round}: duplicates on {side:?}: {duplicated:?}");
         }
 
         cluster.lan.heal();
@@ -45,9 +45,9 @@ fn partition_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize,
         let took = cluster.spans.last_change().saturating_sub(healed);
         heals.push(took);
         record_latency("duplicates end after a partition", took, detection + SETTLING);
-        assert_eq!(after, before, "round {round}: by placement the first instances survive");
+        assert_eq!(after, before, "round {round}: the original instances should survive");
         let lost = cluster.spans.lost(cut);
-        assert!(lost.is_empty(), "round {round}: away for a time: {lost:?}");
+        assert!(lost.is_empty(), "round {round}: children had downtime: {lost:?}");
         cluster.wait_for_members();
     }
     println!("{members} members, {cut_off} cut off, {rounds} times");
@@ -63,7 +63,7 @@ fn spread(mut times: Vec<Duration>) -> String {
 }
 
 #[test]
-fn one_of_three_is_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
+fn same_instances_survive_repeated_partitions_of_one_from_three() {
     // An isolated member is slow to declare its peers failed, so run the clusters in parallel.
     thread::scope(|scope| {
         for _ in 0..by_tier(1, 4) {
@@ -73,13 +73,13 @@ fn one_of_three_is_cut_off_repeatedly_and_each_time_the_same_instances_survive()
 }
 
 #[test]
-fn two_of_five_are_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
+fn same_instances_survive_repeated_partitions_of_two_from_five() {
     partition_and_heal(Cluster::new(5, 30), DETECTION, 2, by_tier(5, 20));
 }
 
 #[cfg(feature = "libp2p")]
 #[test]
-fn one_of_three_on_libp2p_is_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
+fn same_instances_survive_repeated_partitions_of_one_from_three_on_libp2p() {
     let cluster = Cluster::over("libp2p", "psk", 3, 30);
     partition_and_heal(
         cluster,
@@ -105,12 +105,12 @@ fn partitions_near_the_detection_window_lose_no_children() {
         cluster.lan.heal();
         let after = cluster.settled();
         cluster.wait_for_members();
-        assert_eq!(after, before, "a cut of {cut_for} ms: the first instances survive");
+        assert_eq!(after, before, "{cut_for} ms partition: the original instances should survive");
         let lost = cluster.spans.lost(cut);
-        assert!(lost.is_empty(), "a cut of {cut_for} ms: {lost:?}");
+        assert!(lost.is_empty(), "{cut_for} ms partition: children had downtime: {lost:?}");
         let changed = cluster.spans.last_change();
         if cut_for <= 300 {
-            assert!(changed < cut, "a cut of {cut_for} ms is nothing");
+            assert!(changed < cut, "a {cut_for} ms partition should change nothing");
         }
         let took = changed.saturating_sub(healed);
         record_latency("duplicates end after a short partition", took, DETECTION + SETTLING);
@@ -134,7 +134,7 @@ fn assert_packet_loss_causes_no_failover(machines: &[(usize, usize)], protocol: 
 }
 
 #[test]
-fn member_that_hears_another_only_through_a_third_does_not_declare_it_dead() {
+fn member_that_is_reachable_only_indirectly_is_not_declared_failed() {
     assert_packet_loss_causes_no_failover(&[(0, 1)], None);
 }
 

@@ -49,7 +49,7 @@ impl Rng {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).expect("a small number")
+        usize::try_from((mixed ^ (mixed >> 31)) % limit as u64).expect("value out of range")
     }
 }
 
@@ -67,7 +67,7 @@ fn start(machine: &Namespace, dir: &Path, stop: u64) -> Vec<Agent> {
         let url = format!("gossip://{address}?seeds={seeds}&preset=local&data={}", data.display());
         let http = interface(at).address.to_string();
         let spans = spans(dir, at, stop);
-        let spans = spans.to_str().expect("a path of this test");
+        let spans = spans.to_str().expect("path is not UTF-8");
         Agent::start(machine, &name, &url, ["--http", &http, "--spans", spans], &data)
     };
     (0..AGENTS).map(agent).collect()
@@ -82,7 +82,7 @@ fn write(mut rng: Rng, name: &str, accepted: &AtomicU32) -> Expectations {
     let mut expectations = Expectations::new();
     let mut running: Vec<String> = Vec::new();
     for number in 0.. {
-        let agent = interface(u16::try_from(rng.below(AGENTS.into())).expect("a small number"));
+        let agent = interface(u16::try_from(rng.below(AGENTS.into())).expect("value out of range"));
         let ends = running.len() > 3 && rng.below(5) < 3;
         let (id, answer, expected) = if ends {
             let id = running.swap_remove(rng.below(running.len()));
@@ -115,30 +115,32 @@ fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Expec
             thread::spawn(move || write(rng, &format!("{stop}-{writer}"), &accepted))
         });
         let writers: Vec<_> = writers.collect();
-        let enough = 20 + u32::try_from(Rng(stop).below(60)).expect("a small number");
+        let enough = 20 + u32::try_from(Rng(stop).below(60)).expect("value out of range");
         eventually("changes are accepted", WITHIN, || {
             let accepted = accepted.load(Ordering::Relaxed);
             if accepted >= enough { Ok(()) } else { Err(accepted) }
         });
         for pid in pids {
-            let pid = Pid::from_raw(i32::try_from(pid).expect("a process id"));
-            kill_process(pid.expect("a process id"), Signal::KILL).expect("it lives");
+            let pid = Pid::from_raw(i32::try_from(pid).expect("valid pid"));
+            kill_process(pid.expect("valid pid"), Signal::KILL).expect("kill failed");
         }
-        writers.into_iter().flat_map(|it| it.join().expect("a writer")).collect()
+        writers.into_iter().flat_map(|it| it.join().expect("writer thread panicked")).collect()
     })
 }
 
 /// Simulates a torn write by appending a partial frame, garbage, both or nothing to `file`.
 fn append_torn_write(file: &Path, rng: &mut Rng) {
-    let history = fs::read(file).expect("the records");
+    let history = fs::read(file).expect("failed to read records");
     let frames = history.windows(4).rposition(|it| it == [0xf5, b'p', b'g', 0x1e]);
-    let last = &history[frames.expect("a frame")..];
+    let last = &history[frames.expect("no frame found")..];
     let mut torn = last[..rng.below(last.len())].to_vec();
     if rng.below(2) == 0 {
-        torn.extend((0..rng.below(300)).map(|_| u8::try_from(rng.below(256)).expect("a byte")));
+        torn.extend(
+            (0..rng.below(300)).map(|_| u8::try_from(rng.below(256)).expect("value out of range")),
+        );
     }
-    let mut file = OpenOptions::new().append(true).open(file).expect("the records");
-    file.write_all(&torn).expect("room");
+    let mut file = OpenOptions::new().append(true).open(file).expect("failed to open records");
+    file.write_all(&torn).expect("write failed");
 }
 
 /// Checks that every agent lists all members and acknowledged children. Returns the listed IDs.
@@ -170,8 +172,8 @@ fn check_recovered(
 }
 
 #[test]
-fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn killing_all_members_loses_no_accepted_start_or_stop() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let machine = Namespace::new();
     let (mut expectations, mut rng) = (Expectations::new(), Rng(0));
     let (mut accepted, mut open, mut times) = (0, 0, Vec::new());
@@ -184,7 +186,8 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
         });
         times.push(began.elapsed());
         for at in 0..AGENTS {
-            let ran = fs::read_to_string(spans(dir.path(), at, stop)).expect("its runs");
+            let ran =
+                fs::read_to_string(spans(dir.path(), at, stop)).expect("failed to read run log");
             for (id, _) in expectations.iter().filter(|(_, it)| **it == Expected::Terminated) {
                 assert!(!listed.contains(id), "{id} was terminated and is listed");
                 assert!(!ran.contains(&format!("\"{id}\"")), "{id} was terminated and ran again");
@@ -217,8 +220,8 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
 /// Fills a small private tmpfs that holds the agent's data, then frees the space.
 #[test]
 fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let disk = dir.path().to_str().expect("a path of this test");
+    let dir = tempfile::tempdir().expect("failed to create directory");
+    let disk = dir.path().to_str().expect("path is not UTF-8");
     let machine = Namespace::new();
     let mut program = kill_with_parent("unshare");
     let mounted = format!("mount -t tmpfs -o size=300k tmpfs {disk} && exec \"$0\" \"$@\"");
@@ -236,7 +239,7 @@ fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
     eventually("the agent answers", WITHIN, is_up);
     let junk = inside.join("junk");
     let filled = fs::write(&junk, vec![0; 300 << 10]);
-    assert!(filled.is_err(), "there is room for more");
+    assert!(filled.is_err(), "the disk should be full");
     let children: Vec<String> = (0..200).map(|at| format!("idle-{at}")).collect();
     let asked = children.clone();
     machine.inside(move || asked.iter().for_each(|id| interface(0).start([id])));
@@ -247,14 +250,14 @@ fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
     });
     let records = inside.join("data/records");
     let is_kept = |id: &String| {
-        let kept = fs::read(&records).expect("the records");
+        let kept = fs::read(&records).expect("failed to read records");
         kept.windows(id.len()).any(|it| it == id.as_bytes())
     };
     assert!(!is_kept(&children[199]), "the disk was not full");
 
-    fs::remove_file(&junk).expect("the junk is there");
-    eventually("the disk has every child", WITHIN, || {
+    fs::remove_file(&junk).expect("failed to remove filler file");
+    eventually("every child is persisted", WITHIN, || {
         children.iter().find(|id| !is_kept(id)).map_or(Ok(()), Err)
     });
-    agent.kill().and_then(|()| agent.wait()).expect("it lived until now");
+    agent.kill().and_then(|()| agent.wait()).expect("kill failed");
 }

@@ -65,7 +65,8 @@ fn interface(at: u16) -> ApiClient {
 
 impl Cluster {
     pub(crate) fn new(dir: &Path, preset: &'static str) -> Self {
-        fs::write(dir.join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
+        fs::write(dir.join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n")
+            .expect("failed to write file");
         let mut cluster = Self {
             machine: Namespace::new(),
             dir: dir.to_owned(),
@@ -144,8 +145,8 @@ impl Cluster {
 
 /// Returns the seconds since boot.
 fn uptime() -> f64 {
-    let text = fs::read_to_string("/proc/uptime").expect("the time");
-    text.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds")
+    let text = fs::read_to_string("/proc/uptime").expect("failed to read uptime");
+    text.split(' ').next().and_then(|it| it.parse().ok()).expect("invalid uptime")
 }
 
 fn is_alive(process: &str) -> bool {
@@ -167,7 +168,7 @@ impl Cluster {
                 send(Signal::KILL, &[agents.clone(), descendants(&agents)].concat());
             }
             let ended = self.agents.values_mut().map(|agent| agent.process.try_wait());
-            let ended: Vec<_> = ended.map(|it| it.expect("its state")).collect();
+            let ended: Vec<_> = ended.map(|it| it.expect("try_wait failed")).collect();
             if ended.iter().all(Option::is_some) { Ok(()) } else { Err(ended) }
         });
     }
@@ -181,13 +182,13 @@ fn holders(dir: &Path) -> Vec<String> {
         files.filter_map(|it| fs::read_link(it.path()).ok()).any(|it| it.starts_with(dir))
     };
     let stat = |process: PathBuf| fs::read_to_string(process.join("stat")).ok();
-    let processes = fs::read_dir("/proc").expect("all processes").flatten();
+    let processes = fs::read_dir("/proc").expect("failed to list processes").flatten();
     processes.map(|it| it.path()).filter(holds).filter_map(stat).collect()
 }
 
 #[test]
-fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn scripts_of_killed_agents_run_once_each_and_leave_no_processes() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     // Starting hundreds of programs can starve an agent of CPU. The `lan` preset avoids a false
     // failure detection, which would duplicate children. Kills are detected immediately with any
     // preset.
@@ -200,7 +201,7 @@ fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
     };
     let specs: Value = (0..script_count()).map(spec).collect();
     let began = Instant::now();
-    cluster.ask(0, move |it| it.ask("POST", "/v1/children", &specs)).expect("a start");
+    cluster.ask(0, move |it| it.ask("POST", "/v1/children", &specs)).expect("start request failed");
     eventually("each script runs", WITHIN, || cluster.all_run());
     println!("{} scripts run after {:?}", script_count(), began.elapsed());
 
@@ -218,12 +219,12 @@ fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
     let began = Instant::now();
     eventually("each script runs", WITHIN, || cluster.all_run());
     println!("each script runs {:?} after the last kill", began.elapsed());
-    cluster.none_twice().expect("one of each");
+    cluster.none_twice().expect("no script should run twice");
 
     let began = Instant::now();
     cluster.stop();
     println!("the agents ended {:?} after they were told", began.elapsed());
-    eventually("nothing of the scripts is left", WITHIN, || {
+    eventually("no script process is left", WITHIN, || {
         let left = holders(dir.path());
         if left.is_empty() { Ok(()) } else { Err(left) }
     });

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Returns the PIDs of all descendants of `roots`.
 pub(crate) fn descendants(roots: &[u32]) -> Vec<u32> {
     let parents: Vec<(u32, u32)> = fs::read_dir("/proc")
-        .expect("a list of processes")
+        .expect("failed to list processes")
         .filter_map(|entry| {
             let entry = entry.ok()?;
             let id = entry.file_name().to_str()?.parse().ok()?;
@@ -27,8 +27,8 @@ pub(crate) fn descendants(roots: &[u32]) -> Vec<u32> {
 /// Sends `signal` to each process.
 pub(crate) fn send(signal: Signal, processes: &[u32]) {
     for process in processes {
-        let process = Pid::from_raw(i32::try_from(*process).expect("a process id"));
+        let process = Pid::from_raw(i32::try_from(*process).expect("valid pid"));
         // The process may already have exited.
-        let _ = kill_process(process.expect("a process id"), signal);
+        let _ = kill_process(process.expect("valid pid"), signal);
     }
 }

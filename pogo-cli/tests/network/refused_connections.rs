@@ -47,7 +47,10 @@ fn assert_firewall_causes_no_failover(rules: &[&str]) {
         ask(cluster.lan.machine(member), move |agent| agent.start(&new));
     }
     let during = cluster.settled();
-    assert!(before.iter().all(|(child, run)| during.get(child) == Some(run)), "none has moved");
+    assert!(
+        before.iter().all(|(child, run)| during.get(child) == Some(run)),
+        "no child should move"
+    );
     drop(rules);
     assert_eq!(cluster.settled(), during);
 }
@@ -69,7 +72,7 @@ fn member_that_rejects_tcp_and_udp_from_one_peer_is_not_declared_failed() {
 
 /// Returns the local and remote ports of this namespace's gossip connections to `peer`.
 fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
-    let table = fs::read_to_string("/proc/thread-self/net/tcp").expect("the connections");
+    let table = fs::read_to_string("/proc/thread-self/net/tcp").expect("failed to read TCP table");
     let end = |text: &str| {
         let (ip, port) = text.split_once(':')?;
         let ip = u32::from_str_radix(ip, 16).ok()?;
@@ -90,7 +93,7 @@ fn blackholed_connection_is_replaced_within_the_detection_window() {
     let machine = cluster.lan.machine(0);
     let peer = Lan::address(1);
     let links = machine.inside(move || connections(peer));
-    assert!(!links.is_empty(), "they have a link");
+    assert!(!links.is_empty(), "the members should be connected");
     let rules = links.iter().flat_map(|(here, there)| {
         [
             format!("INPUT -p tcp -s {peer} --sport {there} --dport {here} -j DROP"),
@@ -106,15 +109,18 @@ fn blackholed_connection_is_replaced_within_the_detection_window() {
     let took = now().saturating_sub(forgotten);
     record_latency("a start over a dead connection", took, DETECTION + DETECTION / 2);
     let after = cluster.settled();
-    assert!(before.iter().all(|(child, run)| after.get(child) == Some(run)), "none has moved");
+    assert!(
+        before.iter().all(|(child, run)| after.get(child) == Some(run)),
+        "no child should move"
+    );
     drop(rules);
 }
 
 #[test]
 fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let key = dir.path().join("pogo.key");
-    fs::write(&key, "5e".repeat(32)).expect("a key");
+    fs::write(&key, "5e".repeat(32)).expect("failed to write key");
     let lan = Lan::new(3);
     let backend = format!(
         "gossip://0.0.0.0:{PORT}?seeds={}&key={}&preset=local",
@@ -140,24 +146,27 @@ fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children
     let mut children: BTreeSet<String> = (0..30).map(|at| format!("idle/{at}")).collect();
     let first = children.clone();
     ask(lan.machine(0), move |agent| agent.start(&first));
-    let before = eventually("all run", WITHIN, || {
+    let before = eventually("all children run", WITHIN, || {
         spans.read();
         spans.one_of_each(&children, &[0, 1, 2])
     });
 
     lan.machine(2).ip(["address delete 10.0.0.3/24 dev eth0", "address add 10.0.0.33/24 dev eth0"]);
-    eventually("it tells its new address", WITHIN, || {
+    eventually("the new address is advertised", WITHIN, || {
         let log = agents[2].log();
         if log.contains("to=10.0.0.33:7946") { Ok(()) } else { Err(log) }
     });
     let new: Vec<_> = (0..10).map(|at| format!("new/{at}")).collect();
     children.extend(new.iter().cloned());
     ask(lan.machine(2), move |agent| agent.start(&new));
-    let after = eventually("all run, the new ones too", WITHIN, || {
+    let after = eventually("all children run", WITHIN, || {
         spans.read();
         spans.one_of_each(&children, &[0, 1, 2])
     });
-    assert!(before.iter().all(|(child, run)| after.get(child) == Some(run)), "none has moved");
+    assert!(
+        before.iter().all(|(child, run)| after.get(child) == Some(run)),
+        "no child should move"
+    );
     eventually("the members see each other again", WITHIN, all_see_all);
 }
 
@@ -174,9 +183,9 @@ impl ThreeAgents {
     /// Starts the agents. The last one advertises port `front` and has no seeds, so all its
     /// connections use that port.
     fn new(lan: Lan, front: u16, preset: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create directory");
         let key = dir.path().join("pogo.key");
-        fs::write(&key, "5e".repeat(32)).expect("a key");
+        fs::write(&key, "5e".repeat(32)).expect("failed to write key");
         let file = |at| dir.path().join(format!("{at}.spans"));
         let agents = (0..3).map(|at| {
             let last = format!("{}:{front}", Lan::address(2));
@@ -222,10 +231,10 @@ impl ThreeAgents {
 /// With `preset=lan`, detection by timeout takes three seconds. That distinguishes it from
 /// immediate detection even on a busy machine.
 #[test]
-fn killed_member_is_noticed_at_once() {
+fn killed_member_is_detected_immediately() {
     let mut trio = ThreeAgents::new(Lan::new(3), PORT, "lan");
     let killed = now();
-    trio.agents[2].process.kill().expect("it runs");
+    trio.agents[2].process.kill().expect("kill failed");
     trio.runs_all_on(&[0, 1]);
     let took = trio.spans.last_change().saturating_sub(killed);
     record_latency("failover after a kill", took, Duration::from_secs(3));
@@ -233,24 +242,25 @@ fn killed_member_is_noticed_at_once() {
 
 /// Reads a kernel SNMP counter of the current network namespace.
 fn counted(protocol: &str, name: &str) -> u64 {
-    let table = fs::read_to_string("/proc/thread-self/net/snmp").expect("the counters");
+    let table = fs::read_to_string("/proc/thread-self/net/snmp").expect("failed to read counters");
     let mut rows = table.lines().filter(|it| it.starts_with(protocol)).map(str::split_whitespace);
-    let (names, values) = (rows.next().expect("names"), rows.next().expect("values"));
-    let (_, value) = names.zip(values).find(|it| it.0 == name).expect("that counter");
-    value.parse().expect("a number")
+    let (names, values) =
+        (rows.next().expect("missing header row"), rows.next().expect("missing value row"));
+    let (_, value) = names.zip(values).find(|it| it.0 == name).expect("counter not found");
+    value.parse().expect("valid number")
 }
 
 /// ICMP port-unreachable replies are rate limited. Redials must not use up the replies needed to
 /// detect the next crash on that host.
 #[test]
-fn seed_and_member_that_are_down_are_dialled_without_a_datagram() {
+fn redials_of_a_stopped_member_send_no_udp_probes() {
     let mut trio = ThreeAgents::new(Lan::new(3), PORT, "local");
-    trio.agents[2].process.kill().expect("it runs");
+    trio.agents[2].process.kill().expect("kill failed");
     trio.runs_all_on(&[0, 1]);
     let machine = trio.lan.machine(2);
     let refused = || machine.inside(|| (counted("Tcp:", "OutRsts"), counted("Udp:", "NoPorts")));
     let mut since = refused();
-    eventually("30 streams in a row are refused, and no datagram", WITHIN, || {
+    eventually("30 consecutive TCP refusals without a UDP probe", WITHIN, || {
         let (streams, datagrams) = refused();
         if datagrams > since.1 {
             since = (streams, datagrams);
@@ -289,9 +299,9 @@ impl Proxy {
     fn close(self) {
         self.closes.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(self.at));
-        self.accept_thread.join().expect("it ends");
-        let streams = self.streams.lock().expect("no panic");
-        assert!(!streams.is_empty(), "nobody came this way");
+        self.accept_thread.join().expect("accept thread panicked");
+        let streams = self.streams.lock().expect("lock poisoned");
+        assert!(!streams.is_empty(), "no connection used the proxy");
         for stream in streams.iter() {
             // The connection may already be closed.
             drop(stream.shutdown(Shutdown::Both));
@@ -302,7 +312,7 @@ impl Proxy {
 fn forward(one: &TcpStream, other: &TcpStream, passing: &Mutex<Vec<TcpStream>>) -> io::Result<()> {
     for (from, to) in [(one, other), (other, one)] {
         let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
-        passing.lock().expect("no panic").push(from.try_clone()?);
+        passing.lock().expect("lock poisoned").push(from.try_clone()?);
         thread::spawn(move || {
             drop(io::copy(&mut from, &mut to));
             drop(to.shutdown(Shutdown::Both));
@@ -329,6 +339,6 @@ fn member_is_not_declared_failed_during_a_short_proxy_outage() {
     trio.start("new", 10);
     let proxy = trio.lan.machine(2).inside(move || Proxy::open(before, behind));
     trio.start("newer", 10);
-    trio.all_see_all().expect("they see each other");
+    trio.all_see_all().expect("all members should see each other");
     drop(proxy);
 }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 /// Returns the current time on the monotonic clock that spans use.
 pub(crate) fn now() -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
-    let part = |number: i64| u64::try_from(number).expect("a time after the start of this machine");
+    let part = |number: i64| u64::try_from(number).expect("negative timestamp");
     Duration::from_secs(part(now.tv_sec)) + Duration::from_nanos(part(now.tv_nsec))
 }
 
@@ -60,24 +60,28 @@ impl Spans {
     pub(crate) fn read(&mut self) {
         for (member, (path, read)) in self.files.iter_mut().enumerate() {
             let Ok(mut file) = File::open(path) else { continue };
-            file.seek(SeekFrom::Start(*read)).expect("a place in the file");
+            file.seek(SeekFrom::Start(*read)).expect("seek failed");
             let mut text = String::new();
-            file.read_to_string(&mut text).expect("spans are text");
+            file.read_to_string(&mut text).expect("failed to read run log");
             // Leave an incomplete last line for the next call.
             let (lines, _) = text.rsplit_once('\n').unwrap_or_default();
             *read += if lines.is_empty() { 0 } else { lines.len() as u64 + 1 };
             for line in lines.lines() {
-                let line: Line = serde_json::from_str(line).expect("a span");
+                let line: Line = serde_json::from_str(line).expect("invalid run record");
                 let at = Duration::from_nanos(line.at_ns);
                 let runs = self.runs.entry(line.child).or_default();
                 match line.event {
                     Edge::Begin => {
                         let span = Span { began: at, ended: None };
-                        assert!(runs.insert((member, line.run), span).is_none(), "one begin");
+                        assert!(
+                            runs.insert((member, line.run), span).is_none(),
+                            "duplicate start record"
+                        );
                     }
                     Edge::End => {
-                        let span = runs.get_mut(&(member, line.run)).expect("it began");
-                        assert!(span.ended.replace(at).is_none(), "one end");
+                        let span =
+                            runs.get_mut(&(member, line.run)).expect("end record without a start");
+                        assert!(span.ended.replace(at).is_none(), "duplicate end record");
                     }
                 }
             }
@@ -198,8 +202,11 @@ mod tests {
     fn gap_between_runs_counts_as_lost() {
         let a = BTreeSet::from(["a"]);
         assert_eq!(spans(&[(0, 1, Some(5)), (1, 6, None)]).lost(ms(2)), a);
-        assert_eq!(spans(&[(0, 1, Some(5))]).lost(ms(2)), a, "it runs no more");
-        assert!(spans(&[(0, 1, Some(5)), (1, 6, None)]).lost(ms(7)).is_empty(), "that was before");
+        assert_eq!(spans(&[(0, 1, Some(5))]).lost(ms(2)), a, "the child is no longer running");
+        assert!(
+            spans(&[(0, 1, Some(5)), (1, 6, None)]).lost(ms(7)).is_empty(),
+            "the gap is before the window"
+        );
         assert!(spans(&[(0, 1, Some(5)), (1, 4, None)]).lost(ms(2)).is_empty());
         assert!(spans(&[(0, 1, None), (1, 4, Some(5))]).lost(ms(2)).is_empty());
     }
@@ -208,11 +215,17 @@ mod tests {
     fn overlapping_runs_on_one_side_count_as_duplicates() {
         let two = spans(&[(0, 1, None), (1, 10, Some(20))]);
         assert_eq!(two.duplicated(&[0, 1], ms(0), ms(100)), BTreeSet::from(["a"]));
-        assert!(two.duplicated(&[0, 1], ms(20), ms(100)).is_empty(), "no more then");
-        assert!(two.duplicated(&[0, 1], ms(0), ms(10)).is_empty(), "not yet then");
+        assert!(
+            two.duplicated(&[0, 1], ms(20), ms(100)).is_empty(),
+            "the overlap is before the window"
+        );
+        assert!(
+            two.duplicated(&[0, 1], ms(0), ms(10)).is_empty(),
+            "the overlap is after the window"
+        );
         assert!(
             two.duplicated(&[0, 2], ms(0), ms(100)).is_empty(),
-            "the other is on the other side"
+            "the second run is across the partition"
         );
     }
 
@@ -220,7 +233,10 @@ mod tests {
     fn one_of_each_rejects_missing_and_duplicate_runs() {
         let children = BTreeSet::from(["a".to_owned()]);
         let two = spans(&[(0, 1, None), (1, 10, None), (2, 1, Some(2))]);
-        assert_eq!(two.one_of_each(&children, &[1, 2]).expect("one")["a"], (1, 1));
+        assert_eq!(
+            two.one_of_each(&children, &[1, 2]).expect("each child should run once")["a"],
+            (1, 1)
+        );
         assert!(two.one_of_each(&children, &[0, 1]).is_err());
         assert!(two.one_of_each(&children, &[2]).is_err());
         assert_eq!(two.last_change(), ms(10));

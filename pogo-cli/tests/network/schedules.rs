@@ -20,8 +20,8 @@ const BETWEEN_KILLS: Duration = Duration::from_secs(5);
 const WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
-fn each_due_time_is_run_once_however_many_agents_die() {
-    let dir = tempfile::tempdir().expect("a directory");
+fn no_scheduled_run_is_duplicated_when_agents_are_killed() {
+    let dir = tempfile::tempdir().expect("failed to create directory");
     let mut cluster = Cluster::new(dir.path(), "local");
     cluster.wait_for_members();
     let log = dir.path().join("rounds");
@@ -29,9 +29,11 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     let args = json!({"program": "/bin/sh", "args": ["-c", "echo $POGO_DUE >> $LOG"], "env": env,
         "schedule": "* * * * * *"});
     let spec = json!([{"id": "due", "kind": "command", "args": args}]);
-    cluster.ask(0, move |it| it.ask("POST", "/v1/children", &spec)).expect("a start");
+    cluster.ask(0, move |it| it.ask("POST", "/v1/children", &spec)).expect("start request failed");
     let rounds = || fs::read_to_string(&log).unwrap_or_default();
-    eventually("it runs", WITHIN, || if rounds().is_empty() { Err("no round") } else { Ok(()) });
+    eventually("the first scheduled run", WITHIN, || {
+        if rounds().is_empty() { Err("no round") } else { Ok(()) }
+    });
 
     let kills = by_tier(6, 24);
     let mut overlaps = BTreeSet::new();
@@ -51,7 +53,10 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     });
     let counts = counts(&rounds());
     overlaps.extend((0..AGENTS).flat_map(|at| recent_overlaps(&cluster, at)));
-    let (first, last) = (counts.keys().min().expect("some"), counts.keys().max().expect("some"));
+    let (first, last) = (
+        counts.keys().min().expect("no runs recorded"),
+        counts.keys().max().expect("no runs recorded"),
+    );
     let missing: Vec<_> = (*first..=*last)
         .filter(|due| !counts.contains_key(due) && !overlaps.contains(due))
         .collect();
@@ -62,14 +67,17 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     );
     // An interrupted run is not retried, because its progress is unknown.
     assert!(missing.len() <= kills, "{missing:?}");
-    assert!(missing.windows(2).all(|pair| pair[1] > pair[0] + 1), "one at a time: {missing:?}");
+    assert!(
+        missing.windows(2).all(|pair| pair[1] > pair[0] + 1),
+        "consecutive runs are missing: {missing:?}"
+    );
 }
 
 /// Counts the runs for each scheduled time, keyed by Unix seconds.
 fn counts(rounds: &str) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
     for due in rounds.lines() {
-        let due = humantime::parse_rfc3339(due).expect("a time");
+        let due = humantime::parse_rfc3339(due).expect("invalid timestamp");
         *counts.entry(unix_seconds(due)).or_default() += 1;
     }
     counts
@@ -80,7 +88,7 @@ fn counts(rounds: &str) -> BTreeMap<u64, usize> {
 fn recent_overlaps(cluster: &Cluster, at: u16) -> Vec<u64> {
     let response = cluster.ask(at, |it| it.ask("GET", "/v1/children/due/runs", &json!(null)));
     let Ok(history) = response else { return Vec::new() };
-    let history: History = serde_json::from_value(history).expect("a history");
+    let history: History = serde_json::from_value(history).expect("invalid history");
     history
         .runs
         .iter()

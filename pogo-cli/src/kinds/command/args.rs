@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn args_are_read_as_they_are_written() {
+    fn args_round_trip_through_json() {
         let args = json!({"program": "/bin/x", "args": ["-a", ""], "env": {"LANG": "C"}});
         let program: Program = serde_json::from_value(args.clone()).unwrap();
         assert_eq!(serde_json::to_value(program).unwrap(), args);
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_signal_is_named_with_or_without_its_prefix() {
+    fn stop_signal_is_parsed_with_or_without_the_sig_prefix() {
         for name in ["SIGQUIT", "QUIT", "quit"] {
             let args = json!({"program": "/b", "stop_signal": name});
             let Program(settings) = serde_json::from_value(args).unwrap();

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn file_is_read_however_an_editor_saved_it() {
+    fn file_with_a_bom_crlf_or_utf16_is_parsed() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a.env");
         for end in ["\n", "\r\n", "\r"] {

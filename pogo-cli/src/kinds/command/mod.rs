@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_is_offered_only_where_a_program_is_allowed() {
+    fn kind_is_offered_only_if_a_program_is_allowed() {
         assert!(Command::new(AllowedPrograms::default(), Output::default()).is_none());
         let allowed = AllowedPrograms::try_from(vec!["/bin/true".to_owned()]).unwrap();
         assert!(Command::new(allowed, Output::default()).is_some());

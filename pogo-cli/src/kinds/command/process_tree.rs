@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_with_spaces_and_parentheses_is_skipped() {
+    fn stat_parser_handles_spaces_and_parentheses_in_the_process_name() {
         let stat = "12 (a) S (b c) S 3 4 5 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 1 0 6789 0 0";
         assert_eq!(read(stat), Some(ProcessInfo { id: 12, parent: 3, group: 4, start_time: 6789 }));
         assert_eq!(read("12 (a"), None);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn children_are_the_same_in_the_lists_of_threads_and_among_all_processes() {
+    fn thread_lists_and_full_process_scan_both_find_all_children() {
         let start = || Command::new("/bin/sleep").arg("60").spawn().unwrap();
         let mut children = [start(), thread::spawn(start).join().unwrap()];
         let me = i32::try_from(std::process::id()).unwrap();
@@ -139,7 +139,10 @@ mod tests {
         }
         let started = children.map(|it| i32::try_from(it.id()).unwrap());
         for found in [Some(among_all), listed].into_iter().flatten() {
-            assert!(started.iter().all(|it| found.contains(it)), "{started:?} in {found:?}");
+            assert!(
+                started.iter().all(|it| found.contains(it)),
+                "{started:?} should all be in {found:?}"
+            );
         }
     }
 }

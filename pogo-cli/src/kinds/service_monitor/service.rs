@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn service_survives_its_json_form() {
+    fn service_round_trips_through_json() {
         let web = json!({"name": "web", "http": "http://a:8080/x", "expect_status": 204, "interval": "1s 500ms", "timeout": "20ms"});
         let service = read(web.clone()).unwrap();
         assert_eq!(service.probe_interval(), Duration::from_millis(1500));
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn password_in_a_url_is_refused_and_not_repeated() {
+    fn url_with_a_password_is_rejected_without_showing_it() {
         let error = Target::http("http://me:secret@a/", None).unwrap_err().to_string();
         assert!(!error.contains("secret"), "{error}");
     }

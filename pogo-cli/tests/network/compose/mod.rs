@@ -58,7 +58,7 @@ fn settled(project: &Project, services: &[&str], children: usize) -> BTreeMap<St
 }
 
 #[test]
-fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
+fn children_fail_over_from_a_killed_or_paused_container_and_move_back() {
     let project = three_services();
     let began = Instant::now();
     project.up();
@@ -66,9 +66,13 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
     println!("three members in containers after {:?}", began.elapsed());
 
     let children: Vec<_> = (0..30).map(|at| format!("idle/{at}")).collect();
-    project.interface("pogo-1").expect("it runs").start(&children);
+    project.interface("pogo-1").expect("pogo-1 should be running").start(&children);
     let whole = settled(&project, &SERVICES, 30);
-    assert_eq!(whole.values().collect::<BTreeSet<_>>().len(), 3, "all take part: {whole:?}");
+    assert_eq!(
+        whole.values().collect::<BTreeSet<_>>().len(),
+        3,
+        "every member should run children: {whole:?}"
+    );
 
     let began = Instant::now();
     docker(&["kill", "--signal", "KILL", &project.container("pogo-2")]);
@@ -76,18 +80,22 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
     println!("children of a killed container run elsewhere after {:?}", began.elapsed());
     docker(&["start", &project.container("pogo-2")]);
     wait_for_members(&project, &SERVICES);
-    assert_eq!(settled(&project, &SERVICES, 30), whole, "it has taken its children back");
+    assert_eq!(
+        settled(&project, &SERVICES, 30),
+        whole,
+        "children should move back after the restart"
+    );
 
     docker(&["pause", &project.container("pogo-3")]);
     settled(&project, &["pogo-1", "pogo-2"], 30);
     docker(&["unpause", &project.container("pogo-3")]);
     wait_for_members(&project, &SERVICES);
-    assert_eq!(settled(&project, &SERVICES, 30), whole, "each child runs where it should again");
+    assert_eq!(settled(&project, &SERVICES, 30), whole, "placement should be restored");
 
     for service in SERVICES {
         let health =
             ["inspect", "--format", "{{.State.Health.Status}}", &project.container(service)];
-        eventually("the health check finds it well", WITHIN, || {
+        eventually("the container is healthy", WITHIN, || {
             let health = docker(&health);
             if health == "healthy" { Ok(()) } else { Err(health) }
         });
@@ -95,19 +103,19 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
 
     project.stop("pogo-1");
     let exit = ["inspect", "--format", "{{.State.ExitCode}}", &project.container("pogo-1")];
-    assert_eq!(docker(&exit), "0", "its children went elsewhere first");
+    assert_eq!(docker(&exit), "0", "the agent should drain and exit cleanly");
     settled(&project, &["pogo-2", "pogo-3"], 30);
     project.down();
     assert_eq!(project.leftovers(), "");
 }
 
 #[test]
-fn children_outlive_a_stop_of_all_containers() {
+fn children_survive_a_stop_of_all_containers() {
     let project = Project::new("docker-compose.yml", &SERVICES);
     project.up();
     wait_for_members(&project, &SERVICES);
     let children: Vec<_> = (0..30).map(|at| format!("idle/{at}")).collect();
-    project.interface("pogo-1").expect("it runs").start(&children);
+    project.interface("pogo-1").expect("pogo-1 should be running").start(&children);
     let containers = SERVICES.map(|service| project.container(service));
     let kill = ["kill", "--signal", "KILL"];
     docker(&kill.into_iter().chain(containers.iter().map(String::as_str)).collect::<Vec<_>>());
@@ -117,7 +125,7 @@ fn children_outlive_a_stop_of_all_containers() {
 }
 
 #[test]
-fn commands_of_the_manual_run_a_cluster_and_leave_nothing() {
+fn documented_commands_run_a_cluster_and_clean_up() {
     let project = three_services();
     let blocks = documented_commands::blocks("docs/agent/cli.md", "## In containers");
     let [three, replicas] = &blocks[..] else { panic!("{blocks:?}") };
@@ -133,15 +141,15 @@ fn commands_of_the_manual_run_a_cluster_and_leave_nothing() {
 fn request_without_a_valid_token_is_rejected() {
     let project = three_services();
     project.up();
-    let mut interface = eventually("it answers", WITHIN, || {
+    let mut interface = eventually("the agent responds", WITHIN, || {
         let interface = project.interface("pogo-1")?;
         let known = interface.members();
         known.map(|_| interface).map_err(|error| error.to_string())
     });
-    assert!(interface.address.ip().is_loopback(), "published to this machine only");
+    assert!(interface.address.ip().is_loopback(), "the port should be published on loopback only");
     for token in [None, Some("00".repeat(24))] {
         interface.token = token;
-        let refused = interface.members().expect_err("it wants the token");
+        let refused = interface.members().expect_err("a token should be required");
         assert!(refused.to_string().contains("401"), "{refused}");
     }
 }

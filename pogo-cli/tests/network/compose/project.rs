@@ -38,12 +38,13 @@ impl Project {
         *made += 1;
         let started = seconds();
         remove_old(started);
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create directory");
         run_checked(Command::new(root().join("docker/prepare.sh")).arg(dir.path()));
-        let settings = fs::read_to_string(dir.path().join(".env")).expect("settings");
+        let settings = fs::read_to_string(dir.path().join(".env")).expect("failed to read .env");
         let settings = settings.lines().filter_map(|line| line.split_once('='));
         let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        fs::write(dir.path().join("labels.yml"), labels(started, services)).expect("a file");
+        fs::write(dir.path().join("labels.yml"), labels(started, services))
+            .expect("failed to write file");
         let name = format!("pogo-test-{started}-{}-{made}", process::id());
         Self { name, file, settings, dir }
     }
@@ -185,7 +186,7 @@ fn seconds() -> u64 {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_path_buf()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace root").to_path_buf()
 }
 
 /// Runs `command` and returns its trimmed stdout, or an error that includes its stderr.

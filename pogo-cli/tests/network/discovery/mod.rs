@@ -35,10 +35,10 @@ struct Hosts {
 impl Hosts {
     /// Creates machines that share one cluster key.
     fn new(count: usize) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("failed to create directory");
         let mut keygen = Command::new(env!("CARGO_BIN_EXE_pogo"));
         keygen.args(["keygen", "--out", "pogo.key"]).current_dir(dir.path());
-        assert!(keygen.status().expect("it starts").success());
+        assert!(keygen.status().expect("failed to run keygen").success());
         Self { agents: Vec::new(), lan: Lan::new(count), dir }
     }
 
@@ -67,7 +67,7 @@ impl Hosts {
 
     /// Waits until member `at` sees `count` members, including itself.
     fn sees(&self, at: usize, count: usize) {
-        eventually("it sees so many", WITHIN, || {
+        eventually("the member count matches", WITHIN, || {
             let seen = ask(self.lan.machine(at), |agent| agent.members());
             let seen = seen.map_err(|error| error.to_string())?;
             if seen.len() == count { Ok(()) } else { Err(format!("{seen:?}")) }
@@ -91,13 +91,13 @@ impl Hosts {
 }
 
 fn name(at: usize) -> String {
-    char::from(b'a' + u8::try_from(at).expect("a small network")).to_string()
+    char::from(b'a' + u8::try_from(at).expect("too many machines")).to_string()
 }
 
 #[test]
-fn commands_of_the_manual_form_a_cluster_over_ipv4() {
+fn documented_commands_form_a_cluster_over_ipv4() {
     let mut hosts = Hosts::new(2);
-    fs::remove_file(hosts.key()).expect("the commands make one");
+    fs::remove_file(hosts.key()).expect("failed to remove key");
     for block in documented_commands::blocks("docs/backends/gossip.md", "## On several machines") {
         hosts.paste(&block);
         // The next machine needs the key that the first block generates.
@@ -125,7 +125,7 @@ fn members_form_a_cluster_over_ipv6() {
 }
 
 #[test]
-fn members_that_listen_on_both_families_and_on_ipv4_alone_form_a_cluster() {
+fn dual_stack_and_ipv4_only_members_form_a_cluster() {
     let mut hosts = Hosts::new(3);
     hosts.start("gossip://[::]:7946?key=pogo.key");
     let first = Lan::address(0);
@@ -135,7 +135,7 @@ fn members_that_listen_on_both_families_and_on_ipv4_alone_form_a_cluster() {
 }
 
 #[test]
-fn member_without_seeds_is_reached_by_the_interface_of_the_default_route() {
+fn member_without_seeds_is_reachable_on_its_default_route_interface() {
     let mut hosts = Hosts::new(1);
     hosts.lan.machine(0).ip([
         "link add uplink type bridge",
@@ -172,7 +172,8 @@ fn replicas_with_one_name_as_their_only_seed_form_one_cluster() {
     let server = NameServer::start(hosts.lan.machine(0), Lan::address(0));
     let silent = Lan::address(4);
     // This socket receives DNS queries and never responds.
-    let _silent = hosts.lan.machine(4).inside(move || UdpSocket::bind((silent, 53)).expect("free"));
+    let _silent =
+        hosts.lan.machine(4).inside(move || UdpSocket::bind((silent, 53)).expect("bind failed"));
     let nobody = Lan::address(200);
     for at in 0..5 {
         let servers = if at == 3 { vec![silent, Lan::address(0)] } else { vec![Lan::address(0)] };
@@ -208,7 +209,7 @@ fn members_added_to_dns_late_find_each_other() {
 }
 
 #[test]
-fn member_whose_name_server_is_not_up_yet_forms_a_cluster_and_finds_the_others_later() {
+fn member_starts_alone_while_dns_is_down_and_finds_the_others_later() {
     let mut hosts = Hosts::new(2);
     let address = Lan::address(0);
     let silent =

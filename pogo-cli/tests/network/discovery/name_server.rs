@@ -35,7 +35,7 @@ impl NameServer {
 
     /// Sets the addresses that later queries resolve to.
     pub(super) fn set(&self, addresses: impl IntoIterator<Item = Ipv4Addr>) {
-        *self.0.lock().expect("it does not panic") = addresses.into_iter().collect();
+        *self.0.lock().expect("lock poisoned") = addresses.into_iter().collect();
     }
 
     /// Builds a DNS response (RFC 1035, section 4), regardless of the queried name.
@@ -43,7 +43,7 @@ impl NameServer {
         let labels = query.get(HEADER..)?;
         let end = HEADER + labels.iter().position(|byte| *byte == 0)? + 1;
         let kind = u16::from_be_bytes([*query.get(end)?, *query.get(end + 1)?]);
-        let addresses = self.0.lock().expect("it does not panic").clone();
+        let addresses = self.0.lock().expect("lock poisoned").clone();
         let given = if kind == TYPE_A { &addresses[..] } else { &[] };
         // NXDOMAIN applies to all record types.
         let flags: u16 = if addresses.is_empty() { 0x8583 } else { 0x8580 };

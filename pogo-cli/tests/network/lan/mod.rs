@@ -44,12 +44,12 @@ impl Lan {
     /// Returns a machine's IPv4 address, matching docs/backends/gossip.md. LANs are isolated,
     /// so they reuse the same addresses.
     pub(crate) fn address(machine: usize) -> Ipv4Addr {
-        Ipv4Addr::new(10, 0, 0, u8::try_from(machine + 1).expect("a small network"))
+        Ipv4Addr::new(10, 0, 0, u8::try_from(machine + 1).expect("too many machines"))
     }
 
     /// Returns a machine's IPv6 address.
     pub(crate) fn address_v6(machine: usize) -> Ipv6Addr {
-        let last = u16::try_from(machine + 1).expect("a small network");
+        let last = u16::try_from(machine + 1).expect("too many machines");
         Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, last)
     }
 

@@ -20,7 +20,7 @@ fn sockets(lan: &Lan) -> Vec<UdpSocket> {
     let open = |at| {
         lan.machine(at).inside(move || {
             let socket = UdpSocket::bind((Lan::address(at), 7946)).expect("a free port");
-            socket.set_read_timeout(Some(SILENCE)).expect("a timeout");
+            socket.set_read_timeout(Some(SILENCE)).expect("failed to set timeout");
             socket
         })
     };
@@ -31,7 +31,9 @@ fn sockets(lan: &Lan) -> Vec<UdpSocket> {
 fn arrives(sockets: &[UdpSocket], from: usize, to: usize) -> bool {
     static SENT: AtomicU64 = AtomicU64::new(0);
     let number = SENT.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-    sockets[from].send_to(&number, (Lan::address(to), 7946)).expect("sending notices nothing");
+    sockets[from]
+        .send_to(&number, (Lan::address(to), 7946))
+        .expect("send should succeed even if the packet is dropped");
     let mut got = [0; 8];
     loop {
         match sockets[to].recv_from(&mut got) {
@@ -66,22 +68,23 @@ fn partition_drops_packets_in_both_directions_and_heals() {
     check(&sockets, &whole);
 
     let listener =
-        lan.machine(2).inside(|| TcpListener::bind((Lan::address(2), 7946)).expect("free"));
-    let stream =
-        lan.machine(0).inside(|| TcpStream::connect((Lan::address(2), 7946)).expect("it listens"));
-    let (mut accepted, _) = listener.accept().expect("a connection");
+        lan.machine(2).inside(|| TcpListener::bind((Lan::address(2), 7946)).expect("bind failed"));
+    let stream = lan
+        .machine(0)
+        .inside(|| TcpStream::connect((Lan::address(2), 7946)).expect("connect failed"));
+    let (mut accepted, _) = listener.accept().expect("accept failed");
 
     lan.partition(&[&[0, 1], &[2]]);
     check(&sockets, &[(0, 1), (1, 0)]);
-    (&stream).write_all(b"late").expect("the sender notices nothing");
+    (&stream).write_all(b"late").expect("write should succeed during a partition");
     lan.partition(&[&[1], &[0], &[2]]);
     check(&sockets, &[]);
 
     lan.heal();
     check(&sockets, &whole);
     let mut got = [0; 4];
-    accepted.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
-    accepted.read_exact(&mut got).expect("streams go on after a cut");
+    accepted.set_read_timeout(Some(Duration::from_secs(10))).expect("failed to set timeout");
+    accepted.read_exact(&mut got).expect("the stream should resume after the partition");
     assert_eq!(&got, b"late");
 }
 
@@ -99,8 +102,9 @@ fn packet_loss_affects_only_one_direction_and_protocol() {
     let _loss = lan.machine(0).drop_packets_from(Lan::address(1), Some("udp"));
     check(&sockets, &[(0, 1)]);
     let _listener =
-        lan.machine(1).inside(|| TcpListener::bind((Lan::address(1), 80)).expect("free"));
-    lan.machine(0).inside(|| TcpStream::connect((Lan::address(1), 80)).expect("TCP comes through"));
+        lan.machine(1).inside(|| TcpListener::bind((Lan::address(1), 80)).expect("bind failed"));
+    lan.machine(0)
+        .inside(|| TcpStream::connect((Lan::address(1), 80)).expect("TCP should be unaffected"));
 }
 
 #[test]
@@ -110,15 +114,17 @@ fn programs_and_namespaces_end_with_the_test() {
     let mut program = kill_with_parent("cat");
     program.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut program = machine.start(program);
-    program.stdin.as_mut().expect("a pipe").write_all(b"!").expect("it reads");
-    program.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("it is up");
-    let inode = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).expect("a process");
-    assert_eq!(inode(program.id()), inode(holder), "it runs inside");
+    program.stdin.as_mut().expect("piped stdio").write_all(b"!").expect("write failed");
+    program.stdout.as_mut().expect("piped stdio").read_exact(&mut [0]).expect("read failed");
+    let inode = |pid: u32| {
+        std::fs::read_link(format!("/proc/{pid}/ns/net")).expect("failed to read network namespace")
+    };
+    assert_eq!(inode(program.id()), inode(holder), "the program should run in the namespace");
     assert_ne!(inode(program.id()), inode(std::process::id()));
 
     drop(machine);
     assert!(!std::path::Path::new(&format!("/proc/{holder}")).exists());
     eventually("the program is killed", Duration::from_secs(10), || {
-        program.try_wait().expect("its status").ok_or("it runs")
+        program.try_wait().expect("try_wait failed").ok_or("it runs")
     });
 }

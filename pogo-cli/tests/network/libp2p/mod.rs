@@ -19,15 +19,16 @@ const WITHIN: Duration = Duration::from_secs(40);
 /// Waits until the agent at a machine sees exactly these members.
 fn sees(machine: &Namespace, names: &[&str]) {
     let wanted: BTreeSet<String> = names.iter().map(|name| (*name).to_owned()).collect();
-    eventually("it sees these members", WITHIN, || {
+    eventually("the member list matches", WITHIN, || {
         let seen = ask(machine, |agent| agent.members()).map_err(|error| error.to_string())?;
         if seen == wanted { Ok(()) } else { Err(format!("{seen:?}")) }
     });
 }
 
 #[test]
-fn two_machines_on_one_network_find_each_other_with_no_other_setting() {
-    let (lan, dir): (Lan, TempDir) = (Lan::new(3), tempfile::tempdir().expect("a directory"));
+fn two_hosts_on_one_lan_discover_each_other_without_further_settings() {
+    let (lan, dir): (Lan, TempDir) =
+        (Lan::new(3), tempfile::tempdir().expect("failed to create directory"));
     let start = |at: usize, name: &str, more: &str| {
         let (base, url) = (dir.path().join(name), format!("libp2p://0.0.0.0?mdns=yes{more}"));
         Agent::start(lan.machine(at), name, &url, [""; 0], &base)

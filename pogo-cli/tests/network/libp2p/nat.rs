@@ -65,7 +65,9 @@ impl Home {
             "link set eth0 up".to_owned(),
             "route add default via 192.168.1.1".to_owned(),
         ]);
-        router.inside(|| fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("it forwards"));
+        router.inside(|| {
+            fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("failed to enable IP forwarding")
+        });
         let rules = vec![
             router.firewall(&format!("POSTROUTING -t nat -o wan -j MASQUERADE {masquerade}")),
             router.firewall("INPUT -i wan -j DROP"),
@@ -86,8 +88,8 @@ const NAMES: [&str; 3] = ["relay", "ann", "ben"];
 
 impl Members {
     fn new(internet: Internet) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("psk"), "5e".repeat(32)).expect("a key");
+        let dir = tempfile::tempdir().expect("failed to create directory");
+        fs::write(dir.path().join("psk"), "5e".repeat(32)).expect("failed to write key");
         let spans = Spans::of(NAMES.map(|name| base(dir.path(), name).with_extension("spans")));
         let mut members = Self { agents: Vec::new(), spans, internet, dir };
         let psk = members.dir.path().join("psk").display().to_string();
@@ -120,7 +122,7 @@ impl Members {
 
     /// Waits until each child runs once on these members, and each of them runs some.
     fn run_on(&mut self, children: &BTreeSet<String>, members: &[usize]) {
-        eventually("each child runs once, and every member some", WITHIN, || {
+        eventually("each child runs once and every member has children", WITHIN, || {
             self.spans.read();
             let runs = self.spans.one_of_each(children, members)?;
             let busy: BTreeSet<usize> = runs.values().map(|(at, _)| *at).collect();
@@ -145,7 +147,7 @@ fn members_behind_nat_connect_directly_and_outlive_their_relay() {
     let mut members = Members::new(Internet::new(""));
     let children = start_children(members.machine(1));
     members.run_on(&children, &[0, 1, 2]);
-    eventually("a direct way", WITHIN, || {
+    eventually("a direct connection", WITHIN, || {
         let found = |agent: &Agent| agent.log().contains("hole punching succeeded");
         if members.agents.iter().any(found) { Ok(()) } else { Err("none is found") }
     });
