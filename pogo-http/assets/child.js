@@ -6,6 +6,13 @@ import { fields, withLocalTime } from "./fields.js";
 import { RunHistory } from "./runs.js";
 import { clock, count, dateTime, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
 
+const STOP_DELAYS = {
+  storage: "The child's state cannot be stored now.",
+  backlog: "The state of other children is still being stored.",
+  group: "Another child of its spread group is starting or moving.",
+  "move-limit": "The new member has not requested the child yet.",
+};
+
 const MOST_LINES = 500;
 const LOG_DRAW_MS = 50;
 const AGAIN = 500;
@@ -117,7 +124,7 @@ export class ChildPage {
     if (child.finding?.schedule || child.spec?.args?.schedule || child.status.suspended === "paused") this.runs.follow(this.id);
   }
 
-  why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, reports, history }) {
+  why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, stop_delay: delay, reports, history }) {
     const list = (title, lines, tag = "ul") => (lines.length === 0 ? [] : [make("h4", "", title), make(tag, "", ...lines.map((line) => make("li", "", line)))]);
     id("child-why").replaceChildren(
       make("p", "", owner ? `Assigned to ${owner}.` : "No member is eligible to run this child."),
@@ -125,7 +132,7 @@ export class ChildPage {
       ...list("Eligible members, in order of preference", order, "ol"),
       ...list("Ineligible members", excluded.map(([member, why]) => `${member} ${exclusion(why)}`)),
       ...list("Members that cannot run the child", rejected.map(([member, why]) => `${member}: ${why}`)),
-      ...list("Delayed move", busyOn ? [`The child is busy on ${busyOn}.`] : []),
+      ...list("Delayed move", busyOn ? [`The child is busy on ${busyOn}.`] : delay ? [STOP_DELAYS[delay] ?? delay] : []),
       ...list("Instance status, by member", reports.map(([member, phase]) => `${member}: ${phase}`)),
       ...list("Recent history on the connected member", history.map((line) => line.replace(/^(\d+) ms:/, (_, ms) => `${dateTime(new Date(Number(ms)))}:`))),
     );

@@ -276,6 +276,7 @@ impl Interface {
             .route("/v1/members/{name}/uncordon", post(members::uncordon))
             .route("/v1/members/{name}/forget", post(members::forget))
             .route("/v1/members/{name}/drain", post(members::drain))
+            .route("/v1/members/{name}/last-drain", get(members::last_drain))
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))
             .route("/v1/children", get(children::list).layer(lists.clone()))
             .route("/v1/children", post(children::start).layer(starts.clone()))

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::{Json, extract::State, http::StatusCode, response::IntoResponse};
 use pogo_core::{
-    id::ChildId,
+    id::{BootId, ChildId},
     membership::Health,
-    node::{DrainReport, LeavePlan, MemberView},
+    node::{DrainReport, LeavePlan, MemberView, StopDelay},
 };
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +77,33 @@ struct Drained {
     left_behind: Vec<ChildId>,
     state_lost: Vec<ChildId>,
     interrupted: Vec<ChildId>,
+    not_ready: Vec<ChildId>,
+    overridden: Vec<(ChildId, StopDelay)>,
+    omitted: usize,
+}
+
+impl From<DrainReport> for Drained {
+    fn from(report: DrainReport) -> Self {
+        Self {
+            moved: report.children.moved,
+            stopped: report.children.stopped,
+            left_behind: report.children.left_behind,
+            state_lost: report.state_lost,
+            interrupted: report.interrupted,
+            not_ready: report.not_ready,
+            overridden: report.overridden,
+            omitted: report.omitted,
+        }
+    }
+}
+
+/// The result of another member's drain.
+#[derive(Debug, Serialize)]
+pub(super) struct LastDrain {
+    /// The process that was drained.
+    boot: BootId,
+    #[serde(flatten)]
+    done: Done,
 }
 
 pub(super) async fn cordon(
@@ -119,19 +146,24 @@ pub(super) async fn drain(
     let supervisor = api.supervisor()?;
     let within = within.or_else(|| api.drain()).unwrap_or_else(|| supervisor.drain_timeout());
     let outcome = supervisor.drain_with_report(&name, within).await?;
-    let Some(DrainReport { children: drained, state_lost, interrupted, .. }) = outcome else {
+    let Some(report) = outcome else {
         // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };
         return Ok((StatusCode::ACCEPTED, Json(done)));
     };
-    let children = Drained {
-        moved: drained.moved,
-        stopped: drained.stopped,
-        left_behind: drained.left_behind,
-        state_lost,
-        interrupted,
-    };
-    Ok((StatusCode::OK, Json(Done { member, result: "drained", children: Some(children) })))
+    Ok((StatusCode::OK, Json(Done { member, result: "drained", children: Some(report.into()) })))
+}
+
+pub(super) async fn last_drain(
+    State(api): State<Interface>,
+    MemberPath(name): MemberPath,
+) -> Result<Json<LastDrain>, ApiError> {
+    let (id, report) = api.supervisor()?.last_drain(&name).await?.ok_or_else(|| {
+        let error = format!("this member knows no drain result of a member named {name:?}");
+        ApiError::new(StatusCode::NOT_FOUND, "unknown_member", error)
+    })?;
+    let done = Done { member: name.to_string(), result: "drained", children: Some(report.into()) };
+    Ok(Json(LastDrain { boot: id.boot, done }))
 }
 
 fn parse_duration(text: &str) -> Result<Duration, ApiError> {

@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Health, MemberStatus},
-    node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status},
+    node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -108,6 +108,17 @@ impl ClusterStatus {
             problems,
             omitted,
         }
+    }
+
+    /// Adds the writes that the backend of the queried member has not acknowledged.
+    fn with_stuck_writes(mut self, members: &[MemberView], stuck: Option<StuckWrites>) -> Self {
+        let Some((me, stuck)) = members.iter().find(|it| it.is_me).zip(stuck) else { return self };
+        let (count, seconds) = (stuck.count, stuck.waited.as_secs());
+        let cause = stuck.error.unwrap_or_else(|| "the backend is slow".to_owned());
+        let reason = format!("unacknowledged writes: {count}, the oldest for {seconds} s: {cause}");
+        self.problems.insert(0, Problem::of_member(&me.id.name, "stuck-writes", reason));
+        self.healthy = false;
+        self
     }
 
     /// Adds the children whose history has forked. They keep running, so they come last.
@@ -213,7 +224,10 @@ pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterSta
     let children = supervisor.which_children(Listing::Global).await?;
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
-    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children, &ended).with_forks(&forked)))
+    let status = ClusterStatus::new(&members, &failed, &backend, &children, &ended);
+    Ok(Json(
+        status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),
+    ))
 }
 
 /// The children that have ended with a failure. Unlike the full summary, this is cheap enough to poll.

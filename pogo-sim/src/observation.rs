@@ -49,6 +49,12 @@ pub enum Observation {
     OutcomeUnknown,
     /// An operator let a child start without its missing checkpoint.
     StartedEmpty(ChildId),
+    /// A run on this process read a request whose caller waits for the reply.
+    RequestRead(BootId, RunId),
+    /// A run on this process replied to its request.
+    RequestAnswered(BootId, RunId),
+    /// The deadline of a drain passed while its member was still running.
+    DeadlineExpired,
 }
 
 /// State that an instance passed to `keep`.

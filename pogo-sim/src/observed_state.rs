@@ -166,6 +166,13 @@ impl Picture {
         self.hosts.values().any(|host| host.paused.is_some() || !host.slow.is_zero())
     }
 
+    /// Records that a stop was undone (R30). The next start in this process is then a restart in place.
+    pub(crate) fn undo_stop(&mut self, child: &ChildId, boot: BootId) {
+        if let Some(ended) = self.ended.get_mut(&(child.clone(), boot)) {
+            ended.stopping = Some("restarted");
+        }
+    }
+
     /// Returns whether starting the child in this process is a local restart: the previous instance
     /// there exited by itself, or was stopped for a restart or replacement.
     pub fn is_restart(&self, child: &ChildId, boot: BootId) -> bool {

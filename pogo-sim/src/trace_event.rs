@@ -12,6 +12,9 @@ use pogo_core::{
 
 use crate::plan::ChildPlan;
 
+/// The text of a [`Fact::Disturbed`] for a store that fills up or has room again.
+pub(crate) const STORE_SPACE: &str = "the free space of the store";
+
 /// An event observed during a simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[expect(

@@ -28,7 +28,8 @@ pub use pogo_core::{
     node::{
         AllowListError, ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason,
         Explanation, FailedChild, Feature, LeavePlan, Listing, MemberView, MissingState, Only,
-        PendingReason, RequestError, StartChildError, Started, Status, StopReason, Terminated,
+        PendingReason, RequestError, StartChildError, Started, Status, StopDelay, StopReason,
+        StuckWrites, Terminated,
     },
     runtime::{
         ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo::{Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
+use pogo::{DrainReport, Event, EventItem, MemberStatus, MemberView, Supervisor};
 use pogo_core::runtime::EventFilter;
 
 use super::shutdown::ShutdownSignal;
@@ -13,7 +13,7 @@ pub(super) enum End {
     /// The member drained and left.
     Drained {
         /// The result of the drain.
-        children: Drained,
+        report: Box<DrainReport>,
         /// Number of child specs lost because this was the last member of a non-persistent cluster.
         forgotten: usize,
     },
@@ -58,7 +58,7 @@ impl Lifecycle {
             () = self.shutdown.first() => self.leave().await,
             // The drain response already tells the operator what happened to the children.
             () = drain_begins(&self.supervisor) => match self.leave().await {
-                End::Drained { children, .. } => End::Drained { children, forgotten: 0 },
+                End::Drained { report, .. } => End::Drained { report, forgotten: 0 },
                 end @ (End::Stopped | End::Cut) => end,
             }
         }
@@ -82,7 +82,7 @@ impl Lifecycle {
             0
         };
         let report = supervisor.drain_and_shutdown(self.drain).await;
-        report.map_or(End::Stopped, |report| End::Drained { children: report.children, forgotten })
+        report.map_or(End::Stopped, |report| End::Drained { report: Box::new(report), forgotten })
     }
 }
 

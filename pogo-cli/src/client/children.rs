@@ -386,7 +386,8 @@ fn to_text(explanation: &Explanation) -> String {
     let rejected = explanation.rejected.iter().map(|(member, why)| format!("{member}: {why}"));
     section("members that cannot run the child", rejected.collect());
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
-    section("delayed move", busy.collect());
+    let delay = explanation.stop_delay.filter(|it| *it != pogo::StopDelay::Busy);
+    section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
     let unstable = explanation.on_probation.iter().map(ToString::to_string);
     section("members on probation after repeated crashes", unstable.collect());
     let forgotten = explanation.forgotten.iter().map(ToString::to_string);

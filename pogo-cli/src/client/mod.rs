@@ -10,6 +10,7 @@ mod colour;
 mod connection;
 mod control;
 mod display;
+mod drain;
 mod events;
 mod groups;
 mod jobs;
@@ -252,7 +253,7 @@ pub(crate) async fn run_with(
             members::change(&Client::of(&target)?, &member, "uncordon").await
         }
         C::Drain { member, within, wait, target } => {
-            members::drain(&Client::of(&target)?, &member, within, wait).await
+            drain::drain(&Client::of(&target)?, &member, within, wait).await
         }
         C::Plan { member, target } => members::plan(&Client::of(&target)?, &member).await,
         C::Events { children, target, .. } => events::show(&Client::of(&target)?, &children).await,

@@ -220,9 +220,9 @@ pub enum ClientCommand {
     },
     /// Moves a member's children to other members, then makes it leave the cluster
     ///
-    /// If the member is the queried agent, the command prints the result and exits with code 3 if
-    /// any children were left behind. For any other member, it only requests the drain; use --wait
-    /// to wait until that member has left.
+    /// The command prints the result, and exits with code 3 unless the children are ready on other
+    /// members. If the member is not the queried agent, that needs --wait; without it, the command only
+    /// requests the drain.
     Drain {
         /// Member name
         member: String,

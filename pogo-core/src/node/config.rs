@@ -23,11 +23,14 @@ pub struct Config {
     pub min_members: NonZeroU32,
     /// Backoff and quarantine for failing children (R11).
     pub restart: RestartPolicy,
-    /// The maximum number of concurrent planned moves to this member (R7).
+    /// The maximum number of concurrent planned moves to this member. A move lasts until the successor is ready (R7).
     pub max_moves: NonZeroU32,
     /// Whether a move to this member waits for [`Output::CheckChild`](super::Output::CheckChild).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub check_moves: bool,
+    /// Whether a move from this member waits for [`Output::AwaitRequests`](super::Output::AwaitRequests).
+    /// Enable this only if the driver responds to that output, as a supervisor does.
+    pub await_requests: bool,
     /// The bound on each member's load. The lowest bound in the cluster applies (R21).
     pub max_load: Option<MaxLoad>,
     /// How long after a member's departure no child moves just to fill an underloaded member (R21).
@@ -74,6 +77,7 @@ impl Default for Config {
             restart: RestartPolicy::default(),
             max_moves: NonZeroU32::MIN.saturating_add(255),
             check_moves: false,
+            await_requests: false,
             max_load: None,
             rebalance_delay: Duration::from_secs(30),
             failover_delay: Duration::ZERO,

@@ -122,6 +122,13 @@ pub enum Event {
         /// A description of the violation.
         what: String,
     },
+    /// The state of a child that was stopped could not be stored. The child starts again on this member with that state.
+    StopUndone {
+        /// The child's id.
+        id: ChildId,
+        /// Why the state could not be stored.
+        reason: String,
+    },
 }
 
 /// Why a child is told to stop.

@@ -54,6 +54,8 @@ features! {
     StateHistory => "state-history",
     /// The specs from before a deploy are stored in the cluster, so that any client can roll it back.
     DeployRecords => "deploy-records",
+    /// Holders agree on which child of a `spread` group stops next, and a drained member publishes its result.
+    SafeStops => "safe-stops",
 }
 
 impl std::fmt::Display for Feature {

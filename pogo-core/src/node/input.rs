@@ -154,6 +154,15 @@ pub enum Input {
         /// A short reason if this member cannot run the child. It is sent to every member.
         result: Result<(), String>,
     },
+    /// A response to [`super::Output::AwaitRequests`].
+    ChildRequests {
+        /// The child's id.
+        child: ChildId,
+        /// The number of that output.
+        number: u64,
+        /// Whether a caller is still waiting. If so, another response follows.
+        are_open: bool,
+    },
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.
@@ -179,6 +188,8 @@ pub enum StateUsage {
     MergeFailed,
     /// The run has received such a state, but has never asked for one.
     DoesNotMerge,
+    /// The run has a state type, so it is expected to hand over state when it stops.
+    Stateful,
 }
 
 /// The lease deadline and peer probe results, which decide whether strict and quorum children may

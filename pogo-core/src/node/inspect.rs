@@ -1,10 +1,10 @@
 //! The types that describe children, members and placement to applications and tests.
 
-use std::{collections::BTreeSet, fmt, num::NonZeroU32};
+use std::{collections::BTreeSet, fmt, num::NonZeroU32, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feature, status_json::StatusJson};
+use super::{Feature, StopDelay, status_json::StatusJson};
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
@@ -358,6 +358,9 @@ pub struct Explanation {
     /// The member that keeps the child until it is no longer busy, if a move is waiting for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_on: Option<MemberName>,
+    /// Why the child has not been stopped yet, if it has to move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_delay: Option<StopDelay>,
     /// The members that are cordoned for a while because they crashed repeatedly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_probation: Vec<MemberName>,
@@ -415,6 +418,18 @@ pub struct LeavePlan {
     pub moves: Vec<(ChildId, MemberName)>,
     /// The children that no other member can run.
     pub unplaceable: Vec<ChildId>,
+}
+
+/// The writes of one member that its backend has not acknowledged for a long time.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StuckWrites {
+    /// The number of such writes.
+    pub count: usize,
+    /// How long the oldest one has waited.
+    pub waited: Duration,
+    /// The latest error of a write, or `None` if the backend is only slow.
+    pub error: Option<String>,
 }
 
 /// The members that may own children, as seen by one member, with a digest for comparing views.

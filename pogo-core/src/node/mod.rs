@@ -19,6 +19,7 @@
 //! | `decision` | Reconciliation |
 //! | `balance` | Load bound, groups and preferences |
 //! | `runs` | Life cycle of local instances |
+//! | `disruption` | When a healthy child may be stopped |
 //! | `claim` | Locks for strict children |
 //! | `history` | Which of two states of a child wins |
 //! | `transfer` | Handovers and checkpoints |
@@ -41,6 +42,7 @@ mod balance;
 mod claim;
 mod cluster;
 mod decision;
+mod disruption;
 mod feature;
 mod garbage_collection;
 mod history;
@@ -66,6 +68,7 @@ use self::{
     balance::Balancer,
     cluster::{Children, MemberFailures, Members},
     decision::{Gates, LostMembers, Moves, Validity},
+    disruption::Disruptions,
     garbage_collection::Collector,
     requests::{Departure, Requests},
     runs::OwnRejections,
@@ -76,12 +79,13 @@ pub use self::{
     cluster::{AllowListError, Only},
     config::{Config, MissingState, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
+    disruption::StopDelay,
     event::{Event, StopReason},
     feature::Feature,
     input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
         ChildInfo, Ending, Exclusion, Explanation, FailedChild, LeavePlan, Listing, MemberView,
-        PendingReason, Status, View,
+        PendingReason, Status, StuckWrites, View,
     },
     output::{Output, StartChild},
     request::{
@@ -120,6 +124,7 @@ pub struct Node {
     children: Children,
     forks: transfer::Forks,
     moves: Moves,
+    disruptions: Disruptions,
     rejections: OwnRejections,
     balancer: Balancer,
     publisher: Publisher,
@@ -166,6 +171,7 @@ impl Node {
             children: Children::default(),
             forks: transfer::Forks::default(),
             moves: Moves::default(),
+            disruptions: Disruptions::default(),
             rejections: OwnRejections::new(),
             balancer: Balancer::default(),
             publisher: Publisher::default(),
@@ -191,6 +197,7 @@ impl Node {
             self.emit_event(change);
         }
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
+        self.outbox.set_time(self.now.mono);
         self.fire_timers();
         match input {
             Input::Timeout => {}
@@ -212,7 +219,10 @@ impl Node {
             Input::ChildUsesState { child, run, usage } => self.on_state_usage(&child, run, usage),
             Input::ChildExited { child, run, end } => self.on_exited(&child, run, end),
             Input::ChildStuck { child, run } => self.on_stuck(&child, run),
-            Input::ChildBusy { child, run, number } => self.on_busy(child, run, number),
+            Input::ChildBusy { child, run, number } => self.on_busy(&child, run, number),
+            Input::ChildRequests { child, number, are_open } => {
+                self.on_requests(&child, number, are_open);
+            }
             Input::ChildIdle { child, run } => self.on_idle(&child, run),
             Input::ChildSuspends { child, run } => self.on_idle_timeout(&child, run),
             Input::ChildChecked { spec, result } => self.on_checked(&spec, result),

@@ -102,6 +102,23 @@ pub enum Output {
         /// The id of the run.
         run: RunId,
     },
+    /// Let a run finish the requests that it has read, and then keep it from reading more until it is stopped or
+    /// resumed. Respond with [`super::Input::ChildRequests`] immediately, and again when no caller is waiting.
+    AwaitRequests {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The number to repeat in the responses.
+        number: u64,
+    },
+    /// Cancel [`Output::AwaitRequests`], because the run does not stop after all.
+    ResumeRequests {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
 }
 
 /// The parameters of a new run.

@@ -148,6 +148,20 @@ pub struct DrainReport {
     pub state_lost: Vec<ChildId>,
     /// The children that were still busy when the drain had to stop them, sorted by id.
     pub interrupted: Vec<ChildId>,
+    /// The moved children that were healthy here, and were not ready on their new member by the deadline, sorted by id.
+    pub not_ready: Vec<ChildId>,
+    /// The children that the deadline stopped although their stop was delayed, with the reason, sorted by id.
+    pub overridden: Vec<(ChildId, super::StopDelay)>,
+    /// The number of entries that are missing from these lists. Only the report of another member can lack any: it is
+    /// limited to 256 KiB, and omits moved children first.
+    pub omitted: usize,
+}
+
+impl DrainReport {
+    /// Returns whether the drain has succeeded: every child that another member can run is ready there.
+    pub const fn is_complete(&self) -> bool {
+        self.children.left_behind.is_empty() && self.not_ready.is_empty()
+    }
 }
 
 /// An error from starting or replacing a child.

@@ -98,7 +98,7 @@ enum Source {
 
 impl<B: Backends> Builder<B> {
     pub(super) fn new(scope: String) -> Self {
-        let config = Config { check_moves: true, ..Config::default() };
+        let config = Config { check_moves: true, await_requests: true, ..Config::default() };
         Self {
             scope,
             cluster: None,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{context::KeepError, run::Run};
+use crate::spec::limits;
 
 /// The checkpoint requests of one run, and the state that it hands over.
 #[derive(Debug, Default)]
@@ -54,6 +55,14 @@ impl Checkpoints {
 
     pub(super) fn hand_over(&mut self, state: Bytes) {
         self.handover = Some(Handover { state, after: self.last, later: 0 });
+    }
+
+    /// Sets a state that cannot be stored, unless the run has handed over one that can.
+    pub(super) fn hand_over_oversized(&mut self, state: Bytes) {
+        let is_usable = |it: &Handover| it.later == 0 && it.state.len() <= limits::STATE_BYTES;
+        if !self.handover.as_ref().is_some_and(is_usable) {
+            self.hand_over(state);
+        }
     }
 
     /// Returns the state to hand over, unless a later checkpoint has replaced it.

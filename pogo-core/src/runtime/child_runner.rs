@@ -176,6 +176,16 @@ impl ChildRunner {
         self.runs.grant_busy(run, number);
     }
 
+    /// Executes [`Output::AwaitRequests`](crate::node::Output::AwaitRequests).
+    pub fn await_requests(&self, run: RunId, number: u64) {
+        self.runs.await_requests(run, number);
+    }
+
+    /// Executes [`Output::ResumeRequests`](crate::node::Output::ResumeRequests).
+    pub fn resume_requests(&self, run: RunId) {
+        self.runs.resume_requests(run);
+    }
+
     /// Executes [`Output::CheckChild`](crate::node::Output::CheckChild).
     pub fn check(&self, spec: Arc<ChildSpec>) {
         self.runs.check(spec);

@@ -427,12 +427,29 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// # Errors
     /// Returns [`HandOverError`] if the state is too large, or cannot be serialized and read back. Earlier state is
     /// unchanged. Returning this error after a stop request does not count as a failure of the child.
+    ///
+    /// If the run hands over nothing else, a state that is too large stays in this member's memory. A move or an idle
+    /// timeout is then undone: the child starts again with that state, and is reported as unhealthy.
     #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         let Some(state) = encode(state).transpose() else { return Ok(()) };
+        let fits = state.as_ref().map_or(Ok(()), |it| self.check_size(it));
         let mut control = self.run.control();
-        control.states().handover_failed = state.is_err();
-        control.states().checkpoints.hand_over(state?);
+        let states = control.states();
+        states.handover_failed = state.is_err() || fits.is_err();
+        if fits.is_ok() {
+            states.checkpoints.hand_over(state?);
+        } else {
+            states.checkpoints.hand_over_oversized(state?);
+        }
+        fits
+    }
+
+    fn check_size(&self, state: &[u8]) -> Result<(), HandOverError> {
+        if state.len() > limits::STATE_BYTES {
+            return Err(HandOverError::TooLarge { len: state.len(), max: limits::STATE_BYTES });
+        }
+        self.run.warn_if_large(state.len());
         Ok(())
     }
 
@@ -458,6 +475,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     #[doc(alias("checkpoint", "persist", "save"))]
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
+        self.check_size(&state)?;
         self.run.keep(state).result().await
     }
 }
@@ -470,9 +488,6 @@ fn encode<S: Serialize + DeserializeOwned + 'static>(
         return Ok(None);
     }
     let state = serde_json::to_vec(state)?;
-    if state.len() > limits::STATE_BYTES {
-        return Err(HandOverError::TooLarge { len: state.len(), max: limits::STATE_BYTES });
-    }
     serde_json::from_slice::<S>(&state).map_err(HandOverError::Unreadable)?;
     Ok(Some(state.into()))
 }

@@ -33,8 +33,8 @@ use crate::{
     id::{ChildId, MemberId, MemberName, RequestId},
     membership::{Answer, Capabilities, Event, Presence},
     node::{
-        ChildInfo, DrainReport, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply,
-        Request, Signal, StartChild,
+        ChildInfo, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply, Request,
+        Signal, StartChild,
     },
     spec::ChildSpec,
     time::{Clock, Now, Timestamp},
@@ -399,16 +399,12 @@ impl Driver {
             }
             Output::StateLost { run, .. } => self.runs.state_lost(run),
             Output::BusyGranted { run, number, .. } => self.runs.grant_busy(run, number),
+            Output::AwaitRequests { run, number, .. } => self.runs.await_requests(run, number),
+            Output::ResumeRequests { run, .. } => self.runs.resume_requests(run),
             Output::CheckChild(spec) => self.runs.check(spec),
             Output::Reply(id, mut reply) => {
-                if let Reply::Drained(children) = reply {
-                    let state_lost = self.node.inspect().state_lost();
-                    let interrupted = self.node.inspect().interrupted();
-                    reply = Reply::DrainReport(Box::new(DrainReport {
-                        children,
-                        state_lost,
-                        interrupted,
-                    }));
+                if matches!(reply, Reply::Drained(_)) {
+                    reply = Reply::DrainReport(Box::new(self.node.inspect().drain_report()));
                 }
                 if let Some(asker) = self.inbox.replies.remove(&id) {
                     drop(asker.send(reply));

@@ -14,11 +14,11 @@ use super::{
     supervisor::Supervisor,
 };
 use crate::{
-    id::{ChildId, Kind, MemberName},
+    id::{ChildId, Kind, MemberId, MemberName},
     membership::Health,
     node::{
-        ChildInfo, Ending, Explanation, FailedChild, Inspect, LeavePlan, Listing, MemberView,
-        Status,
+        ChildInfo, DrainReport, Ending, Explanation, FailedChild, Inspect, LeavePlan, Listing,
+        MemberView, Status, StuckWrites,
     },
     spec::{ChildSpec, Labels},
 };
@@ -216,6 +216,36 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn health(&self) -> Result<Health, Stopped> {
         self.read(|node| node.health().clone()).await
+    }
+
+    /// Returns the writes of this member that the backend has not acknowledged for 10 s, if there are any.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn stuck_writes(&self) -> Result<Option<StuckWrites>, Stopped> {
+        self.read(|node| node.stuck_writes()).await
+    }
+
+    /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was
+    /// drained. The result arrives just before that process leaves.
+    ///
+    /// Returns `None` if the drain was not requested through another member, the process failed first, or a member
+    /// runs release 0.2.0 or earlier. Each member keeps the 16 latest results in memory.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn last_drain(
+        &self,
+        member: &MemberName,
+    ) -> Result<Option<(MemberId, DrainReport)>, Stopped> {
+        let member = member.clone();
+        self.read(move |node| node.last_drain(&member)).await
     }
 
     async fn wait_until<T>(

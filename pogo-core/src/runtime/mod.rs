@@ -10,7 +10,8 @@
 //!                        session (the backend)
 //! ```
 //!
-//! All decisions are made in [`crate::node`]. This module only executes them.
+//! [`crate::node`] decides where and when each child runs, and this module executes that. Calls, idle timers, child
+//! sets and snapshots are built on top of it here.
 
 mod allow_lists;
 mod apply;

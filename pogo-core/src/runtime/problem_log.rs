@@ -22,6 +22,8 @@ pub(super) enum Topic {
     RunFailed,
     Quarantined,
     StateLost,
+    LargeState,
+    StopUndone,
     Rejected,
     TaskFailed,
     CastsDropped,
@@ -37,6 +39,14 @@ impl Topic {
                 "more children quarantined after repeated failures; they will be retried less often",
             ),
             Self::StateLost => ("child state was lost", "more child state was lost"),
+            Self::LargeState => (
+                "child state is approaching the size limit",
+                "the state of more children is approaching the size limit",
+            ),
+            Self::StopUndone => (
+                "child state cannot be stored; the child keeps running on this member",
+                "the state of more children cannot be stored; they keep running on this member",
+            ),
             Self::Rejected => {
                 ("this member cannot run the child", "this member rejected more children")
             }
@@ -104,6 +114,8 @@ impl ProblemLog {
     ) {
         let (topic, child, reason) = if let Event::HandoverLost { id, reason } = event {
             (Topic::StateLost, id, Some(reason.clone()))
+        } else if let Event::StopUndone { id, reason } = event {
+            (Topic::StopUndone, id, Some(reason.clone()))
         } else if let Event::Rejected { id, reason } = event {
             (Topic::Rejected, id, Some(reason.clone()))
         } else if let Event::RunExited { id, run, reason, .. } = event {

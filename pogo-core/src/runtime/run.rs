@@ -41,7 +41,7 @@ use super::{
 use crate::{
     id::{MemberName, RunId},
     node::{ExitReason, RunEnd, StartChild, StateUsage, StopReason},
-    spec::{ChildSpec, Finding, Handover},
+    spec::{ChildSpec, Finding, Handover, limits},
 };
 
 /// Maximum length of an error or panic message, in bytes. The message is sent to every member.
@@ -66,6 +66,8 @@ pub(super) enum Notice {
     ExtendStart(RunId, std::time::Duration),
     /// The child dropped its last busy guard.
     Idle(RunId),
+    /// Whether a caller still waits for the child, which is about to be stopped.
+    Requests { run: RunId, number: u64, are_open: bool },
     /// The child has closed its mailbox for lack of requests, and waits to be stopped.
     Suspends(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
@@ -164,11 +166,14 @@ impl Control {
 
 /// Application state that a run sends or receives.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct States {
     /// States received from superseded instances.
     pub(super) absorbed: VecDeque<Bytes>,
     /// Whether the latest call to `hand_over` returned an error.
     pub(super) handover_failed: bool,
+    /// Whether the size of the state has been warned about.
+    pub(super) is_large: bool,
     /// Whether the child has called `absorbed`.
     merges: bool,
     /// Whether the child received state that it could not decode.
@@ -279,6 +284,9 @@ impl Run {
     pub(super) fn record_read(&self, is_decoded: bool) {
         let reading = if is_decoded { Reading::Decoded } else { Reading::Requested };
         let mut control = self.control();
+        if control.reading == Reading::NotRequested {
+            self.report_usage(StateUsage::Stateful);
+        }
         if reading > control.reading {
             control.reading = reading;
             if is_decoded && control.stage == Stage::Ready {
@@ -329,6 +337,15 @@ impl Run {
 
     pub(super) fn report_health(&self, unhealthy: Option<String>) {
         self.notify(Notice::Health(self.start.run, unhealthy.map(shorten)));
+    }
+
+    /// Logs a warning, once per run, if a state of `len` bytes is close to the limit.
+    pub(super) fn warn_if_large(&self, len: usize) {
+        let limit = limits::STATE_BYTES;
+        if len > limit / 4 * 3 && !std::mem::replace(&mut self.control().states().is_large, true) {
+            let reason = format!("it has {len} bytes, and at most {limit} can be stored");
+            self.report(Topic::LargeState, 1, reason);
+        }
     }
 
     /// Requests a checkpoint.

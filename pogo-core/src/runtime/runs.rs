@@ -161,14 +161,17 @@ impl Runs {
             Shutdown::Unbounded if !is_replaced => Duration::MAX,
             Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
         };
-        let is_terminated = reason == StopReason::Terminated;
+        let mut returned = None;
         // Both change under one lock, so a child that sees the stop in one place also sees it in the other.
         live.run.update(|control| {
-            control.stop.get_or_insert(reason);
             // The mailbox measures time on the clock of the child's runtime, which a test may have paused.
             let _runtime = self.runtime.enter();
-            live.run.mailbox.begin_stop(grace, is_terminated);
+            returned = Some(live.run.mailbox.begin_stop(grace, &reason));
+            control.stop.get_or_insert(reason);
         });
+        if let Some(calls) = returned {
+            calls.send_back();
+        }
         match shutdown {
             Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
             Shutdown::Immediate => return self.abort(now, id),
@@ -226,6 +229,21 @@ impl Runs {
         }
     }
 
+    /// Makes a run finish the requests that it has read.
+    pub(super) fn await_requests(&self, id: RunId, number: u64) {
+        if let Some(live) = self.live.get(&id) {
+            let _runtime = self.runtime.enter();
+            live.run.mailbox.await_requests(&live.run, number);
+        }
+    }
+
+    /// Lets a run read requests again.
+    pub(super) fn resume_requests(&self, id: RunId) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.mailbox.resume();
+        }
+    }
+
     /// Checks whether this member can run `spec`. The check is application code, which may block or
     /// panic, so it runs on the application's runtime (R24).
     pub(super) fn check(&self, spec: Arc<ChildSpec>) {
@@ -241,42 +259,33 @@ impl Runs {
 
     /// Handles a notice from a run and returns the resulting node input, if any.
     pub(super) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
+        let child_of = |run| Some(self.live.get(&run)?.run.start.child.clone());
         match notice {
             Notice::Ready(run, endpoint) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildReady { child, run, endpoint })
+                Some(Input::ChildReady { child: child_of(run)?, run, endpoint })
             }
             Notice::Status(run, finding) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildFound { child, run, finding })
+                Some(Input::ChildFound { child: child_of(run)?, run, finding })
             }
             Notice::Health(run, unhealthy) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildHealth { child, run, unhealthy })
+                Some(Input::ChildHealth { child: child_of(run)?, run, unhealthy })
             }
             Notice::Checkpoint(run, number, state) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildKeeps { child, run, number, state })
+                Some(Input::ChildKeeps { child: child_of(run)?, run, number, state })
             }
             Notice::UsesState(run, usage) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildUsesState { child, run, usage })
+                Some(Input::ChildUsesState { child: child_of(run)?, run, usage })
             }
             Notice::Busy(run, number) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildBusy { child, run, number })
+                Some(Input::ChildBusy { child: child_of(run)?, run, number })
             }
-            Notice::Idle(run) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildIdle { child, run })
+            Notice::Idle(run) => Some(Input::ChildIdle { child: child_of(run)?, run }),
+            Notice::Requests { run, number, are_open } => {
+                Some(Input::ChildRequests { child: child_of(run)?, number, are_open })
             }
-            Notice::Suspends(run) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildSuspends { child, run })
-            }
+            Notice::Suspends(run) => Some(Input::ChildSuspends { child: child_of(run)?, run }),
             Notice::ExtendStart(run, by) => {
-                let child = self.live.get(&run)?.run.start.child.clone();
-                Some(Input::ChildExtendsStart { child, run, by })
+                Some(Input::ChildExtendsStart { child: child_of(run)?, run, by })
             }
             Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
             // A driver handles these itself, with a rate limit.

@@ -335,8 +335,8 @@ impl<B> Supervisor<B> {
 
     /// Moves a member's children elsewhere within the given time, and makes the member leave.
     ///
-    /// For the local member, returns when the drain has ended. For another member, returns once the
-    /// request is stored.
+    /// For the local member, returns when its children are ready elsewhere or the time is over. For another member,
+    /// returns once the request is stored; [`last_drain`](Self::last_drain) has the result once it has left.
     ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
@@ -352,8 +352,8 @@ impl<B> Supervisor<B> {
         Ok(report.map_or(DrainOutcome::Asked, |report| DrainOutcome::Drained(report.children)))
     }
 
-    /// Like [`drain`](Self::drain), but also lists the children that lost their state or were
-    /// interrupted while busy. Returns `None` if `member` is another member, whose drain continues
+    /// Like [`drain`](Self::drain), but also lists the children that are not ready elsewhere, lost their state or
+    /// were stopped although it was not safe. Returns `None` if `member` is another member, whose drain continues
     /// in the background.
     ///
     /// # Errors

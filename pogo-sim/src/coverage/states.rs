@@ -109,6 +109,11 @@ pub(super) const STATES: &[State] = &[
     state("planned join in steady state", By::Fact(steady_state_join)),
     state("view changed while a child starts or stops", By::Fact(view_changed_midway)),
     state("request outcome unknown", By::Observation(|it, _| *it == Observation::OutcomeUnknown)),
+    state(
+        "move waits for a request",
+        By::Input(|it| matches!(it.input, Input::ChildRequests { are_open: true, .. })),
+    ),
+    state("stop undone", By::Output(|it| matches!(it, Output::Event(Event::StopUndone { .. })))),
     state("busy guard granted", By::Observation(|it, _| matches!(it, Observation::Busy(..)))),
     state(
         "move prevented",

@@ -43,6 +43,7 @@ mod s21_mass_eviction;
 mod s22_checkpoints;
 mod s23_call_routing;
 mod s24_harmless_moves;
+mod s25_safe_stops;
 
 #[cfg(test)]
 mod fixture;
@@ -216,6 +217,7 @@ impl Laws {
             Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(s24_harmless_moves::HarmlessMoves::default()),
+            Box::new(s25_safe_stops::SafeStops::new(options.clone())),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),

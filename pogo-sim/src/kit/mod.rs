@@ -477,6 +477,12 @@ impl Executor for TaskExecutor {
     fn grant_busy(&mut self, run: RunId, number: u64) {
         self.0.grant_busy(run, number);
     }
+    fn await_requests(&mut self, run: RunId, number: Option<u64>) {
+        match number {
+            Some(number) => self.0.await_requests(run, number),
+            None => self.0.resume_requests(run),
+        }
+    }
     fn check(&mut self, spec: Arc<ChildSpec>) {
         self.0.check(spec);
     }

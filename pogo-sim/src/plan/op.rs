@@ -207,6 +207,13 @@ pub enum Op {
     },
     /// Injects a fault into the store (store backend only).
     Store(StoreOp),
+    /// Sends one request after another to every instance of a child, until the plan ends.
+    Serve {
+        /// The child that handles the requests.
+        child: ChildId,
+        /// The mean time that a request takes.
+        each: Duration,
+    },
 }
 
 impl fmt::Display for Op {
@@ -231,6 +238,7 @@ impl fmt::Display for Op {
             Self::Update { via, child, plan } => write!(f, "update {via} {child} {plan}"),
             Self::Checkpoint { child, every } => write!(f, "checkpoint {child} {}", millis(*every)),
             Self::Busy { child, every } => write!(f, "busy {child} {}", millis(*every)),
+            Self::Serve { child, each } => write!(f, "serve {child} {}", millis(*each)),
             Self::Unfit { member, child, defect } => write!(f, "unfit {member} {child} {defect}"),
             Self::Terminate { via, child } => write!(f, "terminate {via} {child}"),
             Self::Restart { via, child } => write!(f, "restart {via} {child}"),
@@ -283,6 +291,7 @@ impl FromStr for Op {
             "update" => Self::Update { via: words.id()?, child: words.id()?, plan: words.plan()? },
             "checkpoint" => Self::Checkpoint { child: words.id()?, every: words.millis()? },
             "busy" => Self::Busy { child: words.id()?, every: words.millis()? },
+            "serve" => Self::Serve { child: words.id()?, each: words.millis()? },
             "unfit" => Self::Unfit { member: words.id()?, child: words.id()?, defect: words.id()? },
             "terminate" => Self::Terminate { via: words.id()?, child: words.id()? },
             "restart" => Self::Restart { via: words.id()?, child: words.id()? },

@@ -101,10 +101,17 @@ options! {
     retry_unapplied: bool = true, "retry-unapplied";
     /// Planned stops per 1,000 during which a random member calls the child.
     calls: u32 = 0, "calls";
+    /// The size of each state that an instance hands over, in kB. With 0, a state has eight bytes.
+    state_size: u32 = 0, "state-size";
+    /// How fast a member can write state, in kB per second; 0 means unlimited.
+    bandwidth: u32 = 0, "bandwidth";
     /// The interval between a node's full reconciliation passes.
     sync_interval: Duration = Duration::from_secs(5), "sync-interval";
     /// The maximum number of concurrent moves to one member.
     max_moves: NonZeroU32 = NonZeroU32::MIN.saturating_add(255), "max-moves";
+    /// Whether a member checks a child before it requests it, as a supervisor does. Random plans set this. It is off by
+    /// default, which keeps the timing of saved plans.
+    check_moves: bool = false, "check-moves";
     /// The load bound, if any.
     max_load: Option<MaxLoad> = None, "max-load";
     /// How long after a member's departure underloaded members are not filled.
@@ -206,6 +213,12 @@ impl Options {
             // A snapshot is already stale by its transfer time.
             BackendKind::Store => delay * 2 + self.longest_way(),
         }
+    }
+
+    /// Returns how long a member takes to send this many bytes of state.
+    pub(crate) fn transfer_time(&self, bytes: usize) -> Duration {
+        let micros = (bytes as u64 * 1_000).checked_div(self.bandwidth.into());
+        Duration::from_micros(micros.unwrap_or(0))
     }
 
     /// Returns the longest one-way latency. Random latencies are capped at ten times their mean.

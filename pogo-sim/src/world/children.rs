@@ -13,6 +13,7 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
     host::Run,
+    requests::Handler,
 };
 use crate::{
     plan::{ChildPlan, Start, Stop, Then},
@@ -58,7 +59,14 @@ impl World {
         }));
         self.stats.starts += 1;
         let strict = exclusivity == Exclusivity::Strict;
-        let run = Run { plan, strict, token: start.token, writes: 0, stopping: false };
+        let run = Run {
+            plan,
+            strict,
+            token: start.token,
+            writes: 0,
+            stopping: false,
+            handler: Handler::default(),
+        };
         if let Some(up) = self.up(host) {
             up.runs.insert((start.child.clone(), start.run), run);
             if strict && !std::mem::replace(&mut up.is_fenced, true) {
@@ -192,6 +200,7 @@ impl World {
             | ChildStep::Writes
             | ChildStep::Checkpoints
             | ChildStep::Busy(_)
+            | ChildStep::Replies
             | ChildStep::Unfit(_)
                 if is_blocked => {}
             ChildStep::Merged => {
@@ -204,6 +213,8 @@ impl World {
             }
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
+            ChildStep::Replies => self.reply(process, child, run),
+            ChildStep::Quiesces => self.report_requests(process, child, run),
             ChildStep::Unfit(defect) => self.fail_start(process, child, run, defect),
             ChildStep::Writes => self.write(process, child, run),
             ChildStep::Ready => self.child_ready(process, child, run, plan),
@@ -231,9 +242,12 @@ impl World {
 
     fn child_ready(&mut self, process: &Process, child: &ChildId, run: RunId, plan: ChildPlan) {
         let host = &process.host;
+        let usage = StateUsage::Stateful;
+        self.handle(host, "uses state", Input::ChildUsesState { child: child.clone(), run, usage });
         self.record(Fact::Ready { host: host.clone(), child: child.clone(), run });
         let endpoint = Some(format!("sim://{host}/{child}"));
         self.handle(host, "ready", Input::ChildReady { child: child.clone(), run, endpoint });
+        self.read_request(process, child, run);
         match plan.then {
             Then::Runs => {}
             Then::Ends(mean) => self.plan_step(process.clone(), child, run, mean, ChildStep::Ends),
@@ -259,7 +273,7 @@ impl World {
         let Some(ended) = up.runs.remove(&(child.clone(), run)) else { return };
         let how = reason.to_string();
         self.record(Fact::Exited { host: host.clone(), child: child.clone(), run, how, exported });
-        let state = exported.map(|number| state_of(ended.plan, number));
+        let state = exported.map(|number| self.state_of(ended.plan, number));
         let end = RunEnd { reason, finished: false, state };
         self.handle(host, "exited", Input::ChildExited { child: child.clone(), run, end });
     }
@@ -288,15 +302,21 @@ impl World {
         let entity = format!("{}/{}/{child}", process.host, process.start);
         self.draws.exponential(purpose, &entity, run.get(), mean)
     }
-}
 
-/// Encodes a state ID as handover state, padded beyond the size limit if the plan requires it.
-fn state_of(plan: ChildPlan, number: u64) -> Bytes {
-    let number = number.to_le_bytes();
-    // A large zeroed allocation is cheap as long as its pages are not touched.
-    let mut state = vec![0; if plan.huge { HUGE } else { number.len() }];
-    state.splice(..number.len(), number);
-    state.into()
+    /// Encodes a state ID as handover state, padded to the size in the plan. A state over the limit is a fault of
+    /// the child, which ends when all faults heal.
+    fn state_of(&self, plan: ChildPlan, number: u64) -> Bytes {
+        let number = number.to_le_bytes();
+        let size = if plan.huge && !self.is_healing {
+            HUGE
+        } else {
+            self.options.state_size as usize * 1_000
+        };
+        // A large zeroed allocation is cheap as long as its pages are not touched.
+        let mut state = vec![0; size.max(number.len())];
+        state.splice(..number.len(), number);
+        state.into()
+    }
 }
 
 /// Decodes the ID from handover state. Returns the invalid ID 0 if the state is too short.

@@ -7,6 +7,7 @@ use pogo_core::{
     id::{ChildId, MemberName, RequestId},
     membership::{Event, MembershipError},
     node::{self, Answer, Input, MembershipRequest, Node, Output},
+    time::Timestamp,
 };
 
 use super::{
@@ -32,6 +33,8 @@ const MAX_CONTACT_DEPTH: u32 = 16;
 /// The number of inputs between a node's consistency checks. The check visits every child, so the
 /// interval grows to the number of children if that is larger.
 const CHECK_EVERY: u64 = 128;
+/// A write of at most this many bytes takes no time to send.
+const SMALL_WRITE: usize = 16 * 1024;
 /// The prefix of the owned-record keys that hold instance reports.
 const REPORT_PREFIX: &str = "r/";
 
@@ -49,7 +52,8 @@ impl World {
         if let Some(factory) = &self.executor_factory {
             config.missing_state.clone_from(&factory.missing_state);
         }
-        config.check_moves = self.has_defects || self.executor_factory.is_some();
+        config.check_moves =
+            self.options.check_moves || self.has_defects || self.executor_factory.is_some();
         let node = Node::new(config, boot, seed, clock.read(self.now));
         let real =
             self.executor_factory.as_mut().map(|executor_factory| (executor_factory.make)(name));
@@ -67,6 +71,7 @@ impl World {
             is_fenced: false,
             real,
             observer: Observer::default(),
+            uplink_free_at: self.now,
         });
         let process = host.process(name);
         self.backend.boot(self.now, &process, clock);
@@ -286,6 +291,10 @@ impl World {
                 }
             }
             Output::BusyGranted { run, number, .. } => self.grant_busy(name, run, number),
+            Output::AwaitRequests { child, run, number } => {
+                self.await_requests(name, child, run, Some(number));
+            }
+            Output::ResumeRequests { child, run } => self.await_requests(name, child, run, None),
             Output::CheckChild(spec) => self.begin_check(name, spec),
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.handle_node_event(name, event),
@@ -356,6 +365,11 @@ impl World {
             {
                 self.alert_operator(name, &child.id);
             }
+            node::Event::StopUndone { id, .. } => {
+                if let Some(boot) = self.up(name).map(|up| up.boot) {
+                    self.picture.undo_stop(id, boot);
+                }
+            }
             node::Event::HandoverLost { id, .. } => {
                 self.record(Fact::HandoverLost { host, child: id.clone() });
             }
@@ -378,7 +392,17 @@ impl World {
             return;
         };
         let latency = self.latency(&process, id, "way there");
-        self.queue.add(self.now + latency, SimEvent::Apply(process, session, id, request));
+        let sent = self.transmit(name, &request);
+        self.queue.add(sent + latency, SimEvent::Apply(process, session, id, request));
+    }
+
+    /// Returns when a request has left its member. Large writes share the bandwidth, and small ones overtake them.
+    fn transmit(&mut self, name: &MemberName, request: &MembershipRequest) -> Timestamp {
+        let (now, bytes) = (self.now, written_bytes(request));
+        let lasts = self.options.transfer_time(bytes);
+        let Some(up) = self.up(name).filter(|_| bytes > SMALL_WRITE) else { return now };
+        up.uplink_free_at = up.uplink_free_at.max(now) + lasts;
+        up.uplink_free_at
     }
 
     /// Handles a request's arrival at the backend, even if its sender has since exited.
@@ -418,6 +442,13 @@ impl World {
         };
         self.draws.exponential(purpose, process.host.as_str(), counter, mean)
     }
+}
+
+fn written_bytes(request: &MembershipRequest) -> usize {
+    let (MembershipRequest::Put(puts) | MembershipRequest::PutToQuorum(puts, _)) = request else {
+        return 0;
+    };
+    puts.iter().filter_map(|it| Some(it.record.value.as_ref()?.len())).sum()
 }
 
 /// Returns whether this kind of input can change a node's view. Cordons in members' owned records

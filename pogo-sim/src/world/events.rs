@@ -56,6 +56,8 @@ pub(super) enum SimEvent {
     Request(Process, RequestId, Request),
     /// A member is told to drain within this time, or to stop.
     Leave(Process, Option<Duration>),
+    /// The deadline of a member's drain passes.
+    DrainDeadline(Process),
     /// A backend output reaches a member.
     Delivery(Process, BackendOutput),
     /// A paused process resumes.
@@ -87,6 +89,7 @@ impl SimEvent {
             Self::Op(_)
             | Self::HubTimeout
             | Self::Noticed
+            | Self::DrainDeadline(_)
             | Self::Write(..)
             | Self::Call(..)
             | Self::Apply(..)
@@ -122,6 +125,10 @@ pub(super) enum ChildStep {
     Merged,
     /// The instance requests (`true`) or drops (`false`) a busy guard.
     Busy(bool),
+    /// The instance replies to its request.
+    Replies,
+    /// The instance's mailbox responds to the node's wait for requests.
+    Quiesces,
     /// The instance fails because its member cannot run it.
     Unfit(Defect),
     /// The instance was aborted and has not ended.

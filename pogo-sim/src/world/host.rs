@@ -10,7 +10,9 @@ use pogo_core::{
     time::{Now, Timestamp, WallTime},
 };
 
-use super::{backend::Session, events::Process, real_children::Executor, stalls::Stall};
+use super::{
+    backend::Session, events::Process, real_children::Executor, requests::Handler, stalls::Stall,
+};
 use crate::{
     invariant::Observer,
     plan::{ChildPlan, KIND},
@@ -55,6 +57,8 @@ pub(super) struct RunningProcess {
     /// The executor of real children, if the test kit is in use.
     pub(super) real: Option<Box<dyn Executor>>,
     pub(super) observer: Observer,
+    /// When the process will have sent all the state that it has written so far.
+    pub(super) uplink_free_at: Timestamp,
 }
 
 /// An execution of a child.
@@ -66,6 +70,7 @@ pub(super) struct Run {
     /// The number of writes scheduled to the external resource so far.
     pub(super) writes: u64,
     pub(super) stopping: bool,
+    pub(super) handler: Handler,
 }
 
 /// A process's wall and monotonic clocks. Converts between simulation time and local time.

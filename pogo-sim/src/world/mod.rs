@@ -24,6 +24,7 @@ mod operator;
 mod phases;
 mod plan_execution;
 mod real_children;
+mod requests;
 mod stalls;
 mod store;
 #[cfg(test)]
@@ -133,9 +134,10 @@ pub(crate) struct World {
     twins_started: u64,
     /// The children that each member cannot run.
     defects: BTreeMap<(MemberName, ChildId), Defect>,
-    /// Whether the plan has such members. If not, moves are not checked, which keeps the timing of
-    /// saved plans.
+    /// Whether the plan has such members. If so, moves are always checked.
     has_defects: bool,
+    /// The children under steady traffic, with the mean duration of a request.
+    traffic: BTreeMap<ChildId, Duration>,
     clients: Clients,
     picture: Picture,
     oracle: Oracle,
@@ -198,6 +200,7 @@ impl World {
             twins_started: 0,
             defects: BTreeMap::new(),
             has_defects: plan.ops.iter().any(|(_, op)| matches!(op, Op::Unfit { .. })),
+            traffic: BTreeMap::new(),
             clients: Clients::default(),
             picture: Picture {
                 delay: options.feed_delay(options.delay),
@@ -303,6 +306,11 @@ impl World {
                 self.handle(&process.host, "client", Input::Client(id, request));
             }
             SimEvent::Leave(process, drain) => self.leave(&process, drain),
+            SimEvent::DrainDeadline(process) => {
+                if self.current(&process).is_some() {
+                    self.observe(&Observation::DeadlineExpired);
+                }
+            }
             SimEvent::Delivery(process, what) => self.handle_backend_output(&process, what),
             SimEvent::Resume(process) => self.resume(&process),
             SimEvent::Fence(process) => self.fence(&process),
@@ -433,6 +441,7 @@ fn node_config(options: &Options, metadata: MemberMetadata) -> node::Config {
     config.sync_interval = options.sync_interval;
     config.restart = options.restarts();
     config.max_moves = options.max_moves;
+    config.await_requests = true;
     config.max_load = options.max_load;
     config.rebalance_delay = options.rebalance_delay;
     config.exclusivity = options.mode;

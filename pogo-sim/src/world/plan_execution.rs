@@ -90,6 +90,7 @@ impl World {
             }
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
             Op::Busy { child, every } => self.begin_busy_period(child, every),
+            Op::Serve { child, each } => self.begin_traffic(&child, each),
             Op::Unfit { member, child, defect } => self.defects.extend([((member, child), defect)]),
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
@@ -163,6 +164,11 @@ impl World {
                 self.strike_announced(name);
             }
             self.record(Fact::Leaving { host: name.clone(), deadline });
+            if let Some(((process, up), deadline)) = self.process(name).zip(deadline) {
+                let expires = up.clock.local_time(self.now) + deadline;
+                let at = up.clock.world_time(expires, self.now);
+                self.queue.add(at, SimEvent::DrainDeadline(process));
+            }
         }
         begins
     }

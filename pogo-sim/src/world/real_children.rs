@@ -36,6 +36,8 @@ pub(crate) trait Executor: Debug {
     /// Tells the run that starts next that it lacks its latest state.
     fn state_lost(&mut self, run: RunId);
     fn grant_busy(&mut self, run: RunId, number: u64);
+    /// Begins the numbered wait for a run's requests or, with `None`, ends it.
+    fn await_requests(&mut self, run: RunId, number: Option<u64>);
     /// Checks whether the member can run a child, without starting it.
     fn check(&mut self, spec: Arc<ChildSpec>);
     /// Sets the lease deadline of the numbered session.
@@ -172,6 +174,7 @@ impl World {
             Input::ChildKeeps { .. } => "keeps",
             Input::ChildUsesState { .. } => "uses state",
             Input::ChildBusy { .. } => "busy",
+            Input::ChildRequests { .. } => "requests",
             Input::ChildHealth { .. } => "health",
             Input::ChildIdle { .. } => "idle",
             Input::ChildChecked { .. } => "checked",

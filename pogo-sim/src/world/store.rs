@@ -12,7 +12,7 @@ use crate::{
     observation::Observation,
     plan::{BackendKind, StoreOp},
     store::StoreModel,
-    trace_event::Fact,
+    trace_event::{Fact, STORE_SPACE},
 };
 
 impl World {
@@ -28,7 +28,8 @@ impl World {
         if may_lose && matches!(op, StoreOp::RestoreAbove) {
             self.record(Fact::CopyOpened);
         }
-        self.record(Fact::Disturbed("the store"));
+        let is_space = matches!(op, StoreOp::Full(_));
+        self.record(Fact::Disturbed(if is_space { STORE_SPACE } else { "the store" }));
         if may_lose {
             self.on_store_loss();
         }

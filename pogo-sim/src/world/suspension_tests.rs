@@ -197,6 +197,13 @@ impl Test {
                     return;
                 };
                 let (host, run) = (instance.host.clone(), instance.run);
+                if self
+                    .world
+                    .process(&host)
+                    .is_none_or(|(_, up)| !up.node.inspect().may_go_idle(&id))
+                {
+                    return;
+                }
                 return self.world.handle(
                     &host,
                     "suspends",

@@ -53,7 +53,7 @@ fn failed_export_loses_the_state_but_not_the_child() {
 }
 
 #[test]
-fn state_that_is_too_large_is_not_handed_over() {
+fn child_with_oversized_state_moves_at_the_drain_deadline() {
     let plan = three("hub", "");
     let outcome = run(&format!(
         "{plan}2000 start m0 c0,c1,c2,c3,c4,c5 state=huge\n4000 drain m1 9000ms\n12000 heal\n"

@@ -20,7 +20,13 @@ impl Child {
     }
 
     pub(super) fn is_busy_here(&self) -> bool {
-        self.local().is_some_and(Local::is_busy)
+        self.local().is_some_and(|it| it.is_busy)
+    }
+
+    /// Returns whether any instance is ready.
+    pub(in crate::node) fn is_ready(&self) -> bool {
+        self.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }))
+            || self.reports().any(|seen| seen.is_running())
     }
 
     fn local_offer(&self) -> Option<Offer> {

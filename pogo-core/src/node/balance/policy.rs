@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Balancer;
+use super::{Balancer, loads::GroupKey};
 use crate::{
-    id::BootId,
+    id::{BootId, ChildId},
     node::{
         Feature, Node,
         cluster::{Child, Member, Members},
@@ -61,6 +61,14 @@ impl Member {
 impl Balancer {
     pub(in crate::node) fn balances(&self, child: &Child) -> bool {
         self.policy.balances(child)
+    }
+
+    /// Returns the name of the `spread` group of a balanced child.
+    pub(in crate::node) fn spread_group(&self, id: &ChildId) -> Option<&str> {
+        let GroupKey::Spread { name, .. } = self.loads.get(id)?.group.as_deref()? else {
+            return None;
+        };
+        Some(name)
     }
 
     /// Records that a member's status or metadata may have changed.

@@ -11,8 +11,8 @@ use crate::{
         Node,
         runs::{FailureHistory, Phase},
         wire::{
-            FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report, ReportPhase, ViewRecord,
-            from_json, from_packed,
+            DrainRecord, FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report,
+            ReportPhase, ViewRecord, from_json, from_packed,
         },
     },
 };
@@ -39,6 +39,15 @@ impl Node {
 
     fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), RecordError> {
         match OwnedKey::parse(&update.key)? {
+            OwnedKey::Barrier => {
+                let record = update.value.as_ref().map(|bytes| from_packed(bytes)).transpose()?;
+                self.on_barrier(by, &record.unwrap_or_default());
+            }
+            OwnedKey::Drained => {
+                if let Some(bytes) = &update.value {
+                    self.on_peer_drained(by, from_json::<DrainRecord>(bytes)?.into());
+                }
+            }
             OwnedKey::Failures => {
                 let record = update.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
                 self.on_member_failures(by, record.unwrap_or_default());

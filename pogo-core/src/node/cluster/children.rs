@@ -364,6 +364,11 @@ impl Children {
         }
     }
 
+    /// Iterates over the children that are queued for reconciliation.
+    pub(in crate::node) fn dirty(&self) -> impl Iterator<Item = &ChildId> {
+        self.dirty.iter().map(|(_, id)| id)
+    }
+
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
         let (row, id) = self.dirty.pop_front()?;
         self.hint_row(row);

@@ -120,6 +120,7 @@ impl Node {
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
         self.delay_filling();
+        self.disruptions.forget_member(boot);
         if reason == DownReason::Failed
             && member.has_known_features()
             && !member.supports(Feature::StateHistory)

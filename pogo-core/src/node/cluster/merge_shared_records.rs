@@ -209,7 +209,6 @@ impl Node {
             if !gone.rolled_back() && gone.shared(&spec) && !restored.contains(&spec) {
                 self.drop_shared(&spec);
             }
-            // The state is written back before the spec, with which a member that has just joined starts the child.
             if gone.shared(&state_key(&id)) {
                 self.on_state_absent(&id, gone.rolled_back());
             }

@@ -1,4 +1,4 @@
-//! Limits the number of concurrent handovers to this member (R7).
+//! Limits the number of concurrent moves to this member. A move lasts until the successor is ready (R7).
 //!
 //! A moving child is down until its whole batch has been processed, so batches are small. Slow
 //! moves, caused by a slow child or a distant store, stop counting towards the batch.
@@ -8,10 +8,16 @@ use std::{
     time::Duration,
 };
 
+use super::plan::Step;
 use crate::{
     id::ChildId,
     mutant::is_mutated,
-    node::{Node, timers::Timer},
+    node::{
+        Node,
+        cluster::Child,
+        runs::{Local, Phase},
+        timers::Timer,
+    },
     time::Timestamp,
 };
 
@@ -31,6 +37,8 @@ pub(in crate::node) struct Moves {
     waiting: BTreeSet<ChildId>,
     /// The requested moves that wait for a busy child. They do not count towards the limit (R30).
     delayed: BTreeSet<ChildId>,
+    /// The children that have moved here and are starting for the first time.
+    arriving: BTreeSet<ChildId>,
 }
 
 impl Moves {
@@ -40,6 +48,10 @@ impl Moves {
 
     pub(in crate::node) fn wanted(&self) -> impl Iterator<Item = &ChildId> {
         self.wanted.iter()
+    }
+
+    pub(super) fn is_arriving(&self, id: &ChildId) -> bool {
+        self.arriving.contains(id)
     }
 
     pub(in crate::node) fn held_back(&self) -> usize {
@@ -53,15 +65,35 @@ impl Moves {
 }
 
 impl Node {
-    /// Requests a handover of the child from its holder, or withdraws the request.
-    pub(super) fn apply_want(&mut self, id: &ChildId, want: bool) {
-        self.update_want(id, want);
-        if self.moves.wants(id)
-            && self.children.get(id).is_some_and(|it| it.busy_holder().is_some())
-        {
+    /// Requests a handover of the child or withdraws the request, and admits its successor, as `step` requires.
+    pub(super) fn update_incoming_move(&mut self, id: &ChildId, step: &Step) {
+        let was_requested = self.moves.wants(id);
+        self.update_want(id, *step == Step::Want);
+        if *step == Step::StartFirst && self.is_at_move_limit() {
+            self.moves.waiting.insert(id.clone());
+        } else if *step == Step::StartFirst || (*step == Step::Prepare && was_requested) {
+            self.moves.arriving.insert(id.clone());
+        }
+        let is_busy = |child: &Child| child.full_reports().iter().any(|it| it.report.is_busy());
+        if self.moves.wants(id) && self.children.get(id).is_some_and(is_busy) {
             self.moves.delayed.insert(id.clone());
         } else {
             self.moves.delayed.remove(id);
+        }
+    }
+
+    /// Ends a move once its successor is ready or has failed, or waits for something other than its own start.
+    pub(super) fn track_arrival(&mut self, id: &ChildId) {
+        let is_starting = |local: &Local| {
+            matches!(local.phase, Phase::Preparing(_) | Phase::Starting { .. })
+                && local.failures.is_clear()
+                && local.extras().waits_for.is_none()
+                && !local.state.awaits_operator()
+        };
+        if self.moves.is_arriving(id)
+            && !self.children.get(id).and_then(Child::local).is_some_and(is_starting)
+        {
+            self.moves.arriving.remove(id);
         }
     }
 
@@ -104,6 +136,7 @@ impl Node {
     }
 
     fn is_at_move_limit(&self) -> bool {
-        self.moves.wanted.len() - self.moves.delayed.len() >= self.config.max_moves.get() as usize
+        let Moves { wanted, delayed, arriving, .. } = &self.moves;
+        wanted.len() - delayed.len() + arriving.len() >= self.config.max_moves.get() as usize
     }
 }

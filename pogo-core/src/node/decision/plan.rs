@@ -14,9 +14,10 @@ use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
     node::{
-        MissingState, PendingReason,
+        MissingState, PendingReason, StopDelay,
         cluster::{Child, Desired, Member, RemoteReport},
-        runs::{Activity, Check, Local, Phase, StopCause},
+        disruption::Move,
+        runs::{Check, Local, Phase, StopCause},
         wire::{ReportPhase, Suspension},
     },
     record::Version,
@@ -51,16 +52,16 @@ pub(super) enum Step {
     Check,
     /// Make this member eligible again for a child that it has rejected (R31).
     WithdrawRejection,
-    /// Publish that a move waits for the busy local run (R30).
-    DelayMove,
+    /// Prepare the successor of a start-first child, once `max_moves` allows it (R7).
+    StartFirst,
+    /// Give up the instance if a voluntary stop may begin (R30). Otherwise [`plan_stay`] applies.
+    Move(Move),
     /// Mark a temporary child as complete, because its only run has ended (R5).
     MarkDone,
     /// Complete or hand over a transient child whose run exited normally (R4).
     Conclude,
     /// Ask the run to stop.
     Stop(StopCause),
-    /// Release an instance that has no run to another member (R7).
-    Release { to: BootId },
     /// Remove the local instance.
     Drop(DropReason),
     /// Reset the failure counters after a long enough healthy run (R11).
@@ -237,22 +238,23 @@ fn plan_local(
         return Step::Drop(DropReason::Superseded);
     }
     if let Some(better) = yields_to(child, local, context) {
-        let step = plan_yield(child, spec, local, &better);
-        let must_wait = local.is_busy() && matches!(step, Step::Stop(StopCause::Moving { .. }));
-        return if must_wait { plan_busy(child, local, context) } else { step };
+        return plan_yield(child, spec, local, &better);
     }
-    if let Some(step) = plan_move(id, child, spec, local, context) {
-        return step;
-    }
-    plan_due(child, local, context)
+    plan_move(id, child, spec, local, context).unwrap_or_else(|| plan_due(child, local, context))
 }
 
-/// Plans for an instance that would move if it were not busy (R30).
-fn plan_busy(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
-    if local.activity == Activity::DelaysMove {
-        plan_due(child, local, context)
-    } else {
-        Step::DelayMove
+/// Plans for a local instance whose move has to wait.
+pub(super) fn plan_stay(child: &Child, context: &PlanContext<'_>) -> Step {
+    let Some(local) = child.local() else { return Step::Nothing };
+    // Another attempt would only delay the handover (R31).
+    if local.run.is_none() && child.is_rejected_by(context.me) {
+        return Step::Nothing;
+    }
+    let step = plan_due(child, local, context);
+    match (local.state.next_store_attempt().filter(|at| *at > context.now), step) {
+        (Some(at), Step::Nothing) => Step::WaitUntil(at),
+        (Some(at), Step::WaitUntil(due)) => Step::WaitUntil(at.min(due)),
+        (_, step) => step,
     }
 }
 
@@ -311,11 +313,11 @@ fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &RemoteRep
     }
     let newer = better.report.version > local.version;
     let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
-    Step::Stop(match (newer, is_move) {
-        (true, _) => StopCause::Replaced,
-        (false, true) => StopCause::Moving { to: better.by },
-        (false, false) => StopCause::Superseded { by: better.by },
-    })
+    match (newer, is_move) {
+        (true, _) => Step::Stop(StopCause::Replaced),
+        (false, true) => Step::Move(Move::Succeeded(better.by)),
+        (false, false) => Step::Stop(StopCause::Superseded { by: better.by }),
+    }
 }
 
 /// Plans the move of a child that this member no longer owns (R7, R23).
@@ -335,24 +337,16 @@ fn plan_move(
         }
         _ if spec.restart == Restart::Temporary => None,
         None if !draining => None,
-        _ if local.is_busy() => Some(plan_busy(child, local, context)),
         // Publish the report first. The previous holder keeps its release until it sees that
         // report.
         _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
-        Some(to) if context.members.wants(to, id) => {
-            if local.run.is_none() {
-                Some(Step::Release { to })
-            } else if spec.handover == Handover::StopFirst {
-                Some(Step::Stop(StopCause::Moving { to }))
-            } else {
-                None
-            }
+        Some(to) => {
+            // A run of a start-first child stops only for a successor that is running.
+            let may_stop = local.run.is_none() || spec.handover == Handover::StopFirst;
+            let is_requested = may_stop && context.members.wants(to, id);
+            Some(Step::Move(if is_requested { Move::Requested(to) } else { Move::Awaited }))
         }
-        // Another attempt would only delay the handover (R31).
-        Some(_) if local.run.is_none() && child.is_rejected_by(context.me) => Some(Step::Nothing),
-        Some(_) => None,
-        None if local.run.is_some() => Some(Step::Stop(StopCause::NobodyEligible)),
-        None => Some(Step::Drop(DropReason::NobodyEligible)),
+        None => Some(Step::Move(Move::NobodyEligible)),
     }
 }
 
@@ -368,7 +362,7 @@ fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
 ///
 /// A first attempt waits for stopping or stuck instances elsewhere. It also waits if the owner has
 /// changed, because it would be stopped again at once. A draining member starts only temporary
-/// children, whose single start is already reserved (R23).
+/// children, whose single start is already reserved (R23), and those whose stop was undone (R30).
 fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     if local.attempt == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
         return false;
@@ -376,14 +370,15 @@ fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     let is_temporary = local.spec.restart == Restart::Temporary;
     let stays = context.leaving == Leaving::No
         && (child.owner() == Some(context.me) || context.cordoned || local.attempt > 0);
-    is_temporary || stays
+    is_temporary || stays || local.state.is_retained()
 }
 
 /// Launches a prepared run, unless it would start behind state that may still arrive (R9).
 fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     let inheritance = child.inheritance(local);
     // A release follows the acknowledgement of its state, but the mark of an idle child can overtake it (R32).
-    if inheritance.is_behind && (inheritance.is_lost || child.activation().state.is_some()) {
+    let may_arrive = inheritance.is_lost || child.activation().state.is_some();
+    if inheritance.is_behind && may_arrive && !local.state.is_retained() {
         let recovery =
             Some(context.recovers_until).filter(|it| inheritance.is_lost && *it > Timestamp::ZERO);
         let until = recovery.unwrap_or(local.taken + context.config.handover_timeout);
@@ -607,11 +602,16 @@ fn plan_held(
         Check::Pending => return Step::Nothing,
         Check::Needed | Check::Passed => {}
     }
-    if spec.handover == Handover::StartFirst && holder.is_running() && !holder.report.delays_move()
-    {
-        Step::Prepare
-    } else {
-        Step::Want
+    match holder.report.stop_delay() {
+        // Such waits end for many children at once. Open requests would then exceed `max_moves`.
+        Some(StopDelay::Storage | StopDelay::Group) => Step::Nothing,
+        _ if spec.handover == Handover::StartFirst
+            && holder.is_running()
+            && !holder.report.is_busy() =>
+        {
+            Step::StartFirst
+        }
+        _ => Step::Want,
     }
 }
 

@@ -1,12 +1,13 @@
 //! The reconcile loop, which executes planned steps.
 
-use super::plan::{DropReason, Step, plan};
+use super::plan::{DropReason, Step, plan, plan_stay};
 use crate::{
     id::ChildId,
     node::{
-        Event, Node, Output, PendingReason,
+        Event, Node, Output, PendingReason, StopDelay,
         cluster::Child,
-        runs::{FailureHistory, Phase, StopCause},
+        disruption::Move,
+        runs::{AfterExport, FailureHistory, Phase, StopCause},
         timers::Timer,
     },
     spec::Shutdown,
@@ -20,14 +21,18 @@ impl Node {
     /// Reconciles changed children until no step remains.
     pub(in crate::node) fn reconcile(&mut self) {
         self.refresh_balancing_policy();
+        self.update_changed_groups();
         // Each child needs only a few steps. The budget keeps a bug from hanging the member.
         let mut budget = 1_000 + 16 * self.children.len();
         while let Some(id) = self.next_to_reconcile() {
             self.expire_prior_grace(&id);
             self.update_balanced(&id);
+            self.update_group(&id);
+            self.track_arrival(&id);
+            self.track_successor(&id);
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.context());
-            if !self.is_noop(child, &step) {
+            if !self.is_noop(&id, child, &step) {
                 self.apply(&id, step);
             }
             budget -= 1;
@@ -41,14 +46,14 @@ impl Node {
     fn next_to_reconcile(&mut self) -> Option<ChildId> {
         loop {
             let next = self.children.pop_dirty();
-            if next.is_some() || !self.admit_queued_move() {
+            if next.is_some() || !(self.admit_queued_move() || self.wake_delayed_stops()) {
                 return next;
             }
         }
     }
 
     /// Returns whether executing `step` would change nothing, which is the common case.
-    fn is_noop(&self, child: &Child, step: &Step) -> bool {
+    fn is_noop(&self, id: &ChildId, child: &Child, step: &Step) -> bool {
         let due = match step {
             Step::Nothing => None,
             Step::WaitUntil(at) => Some(*at),
@@ -60,17 +65,18 @@ impl Node {
             | Step::Want
             | Step::Check
             | Step::WithdrawRejection
-            | Step::DelayMove
+            | Step::StartFirst
+            | Step::Move(_)
             | Step::MarkDone
             | Step::Conclude
             | Step::Stop(_)
-            | Step::Release { .. }
             | Step::Drop(_)
             | Step::ClearFailures => return false,
         };
         child.detail().due == due
             && !child.detail().wanted_here
             && self.moves.held_back() == 0
+            && !self.disruptions.is_pending(id)
             && (child.detail().claim.token().is_none() || self.needs_claim(child))
             && !child.is_blank()
     }
@@ -80,7 +86,7 @@ impl Node {
         let context = self.context();
         let (off, next) = self
             .children
-            .slice(SWEEP, |id, child| !self.is_noop(child, &plan(id, child, &context)));
+            .slice(SWEEP, |id, child| !self.is_noop(id, child, &plan(id, child, &context)));
         self.children.sweep_next(next);
         for id in off {
             self.children.revisit(&id);
@@ -88,32 +94,60 @@ impl Node {
     }
 
     fn apply(&mut self, id: &ChildId, step: Step) {
-        self.apply_want(id, step == Step::Want);
+        let is_move = matches!(step, Step::Move(_));
+        self.update_incoming_move(id, &step);
+        self.execute(id, step);
+        if !is_move {
+            self.close_gate(id);
+        }
+        self.apply_claim(id);
+        self.children.forget_blank(id);
+    }
+
+    fn execute(&mut self, id: &ChildId, step: Step) {
         match step {
             Step::Nothing => self.wait_until(id, None),
             Step::Want => {}
             Step::Check => self.begin_check(id),
             Step::WithdrawRejection => self.withdraw_rejection(id),
-            Step::DelayMove => self.delay_move(id),
+            Step::Move(mv) => self.try_move(id, mv),
             Step::WaitUntil(at) => self.wait_until(id, Some(at)),
             Step::Blocked(reason) => self.wait_for_gate(id, &reason),
-            Step::Prepare => self.prepare_or_forward(id),
+            Step::StartFirst if !self.moves.is_arriving(id) => {}
+            Step::Prepare | Step::StartFirst => self.prepare_or_forward(id),
             Step::Launch => self.launch(id),
             Step::AwaitOperator => self.await_operator(id),
             Step::Retry => self.prepare_again(id),
             Step::MarkDone => self.complete(id),
             Step::Conclude => self.conclude(id),
             Step::Stop(cause) => self.stop(id, cause),
-            Step::Release { to } => {
-                // Pass on state that no attempt has consumed.
-                let unused = self.children.get(id).and_then(Child::unused_state);
-                self.begin_release(id, to, unused);
-            }
             Step::Drop(why) => self.apply_drop(id, why),
             Step::ClearFailures => self.clear_failures(id),
         }
-        self.apply_claim(id);
-        self.children.forget_blank(id);
+    }
+
+    /// Gives up the local instance if a voluntary stop may begin, and keeps it going otherwise.
+    fn try_move(&mut self, id: &ChildId, mv: Move) {
+        let may_stop = self.pass_gate(id, mv);
+        let Some(child) = self.children.get(id) else { return };
+        let Some(local) = child.local() else { return };
+        match (mv, local.run) {
+            (Move::Requested(to) | Move::Succeeded(to), Some(_)) if may_stop => {
+                self.stop(id, StopCause::Moving { to });
+            }
+            (Move::Requested(to), None) if may_stop && local.state.is_retained() => {
+                self.export(id, None, AfterExport::Release { to });
+            }
+            // Pass on state that no attempt has consumed.
+            (Move::Requested(to), None) if may_stop => {
+                self.begin_release(id, to, child.unused_state());
+            }
+            (Move::NobodyEligible, Some(_)) if may_stop => self.stop(id, StopCause::NobodyEligible),
+            (Move::NobodyEligible, None) if may_stop => {
+                self.apply_drop(id, DropReason::NobodyEligible);
+            }
+            _ => self.execute(id, plan_stay(child, &self.context())),
+        }
     }
 
     /// Parks a blocked child. If its claim is held elsewhere, also sets a timer in case the feed
@@ -130,11 +164,23 @@ impl Node {
     }
 
     fn apply_drop(&mut self, id: &ChildId, why: DropReason) {
+        let is_handover = matches!(
+            why,
+            DropReason::NotWanted
+                | DropReason::OtherVersion
+                | DropReason::NobodyEligible
+                | DropReason::Leaving
+        );
+        if is_handover
+            && self.children.get(id).and_then(Child::local).is_some_and(|it| it.state.is_retained())
+        {
+            return self.pass_on(id, None);
+        }
         let note = match why {
             DropReason::NotWanted => "dropped: the child was stopped, paused or has completed",
             DropReason::OtherVersion => "dropped: another spec version is desired",
             DropReason::TakenOver => {
-                self.departure.note_moved(id);
+                self.note_moved(id);
                 "taken over by another member"
             }
             DropReason::NotTakenOver => {
@@ -173,6 +219,7 @@ impl Node {
         self.raise_view_barrier(id);
         self.report_unused_announcement(id);
         self.abandon_state_write(id);
+        self.discard_retained_state(id);
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
             child.detail_mut().note(wall, note);
@@ -224,8 +271,10 @@ impl Node {
             | StopCause::SupervisorStopped => local.spec.shutdown,
             StopCause::OwnershipLost => self.last_grace(&local.spec),
         };
-        if cause == StopCause::SupervisorStopped && local.is_busy() {
-            self.departure.interrupted.insert(id.clone());
+        if cause == StopCause::SupervisorStopped
+            && (local.is_busy || local.stop.delay == Some(StopDelay::Request))
+        {
+            self.departure.note_interrupted(id);
         }
         let is_healthy = matches!(local.phase, Phase::Running { .. }) && local.failures.is_clear();
         if is_healthy

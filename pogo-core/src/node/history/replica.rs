@@ -57,6 +57,8 @@ pub(in crate::node) struct Replica {
     pub(super) own: Option<(Branch, u64)>,
     /// The number of holders that have crashed since `head` was written.
     pub(super) failovers: u8,
+    /// The size of the stored record, for flow control.
+    pub(in crate::node) stored_bytes: usize,
 }
 
 impl Replica {

@@ -4,7 +4,9 @@ use super::listing::Inspect;
 use crate::{
     id::{ChildId, MemberName},
     membership::{Durability, MemberStatus},
-    node::{Exclusion, Explanation, LeavePlan, Node, cluster::Member, wire::ReportPhase},
+    node::{
+        Exclusion, Explanation, LeavePlan, Node, StopDelay, cluster::Member, wire::ReportPhase,
+    },
     placement::{ChildKey, owner, ranked},
     spec::{ChildSpec, Exclusivity},
 };
@@ -73,24 +75,21 @@ impl Node {
         let names = |matches: fn(&Member) -> bool| -> Vec<MemberName> {
             self.members.iter().filter(|it| matches(it)).map(|it| it.info.id.name.clone()).collect()
         };
+        let failed = self.losses.voters.failed.iter().filter(|_| is_quorum);
+        let delayed = self.delayed_stop(child);
+        let busy = delayed.filter(|(_, it)| matches!(it, StopDelay::Busy | StopDelay::Request));
         Some(Explanation {
             on_probation: names(|member| member.failures.probation),
             forgotten: names(|member| member.is_forgotten),
-            failed_members: self
-                .losses
-                .voters
-                .failed
-                .iter()
-                .filter(|_| is_quorum)
-                .cloned()
-                .collect(),
+            failed_members: failed.cloned().collect(),
             child: info,
             owner: chosen.cloned(),
             placement: self.placement_reasons(id, child),
             order: order.into_iter().map(|candidate| candidate.name().clone()).collect(),
             excluded: excluded.collect(),
             rejected: self.rejecting_members(child),
-            busy_on: self.delaying_member(child).and_then(|it| self.members.name(it)).cloned(),
+            busy_on: busy.and_then(|(holder, _)| self.members.name(holder)).cloned(),
+            stop_delay: delayed.map(|(_, delay)| delay),
             reports,
             history: child
                 .detail()

@@ -1,17 +1,15 @@
 //! Drains or shuts down the local member (R23).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::time::Duration;
 
+use super::drain_result::{DrainResult, PeerResults};
 use crate::{
     id::{ChildId, RequestId},
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        Drained, MembershipRequest, Node, Output, Reply, RequestError, cluster::Child,
-        decision::Leaving, runs::Phase, session::Open, timers::Timer,
+        Feature, MembershipRequest, Node, Output, Reply, RequestError, cluster::Child,
+        decision::Leaving, runs::Phase, session::Open, timers::Timer, wire::OwnedKey,
     },
     time::Timestamp,
 };
@@ -26,23 +24,13 @@ pub(in crate::node) struct Departure {
     stage: Stage,
     /// The drain requests to reply to when the drain ends.
     waiting: Vec<RequestId>,
-    /// The outcome for each child that ran on this member.
-    results: BTreeMap<ChildId, DrainResult>,
+    /// Whether another member has requested the drain, and may be waiting for its result.
+    is_ordered: bool,
+    pub(super) result: DrainResult,
+    pub(super) peer_results: PeerResults,
     /// The first child that was still running at the last check. No child starts during shutdown,
     /// so the next scan resumes here and the total work is linear.
     first_running: Option<ChildId>,
-    /// The children whose state was lost since this member began to leave.
-    pub(super) state_lost: BTreeSet<ChildId>,
-    /// The children that were busy when this member had to stop them (R30).
-    pub(in crate::node) interrupted: BTreeSet<ChildId>,
-}
-
-/// A child's outcome in a drain. A later outcome replaces an earlier one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DrainResult {
-    Moved,
-    Stopped,
-    LeftBehind,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -74,52 +62,13 @@ impl Departure {
     pub(super) fn add_waiter(&mut self, request: RequestId) {
         self.waiting.push(request);
     }
-
-    pub(in crate::node) fn note_moved(&mut self, id: &ChildId) {
-        if is_mutated("drain hides what moved") {
-            return;
-        }
-        self.note(id, DrainResult::Moved);
-    }
-
-    /// Records that no member took over a child in time (R23).
-    pub(in crate::node) fn note_left_behind(&mut self, id: &ChildId) {
-        self.note(id, DrainResult::LeftBehind);
-    }
-
-    pub(in crate::node) fn note_stopped(&mut self, id: &ChildId) {
-        self.note(id, DrainResult::Stopped);
-    }
-
-    fn note(&mut self, id: &ChildId, result: DrainResult) {
-        if matches!(self.stage, Stage::Draining { .. }) {
-            self.results.insert(id.clone(), result);
-        }
-    }
-
-    pub(in crate::node) fn note_state_lost(&mut self, id: &ChildId) {
-        if self.stage != Stage::Staying {
-            self.state_lost.insert(id.clone());
-        }
-    }
-
-    fn drained(&self) -> Drained {
-        let of = |result| {
-            let ids = self.results.iter().filter(move |(_, it)| **it == result);
-            ids.map(|(id, _)| id.clone()).collect()
-        };
-        Drained {
-            moved: of(DrainResult::Moved),
-            stopped: of(DrainResult::Stopped),
-            left_behind: of(DrainResult::LeftBehind),
-        }
-    }
 }
 
 impl Node {
-    /// Moves this member's children away, then leaves.
+    /// Moves this member's children away, then leaves. `request` is `None` if another member has requested it.
     pub(in crate::node) fn begin_drain(&mut self, request: Option<RequestId>, deadline: Duration) {
         self.departure.waiting.extend(request);
+        self.departure.is_ordered |= request.is_none();
         if self.departure.stage != Stage::Staying {
             return;
         }
@@ -146,6 +95,7 @@ impl Node {
         self.refuse_queued();
         self.set_my_status(MemberStatus::Draining);
         for id in self.children.local_ids() {
+            self.allow_store_attempt(&id);
             self.children.revisit(&id);
         }
     }
@@ -153,12 +103,7 @@ impl Node {
     pub(in crate::node) fn on_departure_due(&mut self) {
         match self.departure.stage {
             Stage::Draining { .. } => {
-                let is_done = |child: &Child| {
-                    child.local().is_none_or(|it| matches!(it.phase, Phase::Done { .. }))
-                };
-                for (id, _) in self.children.local().filter(|(_, child)| !is_done(child)) {
-                    self.departure.note_left_behind(id);
-                }
+                self.note_deadline();
                 self.stop_all();
             }
             Stage::Stopping { .. } => self.leave(),
@@ -177,6 +122,7 @@ impl Node {
                         .local()
                         .is_none_or(|it| matches!(it.phase, Phase::Done { until: Some(_) }))
                 });
+                let clear = clear && self.departure.result.not_ready.is_empty();
                 let clear = clear || is_mutated("leaves before its children");
                 if clear && self.is_flushed() {
                     self.leave();
@@ -223,6 +169,9 @@ impl Node {
         }
         self.departure.stage = Stage::Leaving;
         self.timers.arm(Timer::Leaving, self.now.mono + LEAVE_TIMEOUT);
+        if self.departure.is_ordered && self.members.all_support(Feature::SafeStops) {
+            self.publish_now(vec![OwnedKey::Drained]);
+        }
         self.send_request(Open::Leave, MembershipRequest::Leave);
     }
 
@@ -237,7 +186,7 @@ impl Node {
         for request in members {
             self.reply_about_member(request, Err(RequestError::Stopping));
         }
-        let drained = self.departure.drained();
+        let drained = self.departure.report().children;
         for request in std::mem::take(&mut self.departure.waiting) {
             self.emit(Output::Reply(request, Reply::Drained(drained.clone())));
         }

@@ -11,7 +11,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         ChildInfo, Ending, Event, FailedChild, Listing, MemberView, Node, PendingReason, Status,
-        View,
+        StuckWrites, View,
         cluster::{Child, Desired},
         runs::{Local, Phase, StopCause},
         wire::{Report, ReportPhase},
@@ -95,12 +95,6 @@ impl<'a> Inspect<'a> {
         self.0.children.iter().filter_map(move |(id, child)| {
             Some((self.0.info_of(id, child)?, child.local().is_some_and(Local::is_instance)))
         })
-    }
-
-    /// Returns whether no live member is known to lack a feature.
-    #[cfg(feature = "runtime")]
-    pub(crate) fn all_support(self, feature: crate::node::Feature) -> bool {
-        self.0.members.all_support(feature)
     }
 
     /// Returns the number of known ids, including terminated children.
@@ -196,14 +190,9 @@ impl<'a> Inspect<'a> {
         self.0.children.get(id)?.local()?.beside
     }
 
-    /// Returns the children whose state was lost since this member began to leave, sorted by id.
-    pub fn state_lost(&self) -> Vec<ChildId> {
-        self.0.departure.state_lost.iter().cloned().collect()
-    }
-
-    /// Returns the busy children that this member stopped in order to leave, sorted by id.
-    pub fn interrupted(&self) -> Vec<ChildId> {
-        self.0.departure.interrupted.iter().cloned().collect()
+    /// Returns the writes that the backend has not acknowledged for 10 s, if there are any.
+    pub fn stuck_writes(&self) -> Option<StuckWrites> {
+        self.0.outbox.stuck_writes()
     }
 
     /// Returns a child's spec if the child should be running.

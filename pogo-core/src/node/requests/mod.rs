@@ -4,6 +4,7 @@ mod activation;
 mod backpressure;
 mod changes;
 mod declared;
+mod drain_result;
 mod explain;
 mod in_flight;
 mod intake;

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{
-    busy::Activity,
-    local::{AfterExport, Phase, StopCause},
-};
+use super::local::{AfterExport, Phase, StopCause};
 use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
@@ -16,7 +13,7 @@ use crate::{
         Event, ExitReason, Node, RunEnd,
         cluster::Child,
         session::Purpose,
-        wire::{Suspension, spec_key},
+        wire::{PendingStop, Suspension, spec_key},
     },
     spec::{Handover, Restart},
     time::Timestamp,
@@ -38,7 +35,8 @@ impl Node {
         if local.run != Some(run) {
             return;
         }
-        (local.run, local.activity) = (None, Activity::Idle);
+        (local.run, local.is_busy, local.stop) = (None, false, PendingStop::default());
+        self.disruptions.end_run(id, end.state.as_ref().map_or(0, Bytes::len));
         local.end_probation_if_stable(self.now.mono);
         let restart = local.spec.restart;
         let spec = std::sync::Arc::clone(&local.spec);
@@ -124,7 +122,7 @@ impl Node {
 
     /// Stores the state of an exited run and releases the child to its owner, if that is another
     /// member.
-    fn pass_on(&mut self, id: &ChildId, state: Option<Bytes>) {
+    pub(in crate::node) fn pass_on(&mut self, id: &ChildId, state: Option<Bytes>) {
         let Some(child) = self.children.get(id) else { return };
         match child.owner() {
             Some(owner) if owner != self.boot => {
@@ -193,6 +191,7 @@ impl Node {
         match *cause {
             StopCause::Terminated | StopCause::NameTaken => self.drop_local(id, "stopped"),
             StopCause::OwnershipLost => {
+                self.departure.note_left_behind(id);
                 self.drop_local(id, "stopped");
                 // Another member may have the claim by now, so the next attempt must request it
                 // again.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{busy::Activity, failures::Failures};
+use super::failures::Failures;
 use crate::{
     id::{BootId, FencingToken, MemberName, RunId, StateSequence},
     node::{
         RestartPolicy, StopReason,
         transfer::{InstanceState, STATE_IS_MISSING},
-        wire::{More, Offer, Report, ReportPhase, Suspension},
+        wire::{More, Offer, PendingStop, Report, ReportPhase, Suspension},
     },
     record::Version,
     spec::{ChildSpec, Finding, Restart},
@@ -26,7 +26,10 @@ pub(in crate::node) struct Local {
     /// The current run, if any.
     pub(in crate::node) run: Option<RunId>,
     pub(in crate::node) attempt: u32,
-    pub(in crate::node) activity: Activity,
+    /// Whether the run holds a busy guard. Guards alone are not published, so they cause no traffic in steady state.
+    pub(in crate::node) is_busy: bool,
+    /// The voluntary stop that has not begun, as the report shows it (R30).
+    pub(in crate::node) stop: PendingStop,
     /// Whether the child moved here and has not yet run stably (R31).
     pub(super) is_on_probation: bool,
     /// Optional report fields, allocated on first use.
@@ -131,6 +134,10 @@ pub(in crate::node) struct Needs {
 }
 
 impl Needs {
+    pub(in crate::node) fn only_claim(claim: bool) -> Self {
+        Self { claim, ..Self::default() }
+    }
+
     pub(in crate::node) const fn is_met(self) -> bool {
         !(self.report || self.spent || self.claim || self.state || self.crashes)
     }
@@ -264,7 +271,8 @@ impl Local {
             phase: Phase::Preparing(Needs::default()),
             run: None,
             attempt: 0,
-            activity: Activity::Idle,
+            is_busy: false,
+            stop: PendingStop::default(),
             is_on_probation: false,
             extras: None,
             state: InstanceState::default(),
@@ -333,7 +341,8 @@ impl Local {
         let ReportExtras { endpoint, finding, unhealthy, failure, waits_for, offer } =
             self.extras();
         let is_active = matches!(self.phase, Phase::Starting { .. } | Phase::Running { .. });
-        let unhealthy = unhealthy.as_ref().filter(|_| is_active).cloned();
+        let unhealthy =
+            self.state.store_error().or(unhealthy.as_ref()).filter(|_| is_active).cloned();
         let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
             waits_for
@@ -344,10 +353,10 @@ impl Local {
         } else {
             failure.clone()
         };
-        let delays_move = self.activity == Activity::DelaysMove;
+        let stop = self.stop;
         let has_more = finding.is_some()
             || failure.is_some()
-            || delays_move
+            || stop != PendingStop::default()
             || offer.is_some()
             || unhealthy.is_some();
         Report {
@@ -358,7 +367,7 @@ impl Local {
             token,
             endpoint: endpoint.clone(),
             more: has_more.then(|| {
-                Box::new(More { finding: finding.clone(), failure, delays_move, offer, unhealthy })
+                Box::new(More { finding: finding.clone(), failure, stop, offer, unhealthy })
             }),
         }
     }

@@ -1,6 +1,5 @@
 //! The life cycle of local instances, from preparation to removal.
 
-mod busy;
 mod completion;
 mod exits;
 mod failed_moves;
@@ -12,7 +11,6 @@ mod status;
 mod starts;
 
 pub(in crate::node) use self::{
-    busy::Activity,
     failed_moves::{Check, OwnRejections},
-    local::{AfterExport, FailureHistory, Local, Phase, StopCause},
+    local::{AfterExport, FailureHistory, Local, Needs, Phase, StopCause},
 };

@@ -117,7 +117,7 @@ impl Node {
         self.end_eviction();
         self.session.diff = ViewDiff::default();
         self.publisher.begin_session();
-        self.outbox.begin_session();
+        self.outbox.begin_session(self.session.has_compare_and_set());
         if self.is_leaving() {
             self.set_my_status(MemberStatus::Draining);
         } else {
@@ -196,6 +196,9 @@ impl Node {
         self.rejections.keys().for_each(|id| self.publisher.rejection_changed(id));
         if self.own_failures().is_some() {
             self.publisher.failures_changed();
+        }
+        if self.disruptions.barrier_record().is_some() {
+            self.publisher.barrier_changed();
         }
         if !self.signals.is_empty() {
             self.publisher.signals_changed();

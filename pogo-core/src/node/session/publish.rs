@@ -15,7 +15,7 @@ use crate::{
     node::{
         MembershipRequest, Node,
         runs::Phase,
-        wire::{OwnedKey, to_json, to_packed},
+        wire::{DrainRecord, OwnedKey, to_json, to_packed},
     },
 };
 
@@ -59,6 +59,10 @@ impl Publisher {
 
     pub(in crate::node) fn failures_changed(&mut self) {
         self.dirty.insert(OwnedKey::Failures);
+    }
+
+    pub(in crate::node) fn barrier_changed(&mut self) {
+        self.dirty.insert(OwnedKey::Barrier);
     }
 
     pub(in crate::node) fn signals_changed(&mut self) {
@@ -131,6 +135,11 @@ impl Node {
             }
             return;
         }
+        self.publish_now(keys);
+    }
+
+    /// Sends records without waiting for the batch in flight. The driver still executes the requests in order.
+    pub(in crate::node) fn publish_now(&mut self, keys: Vec<OwnedKey>) {
         let batch = keys
             .iter()
             .map(|key| OwnedUpdate { key: key.to_key(), value: self.owned_value(key) })
@@ -141,6 +150,8 @@ impl Node {
 
     fn owned_value(&self, key: &OwnedKey) -> Option<Bytes> {
         match key {
+            OwnedKey::Barrier => to_packed(self.disruptions.barrier_record()?).ok(),
+            OwnedKey::Drained => to_json(&DrainRecord::from(self.departure.report())).ok(),
             OwnedKey::Failures => to_json(self.own_failures()?).ok(),
             OwnedKey::Metadata => to_json(&self.own_metadata()).ok(),
             OwnedKey::Report(id) => {

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use super::outbox::Purpose;
+use super::operations::Purpose;
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
     mutant::is_mutated,
     node::{
         Node,
-        wire::{crashes_key, member_key, spec_key, to_json},
+        wire::{crashes_key, member_key, spec_key, state_key, to_json},
     },
     record::{Record, Stage, Stamp, Version},
 };
@@ -43,7 +43,8 @@ impl Node {
             return;
         }
         if let Some(record) = self.known_record(id) {
-            self.outbox.put_in_background(spec_key(id), record);
+            // A member that has just joined starts the child with its spec, and would not wait for its state.
+            self.outbox.put_behind(&state_key(id), spec_key(id), record);
         }
     }
 

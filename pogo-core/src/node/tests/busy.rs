@@ -99,7 +99,8 @@ fn busy_child_does_not_hold_up_other_moves() {
     assert!(solo.wants("x") && !solo.wants("y"));
     let version = solo.node.inspect().record(&id("x")).unwrap().0.version;
     let mut busy = Report::unpack(&report(version, ReportPhase::Running)).unwrap();
-    busy.more = Some(Box::new(wire::More { delays_move: true, ..wire::More::default() }));
+    let stop = wire::PendingStop { is_announced: false, delay: Some(StopDelay::Busy) };
+    busy.more = Some(Box::new(wire::More { stop, ..wire::More::default() }));
     solo.owned("b", &OwnedKey::Report(id("x")), Some(busy.pack().unwrap()));
     assert!(solo.wants("x") && solo.wants("y"));
     assert_eq!(solo.node.inspect().explain(&id("x")).unwrap().busy_on, Some(member_id("b").name));

@@ -41,7 +41,7 @@ fn clean_exit_during_a_drain_moves_the_child_with_its_state() {
         assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
         assert!(solo.store.contains_key(&state_key(&id(&child))));
         assert_eq!((is_done(&solo), completed(&solo)), (false, vec![false]));
-        solo.report("b", &child, ReportPhase::Starting);
+        solo.report("b", &child, ReportPhase::Running);
         let Some((_, Reply::Drained(drained))) = solo.replies.last() else { panic!() };
         assert_eq!(drained.moved, [id(&child)]);
     }
@@ -141,7 +141,7 @@ fn child_moves_if_a_member_becomes_eligible_while_it_stops() {
     solo.leaves("x", b"41");
     let lineage = Some(StateSequence::new(1));
     assert_eq!(solo.published("x"), Some(ReportPhase::Released { to: boot("b"), lineage }));
-    solo.report("b", "x", ReportPhase::Starting);
+    solo.report("b", "x", ReportPhase::Running);
     let Some((_, Reply::Drained(drained))) = solo.replies.last() else { panic!() };
     assert_eq!(drained.moved, [id("x")]);
     assert!(drained.stopped.is_empty() && drained.left_behind.is_empty(), "{drained:?}");

@@ -26,6 +26,7 @@ mod name_conflicts;
 mod outcomes;
 mod replaced_members;
 mod requests;
+mod safe_stops;
 #[cfg(feature = "runtime")]
 mod sets;
 mod signals;
@@ -80,6 +81,10 @@ struct TestNode {
     started: Vec<StartChild>,
     /// The number of busy guards granted.
     grants: usize,
+    /// The runs that were asked to finish their requests, with the number of that output.
+    quiescing: Vec<(ChildId, u64)>,
+    /// The error that puts fail with, if any.
+    put_error: Option<membership::MembershipError>,
     /// The unanswered checks.
     checks: Vec<Arc<ChildSpec>>,
     stopped: Vec<(ChildId, RunId, StopReason)>,
@@ -178,6 +183,8 @@ impl TestNode {
             contact_reads: 0,
             started: Vec::new(),
             grants: 0,
+            quiescing: Vec::new(),
+            put_error: None,
             checks: Vec::new(),
             stopped: Vec::new(),
             shutdown: None,
@@ -258,6 +265,8 @@ impl TestNode {
                     self.contact_reads += 1;
                     self.node.handle(self.now, Input::Contact(self.contact.clone()));
                 }
+                Output::AwaitRequests { child, number, .. } => self.quiescing.push((child, number)),
+                Output::ResumeRequests { child, .. } => self.quiescing.retain(|it| it.0 != child),
                 Output::Rejoin | Output::SignalsChanged | Output::ProbeAll(_) => {}
             }
         }
@@ -281,6 +290,9 @@ impl TestNode {
                 return self.answer(MembershipRequest::Get(keys));
             }
             MembershipRequest::Put(_) if !self.answers_put => return None,
+            MembershipRequest::Put(_) if self.put_error.is_some() => {
+                Answer::Failed(self.put_error.clone()?)
+            }
             MembershipRequest::Put(batch) => {
                 Answer::Put(batch.into_iter().map(|put| self.apply_put(put)).collect())
             }

@@ -259,7 +259,7 @@ fn child_released_to_another_live_member_is_not_an_orphan() {
 }
 
 #[test]
-fn drain_ends_when_every_child_has_been_taken_over() {
+fn drain_ends_when_every_child_is_ready_elsewhere() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
@@ -271,6 +271,8 @@ fn drain_ends_when_every_child_has_been_taken_over() {
     solo.exit("x", ExitReason::Normal);
     assert_eq!(solo.stops, 0);
     solo.report("b", "x", ReportPhase::Starting);
+    assert_eq!(solo.stops, 0);
+    solo.report("b", "x", ReportPhase::Running);
     assert_eq!(solo.stops, 1);
     let Some((_, Reply::Drained(drained))) = solo.replies.last() else { panic!() };
     assert_eq!((drained.moved.len(), drained.left_behind.len()), (1, 0));

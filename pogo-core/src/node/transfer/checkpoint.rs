@@ -121,7 +121,7 @@ impl Node {
         let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
         let progress = local.state.progress_mut();
         let is_complete = progress.writer.acknowledge(&entry);
-        progress.checkpoint = entry.state();
+        (progress.checkpoint, progress.retained) = (entry.state(), None);
         let (is_outdated, history) = (progress.is_outdated, entry.history.clone());
         self.observe_own(id, entry, is_complete && !is_outdated);
         let head = self.children.get(id).and_then(Child::state_head);

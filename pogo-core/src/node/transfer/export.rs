@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{checkpoint::OUTDATED, instance_state::Write};
+use super::{checkpoint::OUTDATED, instance_state::Write, undo::UNDO_AFTER};
 use crate::{
     id::{BootId, ChildId, StateSequence},
     node::{
@@ -30,11 +30,24 @@ impl Node {
         state: Option<Bytes>,
         then: AfterExport,
     ) {
-        let too_large = state.as_ref().and_then(|it| self.size_error(it));
-        let state = state.filter(|_| too_large.is_none());
-        if let Some(reason) = too_large {
-            self.report_state_lost(id, reason);
+        let retained = self.take_retained_state(id);
+        let mut state = state.or(retained);
+        if let Some(error) = state.as_ref().and_then(|it| self.size_error(it))
+            && let Some(state) = state.take()
+        {
+            if self.may_undo_stop(id, then) {
+                return self.undo_stop(id, state, &error);
+            }
+            if self.may_restart_with_state(id, then) {
+                self.restart_here(id);
+                return self.retain_state(id, state, &error);
+            }
+            self.report_state_lost(id, error);
         }
+        self.export_storable(id, state, then);
+    }
+
+    fn export_storable(&mut self, id: &ChildId, state: Option<Bytes>, then: AfterExport) {
         let Some((child, local)) = self.children.get(id).and_then(|it| Some((it, it.local()?)))
         else {
             return;
@@ -82,7 +95,7 @@ impl Node {
         if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
             local.state.progress_mut().queued = None;
         }
-        self.write_state(id, write);
+        self.write_state(id, Write { undo_at: self.now.mono + UNDO_AFTER, ..write });
     }
 
     /// Retains the final state of an instance that must not replace the stored state.
@@ -126,14 +139,18 @@ impl Node {
         self.emit_event(Event::HandoverLost { id: id.clone(), reason: reason.into() });
     }
 
-    pub(super) fn on_export_lost(&mut self, id: &ChildId, sequence: StateSequence, reason: &str) {
+    /// Handles a final state that the backend has rejected permanently.
+    pub(super) fn on_export_refused(&mut self, id: &ChildId, write: Write, reason: &str) {
         let Some(then) = self.exporting(id) else { return };
+        if self.may_undo_stop(id, then) {
+            return self.undo_stop(id, write.state, reason);
+        }
         self.report_state_lost(id, reason);
         // The backend may also have refused to delete the consumed state, for example because this
         // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
         let local = self.children.get(id).and_then(Child::local);
         let has_used = local.is_some_and(|local| local.state.is_volatile());
-        self.after_export(id, then, has_used.then_some(sequence));
+        self.after_export(id, then, has_used.then_some(write.sequence));
     }
 
     /// Reports all unacknowledged state writes as lost, because this member is about to leave.
@@ -196,7 +213,11 @@ impl Node {
         };
         let reason = if let Some(handed_over) = &end.state {
             discarded_because.filter(|_| child.latest_state(local).as_ref() != Some(handed_over))
-        } else if discarded_because.is_some() || state.has_checkpoint() || state.is_outdated() {
+        } else if discarded_because.is_some()
+            || state.has_checkpoint()
+            || state.is_outdated()
+            || state.is_retained()
+        {
             None
         } else {
             match (state.usage(), &end.reason) {
@@ -218,7 +239,7 @@ impl Node {
         }
     }
 
-    fn exporting(&self, id: &ChildId) -> Option<AfterExport> {
+    pub(super) fn exporting(&self, id: &ChildId) -> Option<AfterExport> {
         match &self.children.get(id)?.local()?.phase {
             Phase::Exporting { then } => Some(*then),
             Phase::Preparing(_)
@@ -239,7 +260,7 @@ impl Node {
         match then {
             AfterExport::Release { to } => self.begin_release(id, to, lineage),
             AfterExport::Absorb { .. } => {
-                self.departure.note_moved(id);
+                self.note_moved(id);
                 self.drop_local(id, "superseded by another instance");
             }
             AfterExport::Idle => self.become_idle(id, lineage),

@@ -22,6 +22,9 @@ use crate::{
 pub(in crate::node) const STATE_IS_MISSING: &str = "its checkpoint is missing: restore a \
     snapshot, or let it start empty with `pogo state ID --choose empty`";
 
+/// The expected size of a state that was announced and has not been seen.
+const UNSEEN_BYTES: usize = 128 * 1024;
+
 impl Child {
     /// Returns whether another attempt of the local instance must read the state record.
     pub(in crate::node) fn must_read_again(&self) -> bool {
@@ -46,10 +49,13 @@ impl Node {
         let quorum = child.local().and_then(|it| self.state_quorum(&it.spec));
         let read = self.outbox.next_read();
         let Some(child) = self.children.get_mut(id) else { return };
-        child.detail_mut().state.announce(released);
+        let stored = &mut child.detail_mut().state;
+        stored.announce(released);
+        let is_unseen = released.zip(stored.replica()).is_some_and(|(it, known)| known.lacks(it));
+        let bytes = stored.stored_bytes().max(if is_unseen { UNSEEN_BYTES } else { 0 });
         if let Some(local) = child.local_mut() {
             local.state.progress_mut().read = read;
-            self.outbox.get(state_key(id), Lookup::State { id: id.clone(), read, quorum });
+            self.outbox.get(state_key(id), Lookup::State { id: id.clone(), read, quorum, bytes });
         }
     }
 
@@ -87,12 +93,16 @@ impl Node {
 
     /// Returns the state that the run `run` inherits, and reports a loss if newer state was not found.
     pub(in crate::node) fn inherit(&mut self, id: &ChildId, run: RunId) -> Option<Bytes> {
+        if self.children.get(id)?.local()?.state.is_outdated() {
+            self.discard_retained_state(id);
+        }
         let now = self.hlc.last().max(self.now.wall.as_millis());
         let child = self.children.get_mut(id)?;
         child.detail_mut().state.holder_known();
         // A retry on an isolated member must not outrank that member's successor.
         let state = &mut child.local_mut()?.state;
         state.launched = if state.launched == 0 { now } else { state.launched };
+        let child = self.children.get(id)?;
         let local = child.local()?;
         let replica = child.detail().state.replica();
         if replica.is_none() && local.state.progress().is_none() {
@@ -104,17 +114,21 @@ impl Node {
         });
         // The previous attempt's last checkpoint may still be on its way to the backend.
         let pending = local.state.unacknowledged().filter(|_| known.is_some()).cloned();
+        let retained = local.state.progress().and_then(|it| it.retained.clone());
+        // The write that failed may still be applied.
+        let has_failed_write = retained.as_ref().is_some_and(|it| self.size_error(it).is_none());
+        let pending = pending.or(retained);
         let writer = known.is_none().then(|| replica.map(|it| Writer::new(it, child.life())));
         let content = head.map(|it| it.content);
         let is_behind = inheritance.is_behind && pending.is_none();
-        let progress = child.local_mut()?.state.progress_mut();
+        let progress = self.children.get_mut(id)?.local_mut()?.state.progress_mut();
         if let Some(writer) = writer {
             (progress.writer, progress.write, progress.queued) =
                 (writer.unwrap_or_default(), None, None);
         }
         progress.checkpoint =
             inheritance.state.clone().filter(|_| content == Some(Content::Checkpoint));
-        progress.must_consume = is_behind || content == Some(Content::Handover);
+        progress.must_consume = is_behind || has_failed_write || content == Some(Content::Handover);
         (progress.is_outdated, progress.usage, progress.quorum_deadline) = (false, None, None);
         let was_behind = std::mem::replace(&mut progress.is_behind, is_behind);
         if std::mem::take(&mut progress.awaits_operator) {
@@ -157,6 +171,7 @@ impl Node {
         let local = self.children.get_mut(id).and_then(Child::local_mut);
         let Some(local) = local.filter(|local| local.run == Some(run)) else { return };
         match usage {
+            StateUsage::Stateful => local.state.is_stateful = true,
             StateUsage::Merges => local.state.progress_mut().merges = true,
             StateUsage::Merged | StateUsage::MergeFailed | StateUsage::DoesNotMerge => {
                 self.on_fork_usage(id, usage);
@@ -184,6 +199,7 @@ impl Node {
         local.state.has_consumed = true;
         let is_volatile = local.state.is_volatile();
         let Some(progress) = local.state.progress_if_any() else { return };
+        progress.retained = None;
         if !std::mem::take(&mut progress.must_consume) {
             return;
         }

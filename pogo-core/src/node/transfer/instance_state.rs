@@ -1,6 +1,6 @@
 //! What only the local instance knows about its state. It lasts across the instance's attempts.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 
@@ -20,6 +20,8 @@ pub(in crate::node) struct InstanceState {
     pub(super) launched: u64,
     /// Whether an attempt has become ready and so taken over its inherited state.
     pub(super) has_consumed: bool,
+    /// Whether a run has a state type.
+    pub(super) is_stateful: bool,
     /// Allocated on first use, because most children are stateless.
     progress: Option<Box<Progress>>,
 }
@@ -55,6 +57,19 @@ pub(super) struct Progress {
     pub(super) unread: VecDeque<Branch>,
     /// Whether the run could not decode a fork.
     pub(super) has_failed_to_merge: bool,
+    /// The final state of an undone stop. Attempts inherit it until one is ready.
+    pub(super) retained: Option<Bytes>,
+    pub(super) unstored: Option<Box<Unstored>>,
+}
+
+/// Why a stop was undone, and when the next may begin.
+#[derive(Debug, Clone)]
+pub(super) struct Unstored {
+    /// The reason for which the child is unhealthy, until a write succeeds.
+    pub(super) error: Option<String>,
+    pub(super) is_too_large: bool,
+    pub(super) delay: Duration,
+    pub(super) next_attempt: Timestamp,
 }
 
 /// A write of the state record.
@@ -70,6 +85,8 @@ pub(super) struct Write {
     pub(super) legacy_recipient: Option<BootId>,
     /// Whether an attempt may have reached the backend.
     pub(super) may_have_applied: bool,
+    /// When a failed attempt undoes the stop, if this is a final state.
+    pub(super) undo_at: Timestamp,
 }
 
 impl Write {
@@ -81,6 +98,7 @@ impl Write {
             waiters: None,
             legacy_recipient: None,
             may_have_applied: false,
+            undo_at: Timestamp::MAX,
         }
     }
 }
@@ -117,6 +135,26 @@ impl InstanceState {
     /// Returns whether the child's state exists only in the memory of its run.
     pub(super) fn is_volatile(&self) -> bool {
         self.has_consumed && !self.has_checkpoint()
+    }
+
+    /// Returns whether giving up the instance needs a write of its state.
+    pub(in crate::node) fn needs_storing(&self, has_run: bool) -> bool {
+        self.is_retained() || (has_run && (self.is_stateful || self.has_checkpoint()))
+    }
+
+    /// Returns whether the next attempt inherits the state of an undone stop.
+    pub(in crate::node) fn is_retained(&self) -> bool {
+        self.has(|it| it.retained.is_some())
+    }
+
+    /// Returns why the state of an undone stop has not been stored.
+    pub(in crate::node) fn store_error(&self) -> Option<&String> {
+        self.progress()?.unstored.as_ref()?.error.as_ref()
+    }
+
+    /// Returns when a voluntary stop may be tried again after one was undone.
+    pub(in crate::node) fn next_store_attempt(&self) -> Option<Timestamp> {
+        Some(self.progress()?.unstored.as_ref()?.next_attempt)
     }
 
     pub(super) fn is_outdated(&self) -> bool {

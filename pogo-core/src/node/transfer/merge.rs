@@ -30,6 +30,9 @@ impl Node {
         let observer = child.observer();
         let replica = child.detail_mut().state.replica_mut();
         let is_new = replica.stamp() < Some(*stamp);
+        if is_new {
+            replica.stored_bytes = value.as_ref().map_or(0, bytes::Bytes::len);
+        }
         let loser = replica.observe(*stamp, entry, observer);
         if !is_new {
             return Ok(());
@@ -65,6 +68,7 @@ impl Node {
         if let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) {
             detail.state.is_repair_refused = false;
         }
+        self.clear_store_error(id, false);
         self.delete_state_if_ended(id);
     }
 

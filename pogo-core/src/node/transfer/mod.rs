@@ -9,6 +9,7 @@
 //! | `merge` | Applies received records, stops outdated instances and repairs the backend |
 //! | `import` | Reads the state before a start |
 //! | `checkpoint`, `export` | Write it during a run and after a stop, both through `write` |
+//! | `undo` | Keeps the child running if its final state cannot be stored |
 //! | `forks` | Retains losing state, and delivers it to an instance that merges it |
 //! | `idle` | Leaves the state in the backend until the child is called again |
 
@@ -20,6 +21,7 @@ mod import;
 mod instance_state;
 mod merge;
 mod stored_state;
+mod undo;
 mod write;
 
 pub(super) use self::{

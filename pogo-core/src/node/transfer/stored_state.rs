@@ -42,6 +42,11 @@ impl StoredState {
         self.replica()?.stamp()
     }
 
+    /// Returns the size of the record when this member last saw it.
+    pub(in crate::node) fn stored_bytes(&self) -> usize {
+        self.replica().map_or(0, |it| it.stored_bytes)
+    }
+
     /// Returns whether the backend may have state of any life for the child.
     pub(in crate::node) fn has_state(&self) -> bool {
         self.replica().is_some_and(Replica::has_state)

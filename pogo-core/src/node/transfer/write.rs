@@ -101,10 +101,14 @@ impl Node {
         &mut self,
         id: &ChildId,
         sequence: StateSequence,
-        may_have_applied: bool,
+        (error, may_have_applied): (&str, bool),
     ) -> bool {
-        let write = self.current_write(id, sequence).and_then(Option::as_mut);
-        write.map(|it| it.may_have_applied |= may_have_applied).is_some()
+        let now = self.now.mono;
+        let Some(Some(write)) = self.current_write(id, sequence) else { return false };
+        write.may_have_applied |= may_have_applied;
+        let overdue = (write.undo_at <= now).then(|| write.state.clone());
+        let is_undone = |_: &_| self.exporting(id).is_some_and(|then| self.may_undo_stop(id, then));
+        overdue.filter(is_undone).map(|state| self.undo_stop(id, state, error)).is_none()
     }
 
     /// Drops the unsent attempts of an instance that is about to be removed.
@@ -136,6 +140,9 @@ impl Node {
     ) {
         let write = self.current_write(id, sequence).and_then(Option::take);
         let Some(entry) = Entry::read(record) else { return };
+        if write.is_some() {
+            self.clear_store_error(id, true);
+        }
         match write {
             Some(write) if write.waiters.is_some() => self.on_checkpoint_stored(id, write, entry),
             Some(write) if write.legacy_recipient.is_some() => self.on_exported(id, sequence),
@@ -190,7 +197,7 @@ impl Node {
             Some(write) if write.waiters.is_some() => {
                 self.fail_checkpoint(id, write, &error.to_string());
             }
-            Some(_) => self.on_export_lost(id, sequence, &error.to_string()),
+            Some(write) => self.on_export_refused(id, write, &error.to_string()),
             None => {}
         }
     }

@@ -6,6 +6,7 @@
 
 mod activation;
 mod declaration;
+mod drain_record;
 mod failures_record;
 mod metadata_record;
 mod offer;
@@ -20,12 +21,13 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 pub(super) use self::activation::{Activation, Suspension};
 pub use self::declaration::Declaration;
 pub(super) use self::declaration::{pruned_revision, pruned_version};
+pub(super) use self::drain_record::DrainRecord;
 pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 pub(super) use self::state_record::StateRecord;
-use super::history::Branch;
+use super::{StopDelay, history::Branch};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},
     record::{Key, Version},
@@ -150,11 +152,17 @@ pub(super) enum OwnedKey {
     View,
     /// `w/<id>`: a handover request (R7).
     Want(ChildId),
+    /// `b`: the rounds that order announced stops (R30). It follows the reports that announce them.
+    Barrier,
+    /// `d`: the result of the member's drain, published just before it leaves (R23).
+    Drained,
 }
 
 impl OwnedKey {
     pub(super) fn parse(key: &Key) -> Result<Self, RecordError> {
         match key.as_str().split_once('/') {
+            None if key.as_str() == "b" => Ok(Self::Barrier),
+            None if key.as_str() == "d" => Ok(Self::Drained),
             None if key.as_str() == "f" => Ok(Self::Failures),
             None if key.as_str() == "m" => Ok(Self::Metadata),
             None if key.as_str() == "s" => Ok(Self::Signals),
@@ -174,6 +182,8 @@ impl OwnedKey {
 
     pub(super) fn to_key(&self) -> Key {
         match self {
+            Self::Barrier => Key::new("b"),
+            Self::Drained => Key::new("d"),
             Self::Failures => Key::new("f"),
             Self::Metadata => Key::new("m"),
             Self::Report(id) => Key::joined("r/", id.as_str()),
@@ -240,11 +250,11 @@ pub(super) struct More {
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
-    /// Whether a move waits for this busy instance (R30). Encoded as an optional trailing byte, which
-    /// 0.1.0 ignores.
+    /// The voluntary stop that has not begun (R30). Encoded last, and only if present. The byte after `failure` tells
+    /// 0.2.0 whether the move waits.
     #[serde(skip)]
-    pub(super) delays_move: bool,
-    /// The member to which a balanced child should move (R21). Encoded after the trailing byte.
+    pub(super) stop: PendingStop,
+    /// The member to which a balanced child should move (R21). Encoded after that byte.
     #[serde(skip)]
     pub(super) offer: Option<Offer>,
     /// The reason why the run is unhealthy. Encoded after the offer, and only if present.
@@ -252,15 +262,36 @@ pub(super) struct More {
     pub(super) unhealthy: Option<String>,
 }
 
+/// A voluntary stop that the holder has not begun yet (R30).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PendingStop {
+    /// Whether the stop takes a place in the budget of the child's group.
+    pub(super) is_announced: bool,
+    pub(super) delay: Option<StopDelay>,
+}
+
+impl PendingStop {
+    /// Returns whether the wait can be long, so that it must not hold up other moves.
+    const fn is_open_ended(self) -> bool {
+        matches!(
+            self.delay,
+            Some(StopDelay::Busy | StopDelay::Request | StopDelay::Storage | StopDelay::Group)
+        )
+    }
+}
+
 impl Report {
     pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
         let report = Vec::from(report);
-        let bytes = if more.unhealthy.is_some() {
-            postcard::to_extend(&(more, more.delays_move, more.offer, &more.unhealthy), report)
-        } else if more.delays_move || more.offer.is_some() {
-            postcard::to_extend(&(more, more.delays_move, more.offer), report)
+        let head = (more, more.stop.is_open_ended(), more.offer);
+        let bytes = if more.stop != PendingStop::default() {
+            postcard::to_extend(&(head, &more.unhealthy, more.stop), report)
+        } else if more.unhealthy.is_some() {
+            postcard::to_extend(&(head, &more.unhealthy), report)
+        } else if more.offer.is_some() {
+            postcard::to_extend(&head, report)
         } else {
             postcard::to_extend(more, report)
         };
@@ -272,15 +303,29 @@ impl Report {
         if !rest.is_empty() {
             let (more, rest) = postcard::take_from_bytes::<More>(rest)
                 .map_err(|e| RecordError::Bytes(e.to_string()))?;
-            let ((delays_move, offer), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let unhealthy = postcard::from_bytes(rest).unwrap_or_default();
-            report.more = Some(Box::new(More { delays_move, offer, unhealthy, ..more }));
+            let ((waits, offer), rest): ((bool, _), _) =
+                postcard::take_from_bytes(rest).unwrap_or_default();
+            let (unhealthy, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            // A move from a member of 0.2.0 waits only for a busy guard.
+            let legacy =
+                PendingStop { is_announced: false, delay: waits.then_some(StopDelay::Busy) };
+            let stop = postcard::from_bytes(rest).unwrap_or(legacy);
+            report.more = Some(Box::new(More { stop, offer, unhealthy, ..more }));
         }
         Ok(report)
     }
 
-    pub(super) fn delays_move(&self) -> bool {
-        self.more.as_ref().is_some_and(|more| more.delays_move)
+    pub(super) fn stop(&self) -> PendingStop {
+        self.more.as_ref().map(|more| more.stop).unwrap_or_default()
+    }
+
+    pub(super) fn stop_delay(&self) -> Option<StopDelay> {
+        self.stop().delay
+    }
+
+    /// Returns whether the holder waits for the child to finish some work.
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self.stop_delay(), Some(StopDelay::Busy | StopDelay::Request))
     }
 
     pub(super) fn offer(&self) -> Option<Offer> {

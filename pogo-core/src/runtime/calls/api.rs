@@ -9,7 +9,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use serde_json::value::RawValue;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     CallError, Callable, Replied,
@@ -185,6 +185,18 @@ impl Directory for DriverDirectory {
 
     fn request(&self, request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
         let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Client(request, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn has_owner(&self, child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {
+        let child = child.clone();
+        let read = |reply: oneshot::Sender<bool>| {
+            // The caller may have stopped waiting.
+            Command::Read(Box::new(move |node| {
+                let _sent = reply.send(node.owner(&child).is_some());
+            }))
+        };
+        let response = self.0.upgrade().map(|it| ask(&it, read));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 

@@ -110,7 +110,8 @@ pub enum CallError {
         /// The reason why the start failed.
         error: Box<StartChildError>,
     },
-    /// The calling supervisor has stopped. The request was not executed.
+    /// The calling supervisor has stopped, or is leaving and no member is left to run the child. The request was not
+    /// executed.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }

@@ -2,7 +2,7 @@
 
 use std::{
     pin::{Pin, pin},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -13,7 +13,6 @@ use tokio::{
 };
 
 use crate::{
-    node::Feature,
     runtime::{
         ChildContext,
         run::{Notice, Run},
@@ -36,23 +35,19 @@ impl<S> ChildContext<S> {
     ///
     /// A child becomes idle only while it waits in [`next_request`](Self::next_request) or
     /// [`called`](Self::called), and holds no [`ReplyTo`](super::ReplyTo) or [busy guard](Self::busy).
-    /// It keeps running if it is temporary, if the cluster is simulated, or while any member runs release 0.1.0.
+    /// It keeps running if it is temporary, if the cluster is simulated, while its state cannot be stored, or while any
+    /// member runs release 0.1.0.
     #[doc(alias("passivate", "deactivate", "idle_timeout"))]
     pub fn stop_when_idle(&self, timeout: Duration) {
         if self.spec().restart != Restart::Temporary && self.supervisor().is_ok() {
             let activity = Activity { timeout, received: 0, since: Instant::now() };
-            self.run
-                .mailbox
-                .idle
-                .get_or_init(|| Arc::new(IdleTimer(Mutex::new(activity))))
-                .lock()
-                .timeout = timeout;
+            self.run.mailbox.idle.get_or_init(|| IdleTimer(Mutex::new(activity))).lock().timeout =
+                timeout;
         }
     }
 }
 
-/// The idle timeout of a run. Every unanswered request holds a reference, so the reference count
-/// shows whether there are any.
+/// The idle timeout of a run.
 pub(super) struct IdleTimer(Mutex<Activity>);
 
 struct Activity {
@@ -67,7 +62,7 @@ impl IdleTimer {
     /// Waits for `arrived`, and requests the stop of the run if the timeout expires first. The future
     /// is boxed, so that it takes no space in children without a timeout.
     pub(super) fn wait<'a>(
-        self: &'a Arc<Self>,
+        &'a self,
         run: &'a Run,
         arrived: Notified<'a>,
     ) -> Pin<Box<impl Future<Output = ()> + 'a>> {
@@ -82,13 +77,13 @@ impl IdleTimer {
     }
 
     /// Returns in the same poll in which it closes the mailbox, so cancellation cannot leave a running child unreachable.
-    async fn close_when_idle(self: &Arc<Self>, run: &Run) {
+    async fn close_when_idle(&self, run: &Run) {
         loop {
             let received = run.mailbox.received();
             let mut left = self.time_left(received);
             if left.is_zero() {
-                if all_members_can_wake(run).await
-                    && !self.has_work(run)
+                if may_go_idle(run).await
+                    && !holds_guard(run)
                     && run.mailbox.close_if_unused(received)
                 {
                     return;
@@ -110,17 +105,18 @@ impl IdleTimer {
         timeout.saturating_sub(now.saturating_duration_since(activity.since))
     }
 
-    fn has_work(self: &Arc<Self>, run: &Run) -> bool {
-        let guards = run.control().guards.clone();
-        Arc::strong_count(self) > 1 || guards.is_some_and(|it| it.is_held())
-    }
-
     fn lock(&self) -> MutexGuard<'_, Activity> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn all_members_can_wake(run: &Run) -> bool {
-    let Some(supervisor) = &run.supervisor else { return false };
-    supervisor.read(|node| node.all_support(Feature::Suspension)).await.unwrap_or(false)
+fn holds_guard(run: &Run) -> bool {
+    let guards = run.control().guards.clone();
+    guards.is_some_and(|it| it.is_held())
+}
+
+/// Asks the node whether a voluntary stop may begin (R30).
+async fn may_go_idle(run: &Run) -> bool {
+    let (Some(supervisor), id) = (&run.supervisor, run.start.child.clone()) else { return false };
+    supervisor.read(move |node| node.may_go_idle(&id)).await.unwrap_or(false)
 }

@@ -12,18 +12,23 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{
     sync::{Notify, oneshot},
-    time::Instant,
+    time::{Instant, timeout_at},
 };
 
 use super::{
-    Callable, LocalResult, Replied, Unread, backlog::BacklogBudget, idle::IdleTimer,
-    inbound::Inbound, wire::Outcome,
+    Callable, LocalResult, Replied, Unread,
+    backlog::BacklogBudget,
+    idle::IdleTimer,
+    in_progress::{InProgress, Progress},
+    inbound::Inbound,
+    wire::Outcome,
 };
 use crate::{
     id::FencingToken,
+    node::StopReason,
     runtime::{
         problem_log::Topic,
-        run::{Run, shorten},
+        run::{Notice, Run, shorten},
     },
     spec::limits,
 };
@@ -33,8 +38,10 @@ use crate::{
 pub(in crate::runtime) struct Mailbox {
     queue: Mutex<Queue>,
     arrived: Notify,
+    /// Signalled while a stop waits for requests, whenever that wait may have changed.
+    progressed: Notify,
     /// Set only if the child stops when it is idle.
-    pub(super) idle: OnceLock<Arc<IdleTimer>>,
+    pub(super) idle: OnceLock<IdleTimer>,
 }
 
 #[derive(Default)]
@@ -43,6 +50,7 @@ struct Queue {
     /// Total size of the queued JSON requests in bytes.
     bytes: usize,
     last: u64,
+    in_progress: InProgress,
     is_closed: bool,
     /// Whether the run reads with `next_request`.
     closes_at_stop: bool,
@@ -117,7 +125,7 @@ impl Mailbox {
                 queue.bytes += bytes;
                 let number = queue.last;
                 queue.waiting.push_back((number, envelope));
-                drop(queue);
+                self.unlock(queue);
                 self.arrived.notify_one();
                 return Ok(number);
             }
@@ -131,21 +139,24 @@ impl Mailbox {
         self.lock().last
     }
 
-    /// Closes the mailbox if it is empty and has received exactly `received` requests. Returns whether it did.
+    /// Closes the mailbox if it has received exactly `received` requests, and all are answered. Returns whether it did.
     pub(super) fn close_if_unused(&self, received: u64) -> bool {
         let mut queue = self.lock();
-        let is_unused = queue.last == received && queue.waiting.is_empty();
+        let is_unused =
+            queue.last == received && queue.waiting.is_empty() && queue.in_progress.is_empty();
         queue.is_closed |= is_unused;
         is_unused
     }
 
-    /// Removes an unread request. Returns false if it is no longer queued.
+    /// Removes a request whose caller has stopped waiting. Returns false if it is no longer queued.
     pub(super) fn withdraw(&self, number: u64) -> bool {
         let taken = {
             let mut queue = self.lock();
             let at = queue.waiting.binary_search_by_key(&number, |(number, _)| *number);
             let taken = at.ok().and_then(|at| queue.waiting.remove(at));
             queue.bytes -= taken.as_ref().map_or(0, |(_, envelope)| envelope.bytes());
+            queue.in_progress.abandon(number);
+            self.unlock(queue);
             taken
         };
         // Dropping a request sends a response, so it must happen outside the lock.
@@ -158,9 +169,9 @@ impl Mailbox {
         run: &Arc<Run>,
     ) -> (C::Request, ReplyTo<C::Reply>) {
         loop {
-            match self.take() {
-                Some(envelope) => {
-                    if let Some(read) = envelope.decode::<C>(run) {
+            match self.take(run) {
+                Some((ticket, envelope)) => {
+                    if let Some(read) = envelope.decode::<C>(ticket) {
                         return read;
                     }
                 }
@@ -191,7 +202,7 @@ impl Mailbox {
                 }
                 queue.stopping.is_some()
             };
-            match self.take().map(|envelope| envelope.decode::<C>(run)) {
+            match self.take(run).map(|(ticket, envelope)| envelope.decode::<C>(ticket)) {
                 Some(Some(read)) => return Some(read),
                 Some(None) => continue,
                 None if is_stopping => return None,
@@ -206,12 +217,70 @@ impl Mailbox {
 
     /// Records that the run must stop within `grace`. A terminated run accepts no more requests, because its state is
     /// being deleted. Neither does a run that only finishes its backlog, which may be terminated meanwhile.
-    pub(in crate::runtime) fn begin_stop(&self, grace: Duration, is_terminated: bool) {
+    pub(in crate::runtime) fn begin_stop(&self, grace: Duration, reason: &StopReason) -> Returned {
         let mut queue = self.lock();
         queue.stopping.get_or_insert_default().limit(Instant::now(), grace);
-        queue.is_closed |= is_terminated || queue.closes_at_stop;
+        queue.is_closed |= *reason == StopReason::Terminated || queue.closes_at_stop;
+        // The successor has time for a slow call, and the grace period may not.
+        let mut calls = VecDeque::new();
+        if queue.in_progress.end_wait() && matches!(reason, StopReason::Moving { .. }) {
+            let waiting = std::mem::take(&mut queue.waiting).into_iter();
+            (queue.waiting, calls) = waiting.partition(|(_, envelope)| envelope.is_cast());
+            queue.bytes = queue.waiting.iter().map(|(_, envelope)| envelope.bytes()).sum();
+        }
         drop(queue);
+        self.wake_all();
+        Returned(calls)
+    }
+
+    /// Makes the run finish its requests before a voluntary stop, and notifies the driver of the progress.
+    pub(in crate::runtime) fn await_requests(&self, run: &Arc<Run>, number: u64) {
+        self.lock().in_progress.begin_wait(number);
+        let are_open = matches!(self.progress(number), Some(Progress::Until(_)));
+        run.notify(Notice::Requests { run: run.start.run, number, are_open });
+        if !are_open {
+            return;
+        }
+        let waiting = Arc::clone(run);
+        run.runtime.spawn(async move {
+            loop {
+                // Created before the check, so that a concurrent change is not missed.
+                let progressed = waiting.mailbox.progressed.notified();
+                match waiting.mailbox.progress(number) {
+                    None => return,
+                    Some(Progress::Over) => break,
+                    Some(Progress::Until(until)) => drop(timeout_at(until, progressed).await),
+                }
+            }
+            waiting.notify(Notice::Requests { run: waiting.start.run, number, are_open: false });
+        });
+    }
+
+    fn progress(&self, number: u64) -> Option<Progress> {
+        let Queue { waiting, in_progress, .. } = &mut *self.lock();
+        in_progress.poll(number, Instant::now(), waiting.iter().map(|(_, it)| it.deadline))
+    }
+
+    /// Lets the run read requests again, because it does not stop after all.
+    pub(in crate::runtime) fn resume(&self) {
+        self.lock().in_progress.end_wait();
+        self.wake_all();
+    }
+
+    fn wake_all(&self) {
         self.arrived.notify_waiters();
+        // A reader that is about to wait gets this permit.
+        self.arrived.notify_one();
+        self.progressed.notify_waiters();
+    }
+
+    /// Releases the lock after a change that may end the wait of a stop.
+    fn unlock(&self, queue: MutexGuard<'_, Queue>) {
+        let is_awaited = queue.in_progress.is_awaited();
+        drop(queue);
+        if is_awaited {
+            self.progressed.notify_waiters();
+        }
     }
 
     /// Rejects all queued and future requests, so that their callers retry with the child's next
@@ -221,8 +290,10 @@ impl Mailbox {
             let mut queue = self.lock();
             queue.is_closed = true;
             queue.bytes = 0;
+            queue.in_progress.end_wait();
             std::mem::take(&mut queue.waiting)
         };
+        self.progressed.notify_waiters();
         let casts = unread.iter().filter(|(_, envelope)| envelope.is_cast()).count();
         if casts > 0 {
             let reason = if run.control().stop.is_some() {
@@ -232,26 +303,55 @@ impl Mailbox {
             };
             run.report(Topic::CastsDropped, casts as u64, reason.to_owned());
         }
-        for (_, envelope) in unread {
-            envelope.reject(Unread::NotHere);
-        }
+        Returned(unread).send_back();
     }
 
-    fn take(&self) -> Option<Envelope> {
+    fn take(&self, run: &Arc<Run>) -> Option<(Ticket, Envelope)> {
         let mut queue = self.lock();
-        let (_, envelope) = queue.waiting.pop_front()?;
+        if !queue.in_progress.allows_read(Instant::now) {
+            return None;
+        }
+        let (number, envelope) = queue.waiting.pop_front()?;
+        queue.in_progress.begin(number, Some(envelope.deadline).filter(|_| !envelope.is_cast()));
         queue.bytes -= envelope.bytes();
         if !queue.waiting.is_empty() {
             // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
             // reading.
             self.arrived.notify_one();
         }
-        Some(envelope)
+        Some((Ticket { run: Arc::clone(run), number }, envelope))
     }
 
     /// Locks the state and ignores poisoning, because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Unread requests that go to the child's next run.
+#[must_use = "dropping a request fails its call"]
+pub(in crate::runtime) struct Returned(VecDeque<(u64, Envelope)>);
+
+impl Returned {
+    /// Makes the callers retry.
+    pub(in crate::runtime) fn send_back(self) {
+        for (_, envelope) in self.0 {
+            envelope.reject(Unread::NotHere);
+        }
+    }
+}
+
+/// Marks a request as in progress until it is dropped.
+struct Ticket {
+    run: Arc<Run>,
+    number: u64,
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        let mut queue = self.run.mailbox.lock();
+        queue.in_progress.end(self.number);
+        self.run.mailbox.unlock(queue);
     }
 }
 
@@ -285,8 +385,8 @@ impl Envelope {
 
     /// Decodes the request for the child. If it is invalid or has expired, notifies the caller and
     /// returns `None`.
-    fn decode<C: Callable>(self, run: &Arc<Run>) -> Option<(C::Request, ReplyTo<C::Reply>)> {
-        let (deadline, run) = (self.deadline, Arc::clone(run));
+    fn decode<C: Callable>(self, ticket: Ticket) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+        let (deadline, run) = (self.deadline, &ticket.run);
         let (request, responder) = match self.payload {
             Payload::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
                 if asked.is_cast() {
@@ -318,15 +418,7 @@ impl Envelope {
                 }
             },
         };
-        Some((
-            request,
-            ReplyTo {
-                to: responder,
-                _prevents_idle: run.mailbox.idle.get().cloned(),
-                run,
-                deadline,
-            },
-        ))
+        Some((request, ReplyTo { to: responder, ticket, deadline }))
     }
 }
 
@@ -334,8 +426,7 @@ impl Envelope {
 /// [`CallError::Lost`](super::CallError::Lost).
 pub struct ReplyTo<R> {
     to: ReplyChannel<R>,
-    _prevents_idle: Option<Arc<IdleTimer>>,
-    run: Arc<Run>,
+    ticket: Ticket,
     deadline: Instant,
 }
 
@@ -367,10 +458,10 @@ impl<R: Serialize> ReplyTo<R> {
     /// The reply is discarded if the caller has stopped waiting. It is also discarded if the run
     /// has ended or a strict run's lease has expired, because a successor may already be running.
     pub fn send(self, reply: R) {
-        if !self.run.may_reply() {
+        if !self.ticket.run.may_reply() {
             return;
         }
-        let token = self.run.start.token;
+        let token = self.ticket.run.start.token;
         match self.to {
             ReplyChannel::Discard => {}
             ReplyChannel::Value(responder) => drop(responder.send(Ok(Replied { reply, token }))),

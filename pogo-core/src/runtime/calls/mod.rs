@@ -16,6 +16,7 @@ mod error;
 mod frame_writer;
 pub mod fuzz;
 mod idle;
+mod in_progress;
 mod inbound;
 mod listener;
 mod local_runs;

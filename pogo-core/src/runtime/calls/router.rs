@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName},
-    membership::{DownReason, MembershipError, Stream},
+    membership::{DownReason, MemberStatus, MembershipError, Stream},
     node::{ChildInfo, Event, Reply, Request, Status},
     runtime::{error::Stopped, run::Run},
     spec::limits,
@@ -59,6 +59,11 @@ pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
         Box::pin(async { Err(Stopped) })
     }
 
+    /// Returns whether some member is eligible to run the child.
+    fn has_owner(&self, _child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {
+        Box::pin(async { Ok(true) })
+    }
+
     /// Starts connecting to another member. Returns `None` if no other member has that name.
     fn connect(
         &self,
@@ -74,6 +79,8 @@ pub(in crate::runtime) struct Router {
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
     timer: CallTimer,
+    /// Whether this member is draining or shutting down.
+    is_leaving: AtomicBool,
     /// The runtime that performs connection I/O.
     runtime: Handle,
 }
@@ -140,7 +147,8 @@ impl Router {
         runtime: Handle,
     ) -> Self {
         let (statuses, connections) = (Mutex::default(), Mutex::default());
-        Self { local_runs, directory, statuses, connections, timer, runtime }
+        let is_leaving = AtomicBool::new(false);
+        Self { local_runs, directory, statuses, connections, timer, is_leaving, runtime }
     }
 
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
@@ -148,6 +156,9 @@ impl Router {
         let (member, has_failed) = if let Event::MemberGone { member, reason } = event {
             (member, *reason != DownReason::Left)
         } else if let Event::Member(member) = event {
+            if member.is_me && member.status == MemberStatus::Draining {
+                self.is_leaving.store(true, Ordering::Relaxed);
+            }
             (&member.id, false)
         } else {
             return;
@@ -215,6 +226,9 @@ impl Router {
                     if absent_since.get_or_insert_with(Instant::now).elapsed()
                         < PROPAGATION_WAIT => {}
                 Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry) if self.is_in_vain(id, status.as_ref()).await? => {
+                    return Err(Stopped.into());
+                }
                 Err(AttemptError::Retry | AttemptError::Idle) => {}
             }
             match &mut status {
@@ -226,6 +240,20 @@ impl Router {
                 },
             }
         }
+    }
+
+    /// Returns whether this member is leaving, and the child has no run and no member to start on. A caller that is
+    /// stopping itself would otherwise spend its grace period waiting, and lose its state (R29).
+    async fn is_in_vain(
+        &self,
+        id: &ChildId,
+        status: Option<&ChildStatus>,
+    ) -> Result<bool, Stopped> {
+        let is_active = |it: &ChildInfo| matches!(it.status, Status::Starting | Status::Running);
+        let may_be_served = status.is_none_or(|it| it.borrow().as_ref().is_some_and(is_active));
+        Ok(self.is_leaving.load(Ordering::Relaxed)
+            && !may_be_served
+            && !self.directory.has_owner(id).await?)
     }
 
     /// Wakes or creates a child. Returns when its status has changed or the node has replied.

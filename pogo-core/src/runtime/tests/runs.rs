@@ -228,7 +228,7 @@ async fn undecodable_state_is_an_error() {
 }
 
 #[tokio::test]
-async fn state_above_the_limit_is_refused_and_unit_state_is_no_state() {
+async fn oversized_state_reaches_the_node_with_an_error_and_unit_state_is_no_state() {
     let mut kinds = Kinds::default();
     let large = Closure::erase(|(): (), cx: ChildContext<String>| async move {
         let refused = cx.hand_over(&"x".repeat(limits::STATE_BYTES));
@@ -240,10 +240,10 @@ async fn state_above_the_limit_is_refused_and_unit_state_is_no_state() {
     kinds.add(Kind::new("unit").unwrap(), unit);
     let (sender, notices) = mpsc::unbounded_channel();
     let mut fixture = Fixture { runs: Runs::new(kinds, Handle::current(), sender), notices };
-    for kind in ["large", "unit"] {
+    for (kind, len) in [("large", Some(limits::STATE_BYTES + 2)), ("unit", None)] {
         fixture.start_as(kind, &json!(null), None);
         let end = fixture.end().await;
-        assert_eq!((end.reason, end.state), (ExitReason::Normal, None), "{kind}");
+        assert_eq!((end.reason, end.state.map(|it| it.len())), (ExitReason::Normal, len), "{kind}");
     }
 }
 

@@ -1,7 +1,8 @@
 //! Generates random plans. The seed determines the settings, faults and workload.
 //!
 //! Each kind of fault is enabled with probability 1/2 (swarm testing), because faults can mask each
-//! other. Settings cover their valid range, including extremes, and are printed with the plan.
+//! other. Settings cover their valid range, including extremes, and are printed with the plan. Some plans have
+//! no faults at all, because S25 holds only until the first one.
 
 mod faults;
 pub(crate) mod infrastructure_faults;
@@ -63,14 +64,19 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     };
     cluster.form();
     let from = cluster.builder.now;
-    cluster.schedule(from);
-    cluster.choose_core();
-    if infrastructure_faults::INFRASTRUCTURE_FAULTS {
-        cluster.add_infrastructure_faults(from);
+    if Draws::new(seed).chance("cluster option", "planned changes only", 0, 150) {
+        cluster.schedule_planned_changes(from);
+        cluster.add_move_obstacles(from);
+    } else {
+        cluster.schedule(from);
+        cluster.choose_core();
+        if infrastructure_faults::INFRASTRUCTURE_FAULTS {
+            cluster.add_infrastructure_faults(from);
+        }
+        cluster.add_races(from);
+        cluster.add_move_obstacles(from);
+        cluster.add_member_failures(from);
     }
-    cluster.add_races(from);
-    cluster.add_move_obstacles(from);
-    cluster.add_member_failures(from);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -215,6 +221,7 @@ mod tests {
             " restart ",
             " update ",
             " checkpoint ",
+            " serve ",
             "stop=block",
             "state=huge",
             "=panic",

@@ -1,0 +1,145 @@
+//! An index of the children in `spread` groups, by whether they are ready.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use rustc_hash::FxHashMap;
+
+use super::rule::{self, Announcement};
+use crate::{
+    id::{BootId, ChildId},
+    placement::disruption_budget,
+};
+
+/// The condition of a child that counts towards its group's budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Condition {
+    Ready {
+        holder: BootId,
+        is_announced: bool,
+    },
+    /// The child is starting or moving.
+    Down,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Group {
+    size: usize,
+    down: usize,
+    announced: BTreeSet<ChildId>,
+    /// The number of ready children per member.
+    holders: BTreeMap<BootId, usize>,
+    /// The local children that wait for a place in the budget.
+    waiting: BTreeSet<ChildId>,
+}
+
+impl Group {
+    fn add(&mut self, id: &ChildId, condition: Condition) {
+        self.size += 1;
+        let Condition::Ready { holder, is_announced } = condition else { return self.down += 1 };
+        *self.holders.entry(holder).or_default() += 1;
+        if is_announced {
+            self.announced.insert(id.clone());
+        }
+    }
+
+    fn remove(&mut self, id: &ChildId, condition: Condition) {
+        self.size -= 1;
+        self.announced.remove(id);
+        self.waiting.remove(id);
+        let Condition::Ready { holder, .. } = condition else { return self.down -= 1 };
+        match self.holders.get_mut(&holder) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => drop(self.holders.remove(&holder)),
+        }
+    }
+
+    fn free_places(&self) -> usize {
+        disruption_budget(self.size).saturating_sub(self.down + self.announced.len())
+    }
+}
+
+/// The `spread` groups, by name.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Groups {
+    entries: FxHashMap<ChildId, (Arc<str>, Condition)>,
+    by_name: BTreeMap<Arc<str>, Group>,
+    changed: BTreeSet<Arc<str>>,
+}
+
+impl Groups {
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn contains(&self, id: &ChildId) -> bool {
+        self.entries.contains_key(id)
+    }
+
+    /// Sets a child's group and condition. `None` means that the child counts towards no budget.
+    pub(super) fn set(&mut self, id: &ChildId, entry: Option<(&str, Condition)>) {
+        if self.entries.get(id).map(|(name, condition)| (&**name, *condition)) == entry {
+            return;
+        }
+        if let Some((name, condition)) = self.entries.remove(id)
+            && let Some(group) = self.by_name.get_mut(&name)
+        {
+            group.remove(id, condition);
+            self.changed.insert(name);
+        }
+        let Some((name, condition)) = entry else { return };
+        let known = self.by_name.get_key_value(name).map(|(name, _)| Arc::clone(name));
+        let name = known.unwrap_or_else(|| name.into());
+        self.by_name.entry(Arc::clone(&name)).or_default().add(id, condition);
+        self.entries.insert(id.clone(), (Arc::clone(&name), condition));
+        self.changed.insert(name);
+    }
+
+    fn group_of(&self, id: &ChildId) -> Option<&Group> {
+        self.by_name.get(&self.entries.get(id)?.0)
+    }
+
+    /// Returns the group of a child as the rule needs it, or `None` if the child is in no group.
+    pub(super) fn facts(&self, id: &ChildId, announcement: Announcement) -> Option<rule::Group> {
+        let group = self.group_of(id)?;
+        let announced = group.announced.len() - usize::from(group.announced.contains(id));
+        // Precedence matters only if the announcements exceed the budget.
+        let is_contested = announcement != Announcement::None
+            && group.down + announced >= disruption_budget(group.size);
+        let preceding = if is_contested { group.announced.range(..id.clone()).count() } else { 0 };
+        Some(rule::Group { size: group.size, down: group.down, announced, preceding, announcement })
+    }
+
+    /// Iterates over the members that have a ready child of the same group.
+    pub(super) fn holders(&self, id: &ChildId) -> impl Iterator<Item = BootId> {
+        self.group_of(id).into_iter().flat_map(|group| group.holders.keys().copied())
+    }
+
+    /// Queues a local child until its group has a free place.
+    pub(super) fn enqueue(&mut self, id: &ChildId) {
+        if let Some(group) = self.entries.get(id).and_then(|(name, _)| self.by_name.get_mut(name)) {
+            group.waiting.insert(id.clone());
+        }
+    }
+
+    /// Returns the children of one changed group whose verdict may differ now, or `None` if no group has changed.
+    pub(super) fn take_affected(&mut self, me: BootId) -> Option<Vec<ChildId>> {
+        let name = self.changed.pop_first()?;
+        let Some(group) = self.by_name.get_mut(&name) else { return Some(Vec::new()) };
+        let mut affected: Vec<_> =
+            (0..group.free_places()).map_while(|_| group.waiting.pop_first()).collect();
+        // A child may no longer need its place, which then goes to the next one.
+        if !affected.is_empty() && !group.waiting.is_empty() {
+            self.changed.insert(Arc::clone(&name));
+        }
+        let mine = Condition::Ready { holder: me, is_announced: true };
+        let is_mine = |id: &&ChildId| self.entries.get(*id).is_some_and(|(_, it)| *it == mine);
+        affected.extend(group.announced.iter().filter(is_mine).cloned());
+        if group.size == 0 {
+            self.by_name.remove(&name);
+        }
+        Some(affected)
+    }
+}

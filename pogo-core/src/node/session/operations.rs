@@ -1,0 +1,166 @@
+//! The reads and writes that the node sends to the backend, and the lanes in which they wait.
+
+use std::num::NonZeroU32;
+
+use crate::{
+    id::{ChildId, RequestId, StateSequence},
+    membership::Put,
+    node::requests::ChangeId,
+    record::Stamp,
+    time::Timestamp,
+};
+
+/// A value of more than this many bytes counts as bulk.
+const BULK_BYTES: usize = 16 * 1024;
+
+/// A class of operations that has its own flow control, so that it never waits behind another class.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Lane {
+    /// The number of members that must respond. In a minority, such requests wait for their timeout.
+    pub(super) quorum: Option<NonZeroU32>,
+    pub(super) class: Class,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Class {
+    /// A client is waiting, with a short timeout.
+    Client,
+    Small,
+    /// Without compare-and-set, a temporary child's start marker waits for every member (R5).
+    StartMarker,
+    Bulk,
+}
+
+impl Class {
+    const fn of_size(bytes: usize) -> Self {
+        if bytes > BULK_BYTES { Self::Bulk } else { Self::Small }
+    }
+}
+
+/// An unacknowledged write.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct Write {
+    pub(super) put: Put,
+    pub(super) purpose: Purpose,
+    /// When it was first queued.
+    pub(super) since: Timestamp,
+}
+
+impl Write {
+    pub(super) fn bytes(&self) -> usize {
+        self.put.record.value.as_ref().map_or(0, bytes::Bytes::len)
+    }
+
+    pub(super) fn lane(&self, has_compare_and_set: bool) -> Lane {
+        let class = if self.purpose.request().is_some() {
+            Class::Client
+        } else if !has_compare_and_set && matches!(self.purpose, Purpose::Spent(_)) {
+            Class::StartMarker
+        } else {
+            Class::of_size(self.bytes())
+        };
+        Lane { quorum: self.purpose.quorum(), class }
+    }
+}
+
+/// The reason for a write, which determines how its result is handled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) enum Purpose {
+    /// A client's change to a child.
+    Change(ChangeId),
+    /// The marker that reserves a temporary child's single start (R5).
+    Spent(ChildId),
+    /// The marker that a child has completed (R4).
+    Done(ChildId),
+    /// A checkpoint or the final state of the local instance (R9).
+    State {
+        id: ChildId,
+        sequence: StateSequence,
+        /// The number of members that must acknowledge the write.
+        quorum: Option<NonZeroU32>,
+    },
+    /// A superseded instance's state, for the surviving instance (R8).
+    Forward(ChildId),
+    /// A state entry that must replace the stored record (R9).
+    Repair(ChildId),
+    /// The member crashes attributed to a starting child (R11).
+    Crashes(ChildId),
+    /// A client's cordon, uncordon or drain request.
+    MemberChange(RequestId),
+    /// A background write that is retried until it succeeds.
+    Fact,
+}
+
+impl Purpose {
+    /// Returns whether the write records a past event, and must therefore be retried even if it is
+    /// rejected.
+    pub(super) const fn is_mark(&self) -> bool {
+        matches!(
+            self,
+            Self::Spent(_) | Self::Done(_) | Self::Repair(_) | Self::Crashes(_) | Self::Fact
+        )
+    }
+
+    /// Returns whether the write stores a child's state.
+    pub(super) const fn is_state(&self) -> bool {
+        matches!(self, Self::State { .. } | Self::Repair(_))
+    }
+
+    const fn quorum(&self) -> Option<NonZeroU32> {
+        if let Self::State { quorum, .. } = self { *quorum } else { None }
+    }
+
+    /// Returns the client request that waits for this write.
+    pub(super) const fn request(&self) -> Option<RequestId> {
+        match self {
+            Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
+            Self::Spent(_)
+            | Self::Done(_)
+            | Self::State { .. }
+            | Self::Repair(_)
+            | Self::Forward(_)
+            | Self::Crashes(_)
+            | Self::Fact => None,
+        }
+    }
+}
+
+/// The reason for a read, which determines how its result is handled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) enum Lookup {
+    /// A change of a child that needs a fresh read.
+    Change(ChangeId),
+    /// The state of a child that is about to start.
+    State {
+        id: ChildId,
+        /// Distinguishes this read from those of earlier instances.
+        read: u64,
+        /// The number of members that must respond.
+        quorum: Option<NonZeroU32>,
+        /// The expected size of the record.
+        bytes: usize,
+    },
+    /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
+    Gone(Stamp),
+}
+
+impl Lookup {
+    /// Returns the lane of the read, and the expected size of its response.
+    pub(super) const fn lane(&self) -> (Lane, usize) {
+        match *self {
+            Self::State { quorum, bytes, .. } => {
+                (Lane { quorum, class: Class::of_size(bytes) }, bytes)
+            }
+            Self::Change(_) => (Lane { quorum: None, class: Class::Client }, 0),
+            Self::Gone(_) => (Lane { quorum: None, class: Class::Small }, 0),
+        }
+    }
+
+    /// Returns the client request that waits for this read.
+    pub(super) const fn request(&self) -> Option<RequestId> {
+        match self {
+            Self::Change(id) => Some(id.request),
+            Self::State { .. } | Self::Gone(_) => None,
+        }
+    }
+}

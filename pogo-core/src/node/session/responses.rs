@@ -1,0 +1,250 @@
+//! Handles the backend's responses, and retries the requests that have failed.
+
+use std::time::Duration;
+
+use super::{
+    operations::{Lookup, Purpose, Write},
+    outbox::Open,
+};
+use crate::{
+    id::RequestId,
+    membership::{MembershipError, Put, PutOutcome},
+    mutant::is_mutated,
+    node::{Answer, Event, Node, timers::Timer},
+    record::{Key, Record, Stamp},
+};
+
+impl Node {
+    pub(in crate::node) fn on_answer(&mut self, request: RequestId, answer: Answer) {
+        // Ignore responses to unknown requests, such as those of an earlier session.
+        let Some(open) = self.outbox.close(request) else { return };
+        // Reset the backoff after any success. A member may publish only reports for days, and old
+        // failures must not accumulate.
+        if self.outbox.is_idle()
+            && !self.publisher.has_failed()
+            && !matches!(answer, Answer::Failed(_))
+        {
+            self.outbox.backoff.reset();
+        }
+        match (open, answer) {
+            (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
+            (Open::Status(_), Answer::Done) => self.on_status_published(),
+            (Open::Publish(keys), Answer::Done) => self.on_published(keys),
+            (Open::Release(ids), Answer::Done) => self.on_claims_released(&ids),
+            (Open::Leave, _) => self.on_left(),
+            (Open::Put(batch), Answer::Put(outcomes)) => {
+                self.outbox.backoff.reset();
+                for (write, outcome) in batch.into_iter().zip(outcomes) {
+                    self.on_put_outcome(write, outcome);
+                }
+            }
+            (Open::Get(batch), Answer::Got(records)) => {
+                for ((key, lookup), record) in batch.into_iter().zip(records) {
+                    self.on_found(&key, lookup, record);
+                }
+            }
+            (Open::Collect(batch), Answer::Got(remaining)) => self.on_collected(batch, remaining),
+            (Open::Acquire(ids), Answer::Acquired(outcomes)) => {
+                for (id, outcome) in ids.into_iter().zip(outcomes) {
+                    self.on_claim_outcome(&id, outcome);
+                }
+            }
+            (
+                Open::Status(_)
+                | Open::Publish(_)
+                | Open::Release(_)
+                | Open::Put(_)
+                | Open::Get(_)
+                | Open::Collect(_)
+                | Open::Acquire(_),
+                _,
+            ) => self.bug("a backend response does not match its request type"),
+        }
+    }
+
+    fn on_put_outcome(&mut self, write: Write, outcome: PutOutcome) {
+        let Write { put, purpose, since } = write;
+        if outcome != PutOutcome::Ambiguous {
+            self.outbox.note_success(&purpose);
+        }
+        match outcome {
+            PutOutcome::Ambiguous
+                if !self.note_put_failure(&purpose, ("its outcome is unknown", true)) => {}
+            PutOutcome::Ambiguous => {
+                self.note_change_failure(&purpose, None);
+                self.outbox.failed.puts.push(Write { put, purpose, since });
+                self.retry_later();
+            }
+            PutOutcome::Applied => {
+                let Put { key, record, .. } = put;
+                self.merge_answered(&key, record.clone());
+                self.on_written(purpose, &record);
+            }
+            // An earlier attempt was applied, and the child has since started or completed (R3).
+            PutOutcome::Stale { current: Some(record) }
+                if matches!(purpose, Purpose::Change(_))
+                    && record.stamp.version == put.record.stamp.version =>
+            {
+                let put = Put { record, ..put };
+                if self.session.has_compare_and_set() {
+                    self.on_put_outcome(Write { put, purpose, since }, PutOutcome::Applied);
+                } else {
+                    self.note_change_failure(&purpose, None);
+                    // Only the local replica may have the record, so replicate it again.
+                    self.outbox.put(put, purpose);
+                }
+            }
+            PutOutcome::Stale { current } => {
+                let found = current.as_ref().map(|current| current.stamp);
+                if let Some(current) = current {
+                    self.merge_answered(&put.key, current);
+                }
+                self.on_stale(purpose, &put, found);
+            }
+        }
+    }
+
+    /// Records that a write has failed. Returns whether its result is still awaited.
+    fn note_put_failure(
+        &mut self,
+        purpose: &Purpose,
+        (error, may_have_applied): (&str, bool),
+    ) -> bool {
+        self.outbox.note_failure(purpose, error);
+        if let Purpose::State { id, sequence, .. } = purpose {
+            return self.on_state_write_failed(id, *sequence, (error, may_have_applied));
+        }
+        self.is_awaited(purpose.request())
+    }
+
+    /// Merges a record from a response, and keeps it even if a snapshot in progress lacks it (R15).
+    pub(in crate::node) fn merge_answered(&mut self, key: &Key, record: Record) {
+        self.session.diff.observe_answered(key);
+        self.merge_shared(key, record);
+    }
+
+    fn on_written(&mut self, purpose: Purpose, record: &Record) {
+        match purpose {
+            Purpose::Change(id) => self.on_change_written(&id, record.stamp),
+            Purpose::Spent(id) => self.on_spent(&id, record),
+            Purpose::Done(id) => self.on_completion_stored(&id),
+            Purpose::State { id, sequence, .. } => self.on_state_written(&id, sequence, record),
+            Purpose::Repair(id) => self.on_repaired(&id),
+            Purpose::Crashes(id) => self.on_crashes_stored(&id),
+            Purpose::MemberChange(request) => self.on_member_change_written(request),
+            Purpose::Forward(id) => self.on_fork_sent(&id, record),
+            Purpose::Fact => {}
+        }
+    }
+
+    /// Handles a write that lost to the stored record, which has already been merged.
+    fn on_stale(&mut self, purpose: Purpose, put: &Put, found: Option<Stamp>) {
+        match purpose {
+            Purpose::Change(id) => self.on_change_read(&id, found),
+            // The completed version was deleted or replaced, so it needs no marker.
+            Purpose::Done(id) => self.on_completion_stored(&id),
+            Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
+            Purpose::State { id, sequence, .. } => {
+                self.on_state_conflict(&id, sequence, put, found);
+            }
+            Purpose::Repair(id) => self.on_repair_conflict(&id, put, found),
+            Purpose::Crashes(id) => self.put_crashes(&id),
+            Purpose::MemberChange(request) => self.put_member_change(request),
+            Purpose::Forward(_) | Purpose::Fact => {}
+        }
+    }
+
+    fn on_request_failed(&mut self, open: Open, error: &MembershipError) {
+        let retryable = error.is_retryable();
+        match open {
+            Open::Publish(keys) => self.on_publish_failed(keys, None),
+            Open::Status(status) => self.on_publish_failed(Vec::new(), Some(status)),
+            Open::Put(batch) => {
+                let reason = error.to_string();
+                for Write { put, purpose, since } in batch {
+                    let is_ambiguous =
+                        retryable && !matches!(error, MembershipError::Unavailable { .. });
+                    if !self.note_put_failure(&purpose, (&reason, is_ambiguous)) {
+                        continue;
+                    }
+                    if !retryable && let Purpose::Repair(id) = &purpose {
+                        self.on_repair_refused(id);
+                    }
+                    // Markers are retried because an operator may fix the cause. A client's change
+                    // is retried if an earlier attempt may have been applied, because it cannot be
+                    // reported as refused.
+                    let must_retry = purpose.is_mark() || self.may_have_run(&purpose);
+                    let too_large = matches!(error, MembershipError::TooLarge { .. });
+                    if retryable || (must_retry && !too_large) {
+                        self.note_change_failure(&purpose, Some(error));
+                        self.outbox.failed.puts.push(Write { put, purpose, since });
+                    } else {
+                        self.on_put_refused(purpose, error);
+                    }
+                }
+            }
+            Open::Get(mut batch) => {
+                batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
+                batch.retain(|(_, lookup)| match lookup {
+                    Lookup::Change(id) => !self.on_change_unreadable(id),
+                    Lookup::State { .. } | Lookup::Gone(_) => true,
+                });
+                for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
+                    self.note_request_failure(request, error);
+                }
+                self.outbox.failed.gets.extend(batch);
+            }
+            Open::Acquire(mut ids) => {
+                ids.retain(|id| !self.is_claim_releasing(id));
+                let reason = error.to_string();
+                for id in &ids {
+                    self.on_claim_refused(id, &reason);
+                }
+                self.outbox.failed.acquires.extend(ids);
+            }
+            Open::Release(ids) => self.outbox.failed.releases.extend(ids),
+            Open::Collect(_) => return self.collector.end_request(),
+            Open::Leave => return self.on_left(),
+        }
+        self.retry_later();
+    }
+
+    /// Handles a write that the backend rejected permanently.
+    fn on_put_refused(&mut self, purpose: Purpose, error: &MembershipError) {
+        match purpose {
+            Purpose::Change(id) => self.on_change_refused(&id, error),
+            Purpose::State { id, sequence, .. } => self.on_state_refused(&id, sequence, error),
+            Purpose::Forward(id) => self.report_state_lost(&id, error.to_string()),
+            Purpose::MemberChange(request) => self.on_member_change_refused(request, error),
+            Purpose::Spent(_)
+            | Purpose::Done(_)
+            | Purpose::Repair(_)
+            | Purpose::Crashes(_)
+            | Purpose::Fact => {
+                self.emit_event(Event::Bug {
+                    what: format!("the backend rejected an internal record: {error}"),
+                });
+            }
+        }
+    }
+
+    fn retry_later(&mut self) {
+        let mut delay = self.outbox.backoff.next_delay(self.rng.next_u64());
+        if is_mutated("retries at once") {
+            delay = Duration::ZERO;
+        }
+        self.timers.arm_by(Timer::Retry, self.now.mono + delay);
+    }
+
+    fn on_found(&mut self, key: &Key, lookup: Lookup, record: Option<Record>) {
+        if let Some(record) = record.clone() {
+            self.merge_answered(key, record);
+        }
+        match lookup {
+            Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
+            Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
+            Lookup::Gone(_) => {}
+            Lookup::State { id, read, .. } => self.on_state_read(&id, read, record.as_ref()),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! S25: a voluntary stop does no harm (R30).
+//!
+//! A move never interrupts a request whose caller is waiting. Until the first fault or expired deadline, no state is
+//! lost either, and no move takes the last ready child from a `spread` group while another one is still moving.
+//!
+//! A full store is not a fault here. A child's own failure is a fault of that child only.
+
+use std::collections::BTreeSet;
+
+use pogo_core::{
+    id::{BootId, ChildId, MemberName, RunId},
+    spec::Exclusivity,
+    time::Timestamp,
+};
+
+use super::{Law, Violation};
+use crate::{
+    observation::Observation,
+    observed_state::{Instance, Picture},
+    plan::{Options, groups::Rule},
+    trace_event::{Fact, STORE_SPACE},
+};
+
+#[derive(Debug)]
+pub(super) struct SafeStops {
+    options: Options,
+    has_seen_fault: bool,
+    /// The runs whose caller is waiting.
+    serving: BTreeSet<(BootId, RunId)>,
+    /// The children that have failed or have missed a deadline of their own.
+    failed: BTreeSet<ChildId>,
+    /// The children that were ready until a move stopped them, and whose successor is not ready yet.
+    moving: BTreeSet<ChildId>,
+}
+
+impl SafeStops {
+    pub(super) fn new(options: Options) -> Self {
+        let (serving, failed, moving) = Default::default();
+        Self { options, has_seen_fault: false, serving, failed, moving }
+    }
+
+    fn on_move(
+        &mut self,
+        child: &ChildId,
+        stopped: &Instance,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        let host = &stopped.host;
+        if self.serving.contains(&(stopped.boot, stopped.run)) {
+            return self
+                .broken(Some(child), format_args!("{host} interrupted a request for a move"));
+        }
+        if self.has_seen_fault || !stopped.is_running() || stopped.plan.start_first {
+            return Ok(());
+        }
+        let rule = self.options.rule_of(child);
+        if !matches!(rule, Some(Rule::Spread(_) | Rule::SpreadByZone(_))) {
+            return Ok(());
+        }
+        let is_sibling = |id: &ChildId| id != child && self.options.rule_of(id) == rule;
+        let mut siblings = picture.instances.iter().filter(|(id, _)| is_sibling(id));
+        if !siblings.any(|(_, instances)| instances.iter().any(Instance::is_running))
+            && let Some(other) = self.moving.iter().find(|id| is_sibling(id))
+        {
+            return self.broken(
+                Some(child),
+                format_args!(
+                    "{host} stopped the last ready child of its group while {other} moves"
+                ),
+            );
+        }
+        self.moving.insert(child.clone());
+        Ok(())
+    }
+
+    /// Returns whether a running quorum child has no member to spare.
+    fn is_at_quorum(picture: &Picture) -> bool {
+        let members = picture.hosts.values().filter(|it| it.synced).count();
+        picture.instances.values().flatten().any(|it| {
+            matches!(it.exclusivity, Exclusivity::Quorum { size } if members <= size.get() as usize)
+        })
+    }
+
+    fn on_failure(&mut self, child: &ChildId) {
+        self.moving.remove(child);
+        self.failed.insert(child.clone());
+    }
+}
+
+fn instance<'a>(
+    picture: &'a Picture,
+    host: &MemberName,
+    child: &ChildId,
+    run: RunId,
+) -> Option<&'a Instance> {
+    picture.of(child).iter().find(|it| it.host == *host && it.run == run)
+}
+
+/// Returns whether a fact shows a fault of a member, the network or the store, or an expired drain deadline.
+fn is_fault(fact: &Fact, picture: &Picture) -> bool {
+    match fact {
+        Fact::Disturbed(what) => *what != STORE_SPACE,
+        Fact::Sees { boot, status: None, .. } => {
+            picture.hosts.values().any(|it| it.boot == *boot && !it.leaving)
+        }
+        _ => matches!(
+            fact,
+            Fact::Crashed { .. }
+                | Fact::Evicted { .. }
+                | Fact::Cut(_)
+                | Fact::Unlinked { .. }
+                | Fact::Forgotten { .. }
+                | Fact::Clogged { .. }
+                | Fact::Paused { .. }
+                | Fact::Slowed { .. }
+                | Fact::Jumped { .. }
+                | Fact::Stepped { .. }
+                | Fact::Twin { .. }
+                | Fact::Abandoned { .. }
+                | Fact::Delayed(_)
+                | Fact::DataLost { .. }
+                | Fact::Leaving { deadline: None, .. }
+                | Fact::StopAsked { reason: "supervisor stopped" | "ownership lost", .. }
+        ),
+    }
+}
+
+impl Law for SafeStops {
+    fn name(&self) -> &'static str {
+        "S25 safe stops"
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        match observation {
+            Observation::RequestRead(boot, run) => drop(self.serving.insert((*boot, *run))),
+            Observation::RequestAnswered(boot, run) => drop(self.serving.remove(&(*boot, *run))),
+            Observation::DeadlineExpired => self.has_seen_fault = true,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_fact(&mut self, _: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        // A member that leaves can take a quorum with it.
+        let loses_quorum = matches!(fact, Fact::Stopped { .. }) && Self::is_at_quorum(picture);
+        self.has_seen_fault = self.has_seen_fault || loses_quorum || is_fault(fact, picture);
+        match fact {
+            Fact::StopAsked { host, child, run, reason: "moving" } => {
+                if let Some(stopped) = instance(picture, host, child, *run) {
+                    return self.on_move(child, stopped, picture);
+                }
+            }
+            Fact::Ready { child, .. } => drop(self.moving.remove(child)),
+            // "other" is the stop of an instance that missed its start timeout.
+            Fact::Exited { child, exported: None, .. }
+            | Fact::StopAsked { child, reason: "other", .. } => self.on_failure(child),
+            Fact::Asked { changes, .. } => {
+                for (child, _) in changes {
+                    self.moving.remove(child);
+                }
+            }
+            Fact::HandoverLost { host, child }
+                if !self.has_seen_fault && !self.failed.contains(child) =>
+            {
+                return self.broken(Some(child), format_args!("{host} lost state without a fault"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::fixture::*, *};
+    use crate::trace_event::Started;
+
+    const RUN: RunId = RunId::new(1);
+
+    /// Returns a cluster in which `c0` on `a` and `c1` on `b` form a ready group.
+    fn world() -> World<SafeStops> {
+        let options = Options { groups: true, ..Options::default() };
+        let mut world = World::of(SafeStops::new(options), &["a", "b"]);
+        for (host, id) in [("a", "c0"), ("b", "c1")] {
+            let child: ChildId = id.parse().unwrap();
+            let start = World::<SafeStops>::start_of(host, 1);
+            world.see(&Fact::Started(Started { child: child.clone(), ..start })).unwrap();
+            world.see(&Fact::Ready { host: name(host), child, run: RUN }).unwrap();
+        }
+        world
+    }
+
+    fn moves(host: &str, id: &str) -> Fact {
+        Fact::StopAsked { host: name(host), child: id.parse().unwrap(), run: RUN, reason: "moving" }
+    }
+
+    #[test]
+    fn move_waits_for_the_reply_even_after_a_fault() {
+        let mut world = world();
+        world.crashes("b");
+        world.observe(&Observation::RequestRead(boot("a"), RUN)).unwrap();
+        assert!(world.see(&moves("a", "c0")).is_err());
+        world.observe(&Observation::RequestAnswered(boot("a"), RUN)).unwrap();
+        world.see(&moves("a", "c0")).unwrap();
+    }
+
+    #[test]
+    fn group_keeps_one_ready_child() {
+        let mut world = world();
+        world.see(&moves("a", "c0")).unwrap();
+        assert!(world.see(&moves("b", "c1")).is_err());
+    }
+
+    #[test]
+    fn state_is_lost_only_after_a_fault() {
+        let lost = Fact::HandoverLost { host: name("a"), child: child() };
+        let mut world = world();
+        assert!(world.see(&lost).is_err());
+        world.crashes("b");
+        world.see(&lost).unwrap();
+    }
+}
