@@ -47,20 +47,9 @@ impl fmt::Debug for Key {
 
 /// Identifies one write of a record. Versions are compared field by field, and the highest wins.
 ///
-/// A spec record has one of three forms:
-///
-/// | Written by | `hlc` | `author` |
-/// |---|---|---|
-/// | A start or stop | Time of the write | The writer's boot id |
-/// | A member's list of initial children | 0 | The writer's boot id |
-/// | An *update* (replace or restart) | Unchanged | 48 set bits, the time of the write (48 bits), a hash of the boot id (32 bits) |
-///
-/// All updates of a child therefore sort after its start, in time order, and before any later stop. A stop wins
-/// against concurrent updates without compare-and-set. Older releases compare versions in the same way, so they
-/// converge on the same record.
-///
-/// When a child becomes idle, wakes up or ends with a failure, only `hash` is raised. A tombstone that a declared set writes
-/// has the revision in `author` and the set in `hash`.
+/// The version of a spec record also encodes the kind of write. An *update* (replace or restart) keeps the `hlc` of the
+/// child's start, and has its own time in `author`. All updates therefore sort after that start and before any later
+/// stop, so a stop wins against concurrent updates without compare-and-set.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// Hybrid logical clock in milliseconds. See also [`written_at`](Self::written_at).
@@ -73,7 +62,7 @@ pub struct Version {
 }
 
 /// The leading 48 bits of an update's `author`.
-const UPDATE_TAG: u128 = u128::MAX << 80;
+pub(crate) const UPDATE_TAG: u128 = u128::MAX << 80;
 
 impl Version {
     /// The clock value of initial children. It is lower than that of any other write.
@@ -82,24 +71,6 @@ impl Version {
     /// Returns the version of `value`, written by `author` at the time `hlc`.
     pub fn of(hlc: u64, author: BootId, value: Option<&[u8]>) -> Self {
         Self { hlc, author, hash: xxh3_64(value.unwrap_or_default()) }
-    }
-
-    /// Converts the version of a new write into an update of `base`. Returns it unchanged if its time
-    /// does not fit into 48 bits or is not later than that of `base`.
-    pub(crate) fn updating(self, base: Self) -> Self {
-        let bits = UPDATE_TAG | u128::from(self.hlc) << 32 | writer_hash(self.author);
-        let update = Self { hlc: base.hlc, author: BootId::from_random(bits), hash: self.hash };
-        if update.written_at() == self.hlc && update > base { update } else { self }
-    }
-
-    /// Converts the version of a new write into the direct successor of `base`, which loses to every
-    /// start, update and stop that follows `base`. The result depends only on `base` and the value,
-    /// so members that make the same change write the same record.
-    pub(crate) fn succeeding(self, base: Self) -> Self {
-        // The upper bits of the hash count the writes, and the rest identify the value.
-        const VALUE_BITS: u64 = (1 << 16) - 1;
-        let hash = (base.hash | VALUE_BITS).saturating_add(1 + (self.hash & VALUE_BITS));
-        if hash == u64::MAX { self.updating(base) } else { Self { hash, ..base } }
     }
 
     /// Returns whether this is the version of a tombstone that carries nothing in its hash.
@@ -117,26 +88,9 @@ impl Version {
         self.hlc == Self::INITIAL_HLC
     }
 
-    /// Returns the version that keeps this write's finished record from being garbage-collected.
-    /// It sorts after this version and before every other later write.
-    pub(crate) const fn pinned(self) -> Self {
-        Self { hash: u64::MAX, ..self }
-    }
-
     /// Returns whether a finished child of this version is known to be on a list of initial children.
     pub(crate) const fn is_declared(self) -> bool {
         self.is_initial() || self.hash == u64::MAX
-    }
-
-    /// Returns the version under which a snapshot restores this one. An initial child is raised
-    /// above the initial records that the target's members write. Other versions are unchanged.
-    #[cfg(feature = "runtime")]
-    pub(crate) const fn restored(self) -> Self {
-        if self.is_initial() && !self.is_update() {
-            Self { author: BootId::from_random(UPDATE_TAG - 1), ..self }
-        } else {
-            self
-        }
     }
 
     /// Returns the hybrid clock time of the write in milliseconds, or 0 for an initial child.
@@ -152,7 +106,7 @@ impl Version {
     }
 }
 
-fn writer_hash(boot: BootId) -> u128 {
+pub(crate) fn writer_hash(boot: BootId) -> u128 {
     u128::from(xxh3_64(&boot.bits().to_le_bytes()) >> 32)
 }
 
@@ -250,28 +204,6 @@ mod tests {
         assert!(stamp(1, 1, Stage::Done) > stamp(1, 1, Stage::Spent(boot)));
         assert!(stamp(2, 1, Stage::Live) > stamp(1, 1, Stage::Done));
         assert!(stamp(1, 2, Stage::Live) > stamp(1, 1, Stage::Done));
-    }
-
-    #[test]
-    fn updates_sort_by_time_between_their_start_and_the_next_write() {
-        let version = |hlc, author| stamp(hlc, author, Stage::Live).version;
-        let start = version(100, UPDATE_TAG - 1);
-        let (first, second) = (version(200, 2).updating(start), version(300, 1).updating(start));
-        assert!(start < first && first < second && second < version(101, 0));
-        assert_eq!((start.written_at(), second.written_at()), (100, 300));
-        assert!(first.is_by(BootId::from_random(2)) && !first.is_by(BootId::from_random(1)));
-        assert!(version(1 << 48, 1).updating(second) > second);
-    }
-
-    #[test]
-    fn successors_sort_below_updates_and_do_not_depend_on_their_writer() {
-        let version = |hlc, author| stamp(hlc, author, Stage::Live).version;
-        let start = version(100, 1);
-        let next = version(900, 2).succeeding(start);
-        assert!(start < next && next < version(101, 1).updating(start));
-        assert_eq!(next, version(500, 3).succeeding(start));
-        let exhausted = version(900, 2).succeeding(start.pinned());
-        assert!(exhausted > start.pinned() && !exhausted.is_declared());
     }
 
     #[test]

@@ -23,6 +23,7 @@
 //! | `claim` | Locks for strict children |
 //! | `history` | Which of two states of a child wins |
 //! | `transfer` | Handovers and checkpoints |
+//! | `register` | What a change writes to a spec record, and which of two records wins |
 //! | `requests` | User requests |
 //! | `sets` | Declared sets and their revisions |
 //! | `session` | Communication with the backend |
@@ -47,6 +48,7 @@ mod feature;
 mod garbage_collection;
 mod history;
 mod invariants;
+mod register;
 mod requests;
 mod runs;
 mod session;

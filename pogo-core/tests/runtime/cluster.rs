@@ -82,7 +82,7 @@ where
         match look().await {
             Ok(found) => return found,
             Err(seen) => {
-                assert!(start.elapsed() < WITHIN, "timed out: {what}; last seen: {seen:?}")
+                assert!(start.elapsed() < WITHIN, "timed out: {what}; last seen: {seen:?}");
             }
         }
     }

@@ -10,7 +10,8 @@ use crate::{
     id::{BootId, Generation, MemberName, SetName},
     node::{
         history::SpecPosition,
-        wire::{Activation, Declaration, Encoding, SpecRecord, pruned_revision, pruned_version},
+        register::Form,
+        wire::{Activation, Declaration, Encoding, SpecRecord},
     },
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
@@ -49,7 +50,7 @@ enum Encoded {
 
 impl Desired {
     /// Creates the in-memory form of `record`. `value` is its decoded value.
-    pub(super) fn new(record: Record, value: Option<SpecRecord>, now: Timestamp) -> Self {
+    pub(in crate::node) fn new(record: Record, value: Option<SpecRecord>, now: Timestamp) -> Self {
         let Stamp { version, stage } = record.stamp;
         let value = value.zip(record.value).map(|(value, bytes)| {
             // Copy the bytes, because a slice would keep the whole receive buffer alive.
@@ -151,7 +152,7 @@ impl Desired {
     /// Returns whether a list with a revision removed the child. Its state is then kept, because a
     /// newer list may have the child (R34).
     pub(in crate::node) fn is_pruned(&self) -> bool {
-        self.written_spec().is_none() && pruned_revision(self.version).is_some()
+        self.written_spec().is_none() && matches!(self.version.form(), Form::Pruned { .. })
     }
 
     /// Returns the revision of `set` that wrote this spec or tombstone, if one did.
@@ -159,8 +160,7 @@ impl Desired {
         if self.written_spec().is_some() {
             return self.declaration().filter(|it| it.set.as_ref() == Some(set))?.revision;
         }
-        pruned_revision(self.version)
-            .filter(|revision| self.version == pruned_version(self.version.hlc, set, *revision))
+        self.version.pruned_by(set)
     }
 
     pub(in crate::node) fn generation(&self) -> Option<Generation> {

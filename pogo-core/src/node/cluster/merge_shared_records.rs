@@ -9,7 +9,7 @@ use crate::{
     membership::Gone,
     mutant::is_mutated,
     node::{
-        Event, Node,
+        Event, Node, register,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, crashes_key,
             from_json, spec_key, state_key,
@@ -75,15 +75,14 @@ impl Node {
             return Err(RecordError::Json("the spec's id does not match its key".to_owned()));
         }
         self.track_prior_grace(id, value.as_ref());
-        let version = record.stamp.version;
-        let rebased = value.as_ref().and_then(|it| self.rebased_update(id, version, it));
         let desired = Desired::new(record, value, self.now.mono);
-        let repair = self.repair(id, &desired).filter(|it| it.stamp > desired.stamp());
-        if let Some(winner) = repair.or(rebased).or_else(|| self.merge_pause(id, &desired)) {
+        let known = self.children.get(id).and_then(Child::desired);
+        let is_ordered = self.session.has_compare_and_set();
+        let context = register::Context { id, is_ordered, sets: &self.sets };
+        if let Some(winner) = register::merge(known, &desired, context) {
             self.outbox.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }
-        let known = self.children.get(id).and_then(Child::desired);
         let twin = known
             .filter(|it| it.has_same_value(&desired) || it.differs_only_in_labels(&desired))
             .map(Desired::stamp);

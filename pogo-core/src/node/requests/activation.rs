@@ -1,6 +1,6 @@
 //! Pauses, resumes and wakes children (R32).
 
-use std::{num::NonZeroU64, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     changes::Next,
@@ -9,32 +9,11 @@ use super::{
 use crate::{
     id::{ChildId, RequestId},
     node::{
-        Feature, Node, Output, Reply, RequestError, StartMode,
-        cluster::{Child, Desired},
-        runs::Local,
-        wire::{Activation, Encoding, SpecRecord, Suspension},
+        Feature, Node, Output, Reply, RequestError, StartMode, cluster::Child,
+        register::Transition, runs::Local,
     },
-    record::{Record, Stage, Stamp, Version},
     spec::{ChildSpec, Restart},
 };
-
-/// A change to whether a child is suspended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transition {
-    Pause,
-    Resume,
-    Wake,
-}
-
-impl Transition {
-    fn apply(self, current: Option<Suspension>) -> Option<Suspension> {
-        match self {
-            Self::Pause => Some(Suspension::Paused),
-            Self::Resume => None,
-            Self::Wake => current.filter(|it| *it == Suspension::Paused),
-        }
-    }
-}
 
 impl Node {
     /// Returns whether this leaving member still wakes children. Once it has no instance left, further
@@ -85,67 +64,6 @@ impl Node {
                 }));
             }
         }
-        Next::Write { spec: Some(Arc::clone(spec)), restart: false }
-    }
-
-    /// Completes the record that a child's first pending change writes. A new spec leaves the child suspended.
-    pub(super) fn with_activation(&self, id: &ChildId, mut next: SpecRecord) -> SpecRecord {
-        let Some(open) = self.first_change(id) else { return next };
-        if matches!(open.change, Change::Start { mode: StartMode::OnDemand, .. }) {
-            next.activation.is_on_demand = true;
-        }
-        let desired = self.children.get(id).and_then(Child::desired);
-        let Some(current) = desired.and_then(|it| it.spec().and_then(|_| it.value())) else {
-            return next;
-        };
-        let Activation { suspension, state, mut toggled_at, is_on_demand } = current.activation;
-        if matches!(open.change, Change::Activation(Transition::Pause | Transition::Resume)) {
-            // This is the time that the record is about to be stamped with.
-            let mut clock = self.hlc;
-            toggled_at = NonZeroU64::new(clock.tick(self.now.wall));
-        }
-        let state = state.filter(|_| current.spec.kind == next.spec.kind);
-        let (suspension, record) = if let Change::Activation(transition) = open.change {
-            let over = if transition == Transition::Wake { current.over } else { next.over };
-            (transition.apply(suspension), SpecRecord { over, ..current })
-        } else if matches!(open.change, Change::Restart) || current.spec.kind != next.spec.kind {
-            // A child of another kind may never be called.
-            (Transition::Wake.apply(suspension), next)
-        } else {
-            (suspension, next)
-        };
-        SpecRecord {
-            activation: Activation { suspension, state, toggled_at, is_on_demand },
-            ..record
-        }
-    }
-
-    /// Combines a pause or resume with a concurrent replacement or restart, so that both take effect.
-    /// Returns the record to merge instead of `incoming`, if that lacks one of them.
-    pub(in crate::node) fn merge_pause(&self, id: &ChildId, incoming: &Desired) -> Option<Record> {
-        let (new, version) = (incoming.activation()?, incoming.version);
-        let known = self.children.get(id)?.desired().filter(|it| it.spec().is_some())?;
-        let old = known.activation().unwrap_or_default();
-        if old.toggled_at == new.toggled_at || self.session.has_compare_and_set() {
-            return None;
-        }
-        let theirs = incoming.value()?;
-        // A child that was stopped and started again is another child.
-        let is_same_child = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
-        // If a spec has a revision, that decides between the specs (R34).
-        let reverts_spec = new.toggled_at.is_some_and(|at| at.get() == version.written_at())
-            && known.generation() > incoming.generation()
-            && incoming.declaration().is_none_or(|it| it.revision.is_none());
-        let base = if reverts_spec { known.value()? } else { theirs };
-        let activation = new.with_later_pause(old);
-        let is_needed = reverts_spec || activation != new;
-        if !(is_same_child && is_needed) || base.spec.restart == Restart::Temporary {
-            return None;
-        }
-        let value = SpecRecord { activation, over: Some(version), ..base };
-        let bytes = value.write(Encoding::Short).ok()?;
-        let version = Version::of(version.hlc, version.author, Some(&bytes)).succeeding(version);
-        let stamp = Stamp { version, stage: Stage::Live };
-        (stamp > incoming.stamp()).then_some(Record { stamp, value: Some(bytes) })
+        Next::Write(Some(Arc::clone(spec)))
     }
 }

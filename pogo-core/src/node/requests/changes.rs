@@ -3,10 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{
-    activation::Transition,
-    in_flight::{Change, ChangeId, Found, OpenChange},
-};
+use super::in_flight::{Change, ChangeId, Found, OpenChange};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, Put},
@@ -14,20 +11,19 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         cluster::{Child, Desired},
         history::SpecPosition,
+        register::{self, Intent, Transition, Writer},
         session::{Lookup, Purpose},
-        wire::{Activation, Encoding, SpecRecord, spec_key},
+        wire::{SpecRecord, spec_key},
     },
-    record::{Record, Stamp, Version},
+    record::{Record, Stage, Stamp, Version},
     spec::{ChildSpec, SpecError},
 };
 
 /// The next step of a change.
 pub(super) enum Next {
     Read,
-    Write {
-        spec: Option<Arc<ChildSpec>>,
-        restart: bool,
-    },
+    /// Write this spec, or a tombstone.
+    Write(Option<Arc<ChildSpec>>),
     /// Write the known record again, to make sure that it is replicated.
     Repeat(Record),
     Finish(Reply),
@@ -83,7 +79,7 @@ impl Node {
                     self.set_in_flight(child);
                 }
                 Next::Repeat(record) => self.repeat(&id, record),
-                Next::Write { spec, restart } => match self.write_spec(&id, spec, restart) {
+                Next::Write(spec) => match self.write_spec(&id, spec.as_ref()) {
                     Some(refused) => self.finish_first(&id, refused),
                     None => self.set_in_flight(child),
                 },
@@ -164,7 +160,7 @@ impl Node {
                 let known = child.and_then(Child::desired).is_some();
                 match self.next_start_step(spec, *mode, known, present, false, false) {
                     finish @ Next::Finish(_) => finish,
-                    Next::Read | Next::Write { .. } | Next::Repeat(_) => {
+                    Next::Read | Next::Write(_) | Next::Repeat(_) => {
                         Next::Finish(Reply::Started(vec![Ok(Started::Accepted)]))
                     }
                 }
@@ -174,22 +170,20 @@ impl Node {
             }
             (Change::Declare { spec, list }, _) => self.next_declare_step(spec, list),
             (Change::Prune(list), _) => self.next_prune_step(&open.id.child, list),
-            (Change::Terminate, Some(_)) => Next::Write { spec: None, restart: false },
+            (Change::Terminate, Some(_)) => Next::Write(None),
             (Change::Terminate, None)
                 if open.is_read_incomplete || child.is_some_and(is_pruned_with_state) =>
             {
-                Next::Write { spec: None, restart: false }
+                Next::Write(None)
             }
             // Stopping a failed child dismisses its failure (R4).
             (Change::Terminate, None) if child.and_then(|it| self.final_failure(it)).is_some() => {
-                Next::Write { spec: None, restart: false }
+                Next::Write(None)
             }
             // The local copy may lag, so query the backend before replying "not found".
             (Change::Terminate | Change::Restart, None) if open.found.is_none() => Next::Read,
             (Change::Terminate, None) => Next::Finish(Reply::Terminated(Ok(Terminated::NotFound))),
-            (Change::Restart, Some(spec)) => {
-                Next::Write { spec: Some(Arc::clone(spec)), restart: true }
-            }
+            (Change::Restart, Some(spec)) => Next::Write(Some(Arc::clone(spec))),
             (Change::Restart, None) => Next::Finish(Reply::Restarted(Ok(false))),
         }
     }
@@ -204,7 +198,7 @@ impl Node {
         is_lost: bool,
     ) -> Next {
         let finish = |result| Next::Finish(Reply::Started(vec![result]));
-        let write = || Next::Write { spec: Some(Arc::clone(spec)), restart: false };
+        let write = || Next::Write(Some(Arc::clone(spec)));
         let same = present.is_some_and(|present| present == spec);
         let info = || self.child_info(&spec.id);
         match mode {
@@ -257,37 +251,27 @@ impl Node {
 
     /// Queues the write of a spec or tombstone. Returns an error reply if the spec cannot be
     /// encoded.
-    fn write_spec(
-        &mut self,
-        id: &ChangeId,
-        spec: Option<Arc<ChildSpec>>,
-        restart: bool,
-    ) -> Option<Reply> {
+    fn write_spec(&mut self, id: &ChangeId, spec: Option<&Arc<ChildSpec>>) -> Option<Reply> {
         let child = &id.child;
-        let desired = self.children.get(child).and_then(Child::desired);
-        let known = desired.map(Desired::stamp);
-        let head = desired.and_then(Desired::value);
-        let value = spec.map(|spec| SpecRecord {
-            generation: head.as_ref().map(|it| it.generation).unwrap_or_default().next(),
-            restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
-            over: known.map(|it| it.version),
-            prior_grace: self.prior_grace(child, Some(&spec)),
-            activation: Activation::NONE,
-            declaration: None,
-            failure: None,
-            previous_end: self.children.get(child).and_then(|it| self.previous_end(it)),
-            spec,
-        });
-        let value = value.map(|it| self.with_declaration(child, self.with_activation(child, it)));
-        let bytes = match value.as_ref().map(|it| it.write(Encoding::Short)).transpose() {
-            Ok(bytes) => bytes,
+        let (time, known) = (self.hlc.tick(self.now.wall), self.known_stamp(child));
+        let (open, entry) = (self.first_change(child)?, self.children.get(child));
+        let writer = Writer {
+            boot: self.boot,
+            time,
+            lists_child: self.requests.initial.contains(child),
+            is_outranked: open.found.is_some_and(|Found(found)| found > known),
+            prior_grace: spec.and_then(|spec| self.prior_grace(child, Some(spec))),
+            previous_end: entry.and_then(|it| self.previous_end(it)),
+        };
+        let intent = intent_of(&open.change, spec);
+        let (record, value) = match register::write(intent, entry.and_then(Child::desired), &writer)
+        {
+            Ok(written) => written,
             Err(garbage) => {
-                let reason = garbage.to_string();
-                let refusal = SpecError::ArgsNotJson { reason };
+                let refusal = SpecError::ArgsNotJson { reason: garbage.to_string() };
                 return Some(Reply::Started(vec![Err(refusal.into())]));
             }
         };
-        let record = self.new_spec_record(child, bytes);
         let found = self.current(id).and_then(|open| {
             let value = value.filter(SpecRecord::round_trips);
             open.written = value.map(|value| (record.stamp.version, value));
@@ -302,6 +286,19 @@ impl Node {
         let put = Put { key: spec_key(child), record, expect };
         self.outbox.put(put, Purpose::Change(id.clone()));
         None
+    }
+
+    /// Makes the tombstone of one of this member's initial children permanent. The member that wrote it may
+    /// not have known that the child is an initial child.
+    pub(in crate::node) fn pin_initial_tombstone(&mut self, id: &ChildId) {
+        if self.requests.initial.contains(id)
+            && let Some(desired) = self.children.get(id).and_then(Child::desired)
+            && desired.written_spec().is_none()
+            && desired.stamp().stage != Stage::Done
+            && let Some(record) = self.staged_record(id, Stage::Done)
+        {
+            self.outbox.put_in_background(spec_key(id), record);
+        }
     }
 
     /// Returns the end of the life before the one that a new spec record of `child` belongs to (R9).
@@ -421,6 +418,23 @@ impl Node {
         self.finish_first(id, reply);
         self.advance(&id.child);
     }
+}
+
+fn intent_of<'a>(change: &'a Change, spec: Option<&'a Arc<ChildSpec>>) -> Intent<'a> {
+    let put = match change {
+        Change::Terminate => return Intent::Stop,
+        Change::Prune(list) => return Intent::Prune(list),
+        Change::Start { mode, .. } | Change::Check { mode, .. } => match mode {
+            StartMode::Start | StartMode::StartOrReplace => register::Put::Start,
+            StartMode::Initial => register::Put::Initial,
+            StartMode::OnDemand => register::Put::OnDemand,
+            StartMode::Replace => register::Put::Replace,
+        },
+        Change::Declare { list, .. } => register::Put::Declare(list),
+        Change::Restart => register::Put::Restart,
+        Change::Activation(transition) => register::Put::Transition(*transition),
+    };
+    spec.map_or(Intent::Stop, |spec| Intent::Put(spec, put))
 }
 
 /// Returns whether a pruned child still has state, which a termination deletes (R34).

@@ -9,14 +9,9 @@ use super::{
 };
 use crate::{
     id::{ChildId, RequestId},
-    node::{
-        Node, Output, Reply, Started, Terminated,
-        cluster::{Child, Desired},
-        sets::Action,
-        wire::{Declaration, SpecRecord},
-    },
+    node::{Node, Output, Reply, Started, Terminated, sets::Action, wire::Declaration},
     record::{Key, Record, Stamp},
-    spec::{ChildSpec, Restart},
+    spec::ChildSpec,
 };
 
 /// One step of `Supervisor::apply`. A member that is leaving refuses it with [`Reply::Member`].
@@ -61,7 +56,7 @@ impl Node {
     pub(super) fn next_declare_step(&self, spec: &Arc<ChildSpec>, list: &Declaration) -> Next {
         match self.action_for(spec, list) {
             Ok(action) if action != Action::Keep && !self.is_list_superseded(&spec.id, list) => {
-                Next::Write { spec: Some(Arc::clone(spec)), restart: false }
+                Next::Write(Some(Arc::clone(spec)))
             }
             result => Next::Finish(Reply::Started(vec![result.map(|_| Started::NotWanted)])),
         }
@@ -70,42 +65,10 @@ impl Node {
     pub(super) fn next_prune_step(&self, id: &ChildId, list: &Declaration) -> Next {
         let is_prunable = self.children.get(id).is_some_and(|it| self.is_prunable(it, list));
         if is_prunable && !self.is_list_superseded(id, list) {
-            Next::Write { spec: None, restart: false }
+            Next::Write(None)
         } else {
             Next::Finish(Reply::Terminated(Ok(Terminated::NotFound)))
         }
-    }
-
-    /// Completes the record that a child's first pending change writes. Every change keeps the
-    /// child in its set.
-    pub(super) fn with_declaration(&self, id: &ChildId, next: SpecRecord) -> SpecRecord {
-        let desired = self.children.get(id).and_then(Child::desired);
-        let same = desired.filter(|it| it.written_spec() == Some(&next.spec));
-        let inherited = desired.and_then(Desired::declaration).map(|it| {
-            let revision = it.revision.filter(|_| same.is_some());
-            Arc::new(Declaration { set: it.set.clone(), revision, is_copy: false })
-        });
-        let Some(Change::Declare { list, .. }) = self.first_change(id).map(|it| &it.change) else {
-            return SpecRecord { declaration: inherited, ..next };
-        };
-        if let Some(adopted) = same.and_then(Desired::value) {
-            let declaration = Some(Arc::new(Declaration { is_copy: true, ..(**list).clone() }));
-            return SpecRecord { over: next.over, declaration, ..adopted };
-        }
-        // A service outside a set needs no declaration, and keeps the compact record.
-        let is_job = next.spec.restart != Restart::Permanent;
-        let is_declared = list.set.is_some() || (is_job && inherited.is_none());
-        let declaration = if is_declared { Some(Arc::clone(list)) } else { inherited };
-        SpecRecord { declaration, ..next }
-    }
-
-    /// Stamps a listed spec. An adopted child keeps its stage, so that a job does not run again.
-    pub(super) fn declared_stamp(&self, spec: &Arc<ChildSpec>, fresh: Stamp) -> Stamp {
-        let known = self.children.get(&spec.id).and_then(Child::desired);
-        let Some(known) = known.filter(|it| it.written_spec().is_some()) else { return fresh };
-        let is_adopted = known.written_spec() == Some(spec);
-        let stage = if is_adopted { known.stamp().stage } else { fresh.stage };
-        Stamp { version: fresh.version.updating(known.version), stage }
     }
 
     /// Returns whether an older list overwrote the change `id` before this member saw its own

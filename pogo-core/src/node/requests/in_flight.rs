@@ -8,12 +8,13 @@ use std::{
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 
-use super::{activation::Transition, backpressure::Window, stops::UnconfirmedStops};
+use super::{backpressure::Window, stops::UnconfirmedStops};
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,
     node::{
         Reply, RequestError, StartMode, Started,
+        register::Transition,
         wire::{Declaration, DrainOrder, SpecRecord},
     },
     record::{Stamp, Version},

@@ -4,16 +4,13 @@ use std::sync::Arc;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::{
-    activation::Transition,
-    in_flight::{Change, ChangeId, ReplyKind},
-};
+use super::in_flight::{Change, ChangeId, ReplyKind};
 use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
     node::{
         Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
-        decision::is_long_enough_a_lease,
+        decision::is_long_enough_a_lease, register::Transition,
     },
     spec::{ChildSpec, Exclusivity},
 };

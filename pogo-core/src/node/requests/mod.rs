@@ -13,7 +13,6 @@ mod listing;
 mod member_changes;
 mod outcome;
 mod replies;
-mod spec_order;
 mod stops;
 
 pub use self::{declared::ListRequest, listing::Inspect};

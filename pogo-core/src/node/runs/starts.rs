@@ -186,7 +186,7 @@ impl Node {
         let is_it = |local: &&mut Local| {
             // Storing a failure raises the hash of the version (R4).
             let has_ended =
-                former.stage == Stage::Done && local.version.pinned() == former.version.pinned();
+                former.stage == Stage::Done && local.version.is_same_change(former.version);
             (local.version == former.version || has_ended)
                 && (has_marker || !local.is_reserving_start())
         };

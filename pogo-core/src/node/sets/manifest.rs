@@ -18,11 +18,11 @@ pub(crate) struct Manifest {
 }
 
 impl Manifest {
-    pub(super) fn has_id(&self, id: &ChildId) -> bool {
+    pub(in crate::node) fn has_id(&self, id: &ChildId) -> bool {
         self.entries.binary_search_by_key(&id_digest(id), |(id, _)| *id).is_ok()
     }
 
-    pub(super) fn has_spec(&self, spec: &ChildSpec) -> bool {
+    pub(in crate::node) fn has_spec(&self, spec: &ChildSpec) -> bool {
         self.entries.binary_search(&entry(spec)).is_ok()
     }
 }

@@ -5,7 +5,6 @@
 mod manifest;
 #[cfg(feature = "runtime")]
 pub(crate) mod plan;
-mod repair;
 
 use std::collections::BTreeMap;
 

@@ -52,8 +52,7 @@ impl SavedChild {
         if current.is_none_or(|it| it.stamp.version != spec.stamp.version) {
             spec.stamp.version = spec.stamp.version.restored();
         }
-        let is_same =
-            current.is_some_and(|it| it.stamp.version.pinned() == spec.stamp.version.pinned());
+        let is_same = current.is_some_and(|it| it.stamp.version.is_same_change(spec.stamp.version));
         let is_changed = current.is_some_and(|it| !is_same && it.supersedes(&spec));
         let mut plan = match current {
             Some(current) if is_runnable(current) => {

@@ -119,6 +119,9 @@ fn group_moves_one_child_until_its_successor_is_ready() {
     solo.advance(Duration::from_secs(20));
     assert_eq!(solo.stopped.len(), 1);
     solo.report("b", "x", ReportPhase::Running);
+    assert_eq!(solo.stopped.len(), 1, "`b` has not seen the announcement yet");
+    let (asks, echoes) = (BTreeMap::<BootId, u64>::new(), BTreeMap::from([(boot("a"), u64::MAX)]));
+    solo.owned("b", &OwnedKey::Barrier, Some(to_packed(&(asks, echoes)).unwrap()));
     assert_eq!(solo.stopped.len(), 2);
 }
 
@@ -139,7 +142,9 @@ fn checkpoints_in_flight_are_bounded_and_reported_when_stuck() {
     static STATE: [u8; 200_000] = [1; 200_000];
     let mut solo = TestNode::new();
     let children: Vec<_> = (0..100).map(|it| format!("c{it}")).collect();
-    children.iter().for_each(|it| solo.running(it));
+    for child in &children {
+        solo.running(child);
+    }
     let mut sent = 0;
     for child in &children {
         let (run, state) = (solo.run_of(child), bytes::Bytes::from_static(&STATE));

@@ -5,8 +5,9 @@ use crate::{
     node::{
         Node,
         cluster::{Child, Desired},
+        register,
         runs::{Phase, StopCause},
-        wire::{Activation, Encoding, SpecRecord, Suspension, spec_key},
+        wire::{Suspension, spec_key},
     },
     spec::Restart,
 };
@@ -46,16 +47,10 @@ impl Node {
     }
 
     fn mark_idle(&mut self, id: &ChildId, current: &Desired, state: Option<StateSequence>) {
-        let activation = Activation {
-            suspension: Some(Suspension::Idle),
-            state,
-            ..current.activation().unwrap_or_default()
+        let time = self.hlc.tick(self.now.wall);
+        let Some(record) = register::idle(current, state, self.boot, time) else {
+            return self.bug("cannot serialize a stored spec");
         };
-        let value =
-            current.value().map(|it| SpecRecord { activation, ..it }.write(Encoding::Short));
-        let Some(Ok(bytes)) = value else { return self.bug("cannot serialize a stored spec") };
-        let mut record = self.new_record(Some(bytes));
-        record.stamp.version = record.stamp.version.succeeding(current.version);
         self.merge_shared(&spec_key(id), record.clone());
         self.outbox.put_in_background(spec_key(id), record);
     }

@@ -38,13 +38,16 @@ impl Activation {
     pub(in crate::node) const NONE: Self =
         Self { suspension: None, state: None, toggled_at: None, is_on_demand: false };
 
-    /// Applies the pause or resume in `other`, if it is the later one and has the opposite effect.
+    /// Applies the pause or resume in `other`, if it is the later one. Its time is kept even if it has no effect, so that
+    /// it still wins against an earlier one that arrives afterwards.
     pub(in crate::node) fn with_later_pause(self, other: Self) -> Self {
         let [ours, theirs] = [self, other].map(|it| it.suspension == Some(Suspension::Paused));
-        if other.toggled_at > self.toggled_at && ours != theirs {
-            Self { state: self.state.max(other.state), ..other }
-        } else {
+        if other.toggled_at <= self.toggled_at {
             self
+        } else if ours == theirs {
+            Self { toggled_at: other.toggled_at, ..self }
+        } else {
+            Self { state: self.state.max(other.state), ..other }
         }
     }
 

@@ -20,7 +20,6 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::activation::{Activation, Suspension};
 pub use self::declaration::Declaration;
-pub(super) use self::declaration::{pruned_revision, pruned_version};
 pub(super) use self::drain_record::DrainRecord;
 pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};

@@ -1,0 +1,164 @@
+//! Repairs a received record that has the higher stamp but must not win as it is.
+//!
+//! Members that know the same two records derive the same repair, and any later change outranks it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::version::Form;
+use crate::{
+    id::{ChildId, SetName},
+    node::{
+        cluster::Desired,
+        sets::Manifest,
+        wire::{Declaration, Encoding, SpecRecord},
+    },
+    record::{Record, Stage, Stamp, Version},
+    spec::Restart,
+};
+
+/// What a merge depends on besides the two records.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Context<'a> {
+    pub(in crate::node) id: &'a ChildId,
+    /// Whether the backend orders concurrent writes itself, with compare-and-set.
+    pub(in crate::node) is_ordered: bool,
+    /// The newest known manifest of each set.
+    pub(in crate::node) sets: &'a BTreeMap<SetName, (Manifest, Record)>,
+}
+
+/// Returns the record to store and publish instead of `incoming`, which outranks `known`. Returns `None` if `incoming`
+/// wins as it is.
+pub(in crate::node) fn merge(
+    known: Option<&Desired>,
+    incoming: &Desired,
+    context: Context<'_>,
+) -> Option<Record> {
+    let of_list = match known.filter(|it| it.written_spec().is_some()) {
+        Some(known) => context.reinstate(known, incoming),
+        None => context.prune_again(known, incoming),
+    };
+    of_list.filter(|it| it.stamp > incoming.stamp()).or_else(|| {
+        let known = known.filter(|it| !context.is_ordered && it.spec().is_some())?;
+        rebase_update(known, incoming).or_else(|| combine_pause(known, incoming))
+    })
+}
+
+/// Returns the known update above the incoming record, if the update was written later (R2).
+///
+/// An update sorts directly after the start that its writer knew. Without this step, it would lose to an earlier start
+/// on the other side of a partition.
+fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
+    let Form::Update { at } = known.version.form() else { return None };
+    // An older release may overwrite an update deliberately, with a clock that is behind.
+    let is_later =
+        at > incoming.version.written_at() && incoming.value()?.over != Some(known.version);
+    // A temporary child could run twice under two versions.
+    if !is_later || known.spec()?.restart == Restart::Temporary {
+        return None;
+    }
+    let mut record = known.to_record()?;
+    record.stamp.version = known.version.rebased(incoming.version);
+    Some(record)
+}
+
+/// Combines a pause or resume with a concurrent replacement or restart, so that both take effect (R32).
+fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
+    let (new, version) = (incoming.activation()?, incoming.version);
+    let old = known.activation().unwrap_or_default();
+    if old.toggled_at == new.toggled_at {
+        return None;
+    }
+    let theirs = incoming.value()?;
+    // A child that was stopped and started again is another child.
+    let is_same_child = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
+    // If a spec has a revision, that decides between the specs (R34).
+    let reverts_spec = new.toggled_at.is_some_and(|at| at.get() == version.written_at())
+        && known.generation() > incoming.generation()
+        && incoming.declaration().is_none_or(|it| it.revision.is_none());
+    let base = if reverts_spec { known.value()? } else { theirs };
+    let activation = new.with_later_pause(old);
+    let is_needed = reverts_spec || activation != new;
+    if !(is_same_child && is_needed) || base.spec.restart == Restart::Temporary {
+        return None;
+    }
+    let value = SpecRecord { activation, over: Some(version), ..base };
+    let bytes = value.write(Encoding::Short).ok()?;
+    let stamp = Stamp { version: version.successor(&bytes)?, stage: Stage::Live };
+    Some(Record { stamp, value: Some(bytes) })
+}
+
+/// Records are ordered by time and not by revision, so an older list can win in the backend. These repairs undo its
+/// writes (R34).
+impl Context<'_> {
+    fn manifest(&self, set: &SetName) -> Option<&Manifest> {
+        self.sets.get(set).map(|(manifest, _)| manifest)
+    }
+
+    /// Returns the newest revision of `set` that is known to agree with a record.
+    fn newest_agreeing(&self, set: &SetName, record: &Desired) -> Option<u64> {
+        let manifest = self.manifest(set).filter(|manifest| {
+            let is_removed = || manifest.prunes && !manifest.has_id(self.id);
+            record.written_spec().map_or_else(is_removed, |spec| manifest.has_spec(spec))
+        });
+        manifest.map(|it| it.revision).max(record.revision_in(set))
+    }
+
+    /// Returns a tombstone if `incoming` creates a child that a newer list has removed.
+    fn prune_again(&self, known: Option<&Desired>, incoming: &Desired) -> Option<Record> {
+        let declaration = incoming.declaration()?;
+        let (set, written_by) = (declaration.set.as_ref()?, declaration.revision?);
+        let manifest = self.manifest(set);
+        let listed_by = manifest.filter(|it| it.has_id(self.id)).map(|it| it.revision);
+        let pruning = manifest.filter(|it| it.prunes).map(|it| it.revision);
+        let revision = pruning.max(known.and_then(|it| it.revision_in(set)))?;
+        (Some(revision) > listed_by.max(Some(written_by))).then(|| {
+            let after = incoming.version.written_at().max(incoming.version.hlc);
+            let version = Version::pruned(after.saturating_add(1), set, revision);
+            Record { stamp: Stamp { version, stage: Stage::Live }, value: None }
+        })
+    }
+
+    /// Returns a copy of `known` if `incoming` stops, reverts or resets a newer list's child.
+    fn reinstate(&self, known: &Desired, incoming: &Desired) -> Option<Record> {
+        let set = known.declaration()?.set.as_ref()?;
+        // Manual changes have no revision, and always apply.
+        incoming.revision_in(set)?;
+        let ours = self.newest_agreeing(set, known);
+        let theirs = self.newest_agreeing(set, incoming);
+        let must_repair = match incoming.written_spec() {
+            same if same == known.written_spec() => self.is_created_again(known, incoming),
+            Some(_) => ours > theirs,
+            // The newer list may have another spec for the child that is not written yet.
+            None => {
+                let listing = self.manifest(set).filter(|it| it.has_id(self.id));
+                ours.max(listing.map(|it| it.revision)) > theirs
+            }
+        };
+        let declaration = Declaration { set: Some(set.clone()), revision: ours, is_copy: true };
+        must_repair.then(|| copy_above(known, incoming, declaration)).flatten()
+    }
+
+    /// Returns whether a member that did not know the child has created it again. That would restart it, resume it or
+    /// repeat a finished job.
+    fn is_created_again(&self, known: &Desired, incoming: &Desired) -> bool {
+        let has_history = known.spec().is_none()
+            || known.value().is_some_and(|it| it.over.is_some() || !it.activation.is_none());
+        has_history
+            && !self.is_ordered
+            && incoming.value().is_some_and(|it| it.over.is_none())
+            && !incoming.version.is_same_change(known.version)
+    }
+}
+
+/// Returns `known` with a version directly above that of `incoming`. The later pause or resume is kept.
+fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> Option<Record> {
+    let (over, declaration) = (Some(incoming.version), Some(Arc::new(declaration)));
+    let mut value = SpecRecord { over, declaration, ..known.value()? };
+    if value.spec.restart != Restart::Temporary {
+        value.activation =
+            value.activation.with_later_pause(incoming.activation().unwrap_or_default());
+    }
+    let bytes = value.write(Encoding::Short).ok()?;
+    let stamp = Stamp { version: incoming.version.copy_above(&bytes)?, stage: known.stamp().stage };
+    Some(Record { stamp, value: Some(bytes) })
+}

@@ -1,0 +1,24 @@
+//! The spec register: what each change writes to a child's spec record, and which record results from two (R2).
+//!
+//! Backends keep the record with the highest stamp and know nothing else. Every other ordering rule is therefore
+//! encoded in the stamp of a write, or applied by a *repair*: a record above the one that would otherwise win.
+//! Nothing here has access to the node.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `version` | The forms of a version, and their order |
+//! | `write` | The record for a change, given the known record |
+//! | `merge` | The repair for a received record, given the known record |
+
+mod merge;
+#[cfg(test)]
+#[cfg(feature = "runtime")]
+mod tests;
+mod version;
+mod write;
+
+pub(in crate::node) use self::{
+    merge::{Context, merge},
+    version::Form,
+    write::{Intent, Put, Transition, Writer, finished, idle, write},
+};

@@ -1,0 +1,216 @@
+//! Builds the record that a change writes. Only an explicit start revives a stopped child (R2, R20).
+
+use std::{num::NonZeroU64, sync::Arc, time::Duration};
+
+use crate::{
+    id::{BootId, MemberName, StateSequence},
+    node::{
+        cluster::Desired,
+        history::SpecPosition,
+        wire::{Activation, Declaration, Encoding, RecordError, SpecRecord, Suspension},
+    },
+    record::{Record, Stage, Stamp, Version},
+    spec::{ChildSpec, Restart},
+};
+
+/// A change that a client requests.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) enum Intent<'a> {
+    Put(&'a Arc<ChildSpec>, Put<'a>),
+    Stop,
+    /// Removes a child that a list lacks (R33).
+    Prune(&'a Declaration),
+}
+
+/// The ways to store a spec.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Put<'a> {
+    /// Creates the child, or overwrites whatever exists.
+    Start,
+    /// Creates a child from a member's list of initial children (R20).
+    Initial,
+    /// Creates a child for its first call (R32).
+    OnDemand,
+    Replace,
+    Restart,
+    Transition(Transition),
+    /// Makes the child equal to its entry in a list (R33).
+    Declare(&'a Arc<Declaration>),
+}
+
+/// A change to whether a child is suspended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Transition {
+    Pause,
+    Resume,
+    Wake,
+}
+
+impl Transition {
+    pub(in crate::node) fn apply(self, current: Option<Suspension>) -> Option<Suspension> {
+        match self {
+            Self::Pause => Some(Suspension::Paused),
+            Self::Resume => None,
+            Self::Wake => current.filter(|it| *it == Suspension::Paused),
+        }
+    }
+}
+
+/// What the writing member knows besides the record.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Writer {
+    pub(in crate::node) boot: BootId,
+    /// A hybrid clock time above every stamp that the member has seen.
+    pub(in crate::node) time: u64,
+    /// Whether the child is on the member's list of initial children.
+    pub(in crate::node) lists_child: bool,
+    /// Whether the backend holds a newer record that cannot be decoded. Only a plain version is certain to replace it.
+    pub(in crate::node) is_outranked: bool,
+    pub(in crate::node) prior_grace: Option<Duration>,
+    pub(in crate::node) previous_end: Option<SpecPosition>,
+}
+
+/// Returns the record for `intent`, with its decoded value. Fails if the spec cannot be encoded.
+pub(in crate::node) fn write(
+    intent: Intent<'_>,
+    known: Option<&Desired>,
+    writer: &Writer,
+) -> Result<(Record, Option<SpecRecord>), RecordError> {
+    let value = match intent {
+        Intent::Put(spec, put) => Some(value_of(spec, put, known, writer)),
+        Intent::Stop | Intent::Prune(_) => None,
+    };
+    let bytes = value.as_ref().map(|it| it.write(Encoding::Short)).transpose()?;
+    let plain = Version::of(writer.time, writer.boot, bytes.as_deref());
+    let stamp = if writer.is_outranked {
+        Stamp { version: plain, stage: Stage::Live }
+    } else {
+        Stamp { version: version_of(intent, known, plain), stage: stage_of(intent, known, writer) }
+    };
+    Ok((Record { stamp, value: bytes }, value))
+}
+
+fn version_of(intent: Intent<'_>, known: Option<&Desired>, plain: Version) -> Version {
+    match (intent, known) {
+        (Intent::Put(_, Put::Transition(Transition::Wake)), Some(known)) => {
+            plain.succeeding(known.version)
+        }
+        (Intent::Put(_, Put::Replace | Put::Restart | Put::Transition(_)), Some(known)) => {
+            plain.updating(known.version)
+        }
+        (Intent::Put(_, Put::Declare(_)), Some(known)) if known.written_spec().is_some() => {
+            plain.updating(known.version)
+        }
+        // This member may be isolated from those that know of a stop or a replacement.
+        (Intent::Put(_, Put::Initial), None) => plain.initial(),
+        (Intent::Prune(Declaration { set: Some(set), revision: Some(revision), .. }), _) => {
+            Version::pruned(plain.hlc, set, *revision)
+        }
+        (Intent::Put(..) | Intent::Stop | Intent::Prune(_), _) => plain,
+    }
+}
+
+fn stage_of(intent: Intent<'_>, known: Option<&Desired>, writer: &Writer) -> Stage {
+    let is_initial = writer.lists_child || known.is_some_and(|it| it.version.is_initial());
+    match (intent, known) {
+        // An adopted child keeps its stage, so that a job does not run again.
+        (Intent::Put(spec, Put::Declare(_)), Some(known)) if known.written_spec() == Some(spec) => {
+            known.stamp().stage
+        }
+        // The tombstone of an initial child is permanent.
+        (Intent::Stop | Intent::Prune(_), _) if is_initial => Stage::Done,
+        (Intent::Put(..) | Intent::Stop | Intent::Prune(_), _) => Stage::Live,
+    }
+}
+
+fn value_of(
+    spec: &Arc<ChildSpec>,
+    put: Put<'_>,
+    known: Option<&Desired>,
+    writer: &Writer,
+) -> SpecRecord {
+    let head = known.and_then(Desired::value);
+    let restarts_asked = head.as_ref().map_or(0, |it| it.restarts_asked);
+    let mut next = SpecRecord {
+        generation: head.as_ref().map(|it| it.generation).unwrap_or_default().next(),
+        restarts_asked: restarts_asked + u64::from(put == Put::Restart),
+        over: known.map(|it| it.version),
+        prior_grace: writer.prior_grace,
+        activation: Activation { is_on_demand: put == Put::OnDemand, ..Activation::NONE },
+        declaration: None,
+        failure: None,
+        previous_end: writer.previous_end,
+        spec: Arc::clone(spec),
+    };
+    if let Some(current) = head.filter(|_| known.is_some_and(|it| it.spec().is_some())) {
+        next = with_activation(next, current, put, writer.time);
+    }
+    with_declaration(next, known, put)
+}
+
+/// Carries over the activation of a child that has not ended. A new spec leaves the child suspended (R32).
+fn with_activation(next: SpecRecord, current: SpecRecord, put: Put<'_>, time: u64) -> SpecRecord {
+    let Activation { suspension, state, mut toggled_at, is_on_demand } = current.activation;
+    if matches!(put, Put::Transition(Transition::Pause | Transition::Resume)) {
+        toggled_at = NonZeroU64::new(time);
+    }
+    let state = state.filter(|_| current.spec.kind == next.spec.kind);
+    let (suspension, record) = if let Put::Transition(transition) = put {
+        let over = if transition == Transition::Wake { current.over } else { next.over };
+        (transition.apply(suspension), SpecRecord { over, ..current })
+    } else if put == Put::Restart || current.spec.kind != next.spec.kind {
+        // A child of another kind may never be called.
+        (Transition::Wake.apply(suspension), next)
+    } else {
+        (suspension, next)
+    };
+    SpecRecord { activation: Activation { suspension, state, toggled_at, is_on_demand }, ..record }
+}
+
+/// Sets the declaration. Every change keeps the child in its set (R33).
+fn with_declaration(next: SpecRecord, known: Option<&Desired>, put: Put<'_>) -> SpecRecord {
+    let same = known.filter(|it| it.written_spec() == Some(&next.spec));
+    let inherited = known.and_then(Desired::declaration).map(|it| {
+        let revision = it.revision.filter(|_| same.is_some());
+        Arc::new(Declaration { set: it.set.clone(), revision, is_copy: false })
+    });
+    let Put::Declare(list) = put else { return SpecRecord { declaration: inherited, ..next } };
+    if let Some(adopted) = same.and_then(Desired::value) {
+        let declaration = Some(Arc::new(Declaration { is_copy: true, ..(**list).clone() }));
+        return SpecRecord { over: next.over, declaration, ..adopted };
+    }
+    // A service outside a set needs no declaration, and keeps the compact record.
+    let is_job = next.spec.restart != Restart::Permanent;
+    let is_declared = list.set.is_some() || (is_job && inherited.is_none());
+    let declaration = if is_declared { Some(Arc::clone(list)) } else { inherited };
+    SpecRecord { declaration, ..next }
+}
+
+/// Returns the record that marks a child as idle, with the sequence number of its stored state (R32).
+pub(in crate::node) fn idle(
+    known: &Desired,
+    state: Option<StateSequence>,
+    boot: BootId,
+    time: u64,
+) -> Option<Record> {
+    let value = known.value()?;
+    let activation = Activation { suspension: Some(Suspension::Idle), state, ..value.activation };
+    let bytes = SpecRecord { activation, ..value }.write(Encoding::Short).ok()?;
+    let version = Version::of(time, boot, Some(&bytes)).succeeding(known.version);
+    Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) })
+}
+
+/// Returns the record that marks a child as finished, with the member and the error that ended it (R4). An error
+/// changes the value, so it needs a successor version.
+pub(in crate::node) fn finished(
+    known: &Desired,
+    failure: Option<Arc<(MemberName, String)>>,
+) -> Option<Record> {
+    let with_failure = known.value().filter(|it| it.failure != failure).and_then(|value| {
+        let bytes = SpecRecord { failure, ..value }.write(Encoding::Short).ok()?;
+        Some((known.version.successor(&bytes)?, Some(bytes)))
+    });
+    let (version, value) =
+        with_failure.or_else(|| Some((known.version, known.to_record()?.value)))?;
+    Some(Record { stamp: Stamp { version, stage: Stage::Done }, value })
+}
