@@ -16,6 +16,7 @@
 //! | Private module | Responsibility |
 //! |---|---|
 //! | `cluster` | Local copy of members, specs and reports |
+//! | `updates` | Applies backend events to that copy |
 //! | `decision` | Reconciliation |
 //! | `balance` | Load bound, groups and preferences |
 //! | `runs` | Life cycle of local instances |
@@ -59,6 +60,7 @@ pub(crate) mod snapshot;
 mod status_json;
 mod timers;
 mod transfer;
+mod updates;
 mod wire;
 
 use std::{collections::VecDeque, time::Duration};
@@ -68,7 +70,7 @@ pub(crate) use self::cluster::http_text;
 pub(crate) use self::wire::claim_of_state;
 use self::{
     balance::Balancer,
-    cluster::{Children, MemberFailures, Members},
+    cluster::{Children, Members},
     decision::{Gates, LostMembers, Moves, Validity},
     disruption::Disruptions,
     garbage_collection::Collector,
@@ -76,6 +78,7 @@ use self::{
     runs::OwnRejections,
     session::{Outbox, Publisher, Session},
     timers::{Timer, Timers},
+    updates::MemberFailures,
 };
 pub use self::{
     cluster::{AllowListError, Only},

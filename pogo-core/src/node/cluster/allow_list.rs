@@ -81,7 +81,7 @@ impl Only {
         lists.values().map(|list| list.values.len()).sum::<usize>() <= 50_000
     }
 
-    pub(super) fn to_record(&self, kind: &Kind) -> AllowListRecord {
+    pub(in crate::node) fn to_record(&self, kind: &Kind) -> AllowListRecord {
         let hashes = self.values.iter().map(|value| hash(value)).collect();
         AllowListRecord { kind: kind.clone(), field: self.field.to_owned(), hashes }
     }

@@ -11,7 +11,7 @@ use super::{child::Child, child_columns::Columns};
 use crate::{id::ChildId, placement::ChildKey};
 
 /// Number of children prefetched together.
-pub(super) const PREFETCH_BATCH: usize = 32;
+pub(in crate::node) const PREFETCH_BATCH: usize = 32;
 
 /// Up to 2^32 children. Row order depends on insertions and removals, never on hashes.
 #[derive(Debug, Clone, Default)]

@@ -16,11 +16,7 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId, Kind},
-    membership::OwnedUpdate,
-    node::{
-        Node,
-        wire::{OwnedKey, Report},
-    },
+    node::wire::Report,
     placement::{ChildKey, MemberKey},
     time::Timestamp,
 };
@@ -49,6 +45,14 @@ pub(in crate::node) struct Children {
 }
 
 impl Children {
+    /// Loads up to [`PREFETCH_BATCH`] children into the CPU cache, and returns their probable rows.
+    pub(in crate::node) fn prefetch<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a str>,
+    ) -> [usize; PREFETCH_BATCH] {
+        self.table.prefetch(ids)
+    }
+
     fn row_of(&self, id: &ChildId) -> Option<usize> {
         let is_at_cursor = self.table.rows.get(self.cursor).is_some_and(|(it, _)| it == id);
         if is_at_cursor { Some(self.cursor) } else { self.table.row_of(id) }
@@ -61,7 +65,7 @@ impl Children {
     }
 
     /// Hints at the row of the next lookup. A wrong hint only costs a hash lookup.
-    const fn hint_row(&mut self, row: usize) {
+    pub(in crate::node) const fn hint_row(&mut self, row: usize) {
         self.cursor = row;
     }
 
@@ -87,7 +91,7 @@ impl Children {
 
     /// Clears part of a child's details and frees them if they become empty. Does not queue the
     /// child.
-    pub(super) fn clear_detail(&mut self, id: &ChildId, clear: impl FnOnce(&mut Detail)) {
+    pub(in crate::node) fn clear_detail(&mut self, id: &ChildId, clear: impl FnOnce(&mut Detail)) {
         let Some(child) = self.get_mut(id) else { return };
         if let Some(detail) = child.detail_if_any() {
             clear(detail);
@@ -182,7 +186,7 @@ impl Children {
 
     /// Returns the ids and rows of the children that a member reports. Also scans every child with
     /// several reports.
-    fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
+    pub(in crate::node) fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
         let indexes = self.table.columns.reported_by(member);
         self.matching_entries(indexes, |child| child.reporters().any(|by| by == member))
     }
@@ -200,12 +204,12 @@ impl Children {
     }
 
     /// Returns the children to which the crash of this process is attributed.
-    pub(super) fn blamed_for(&self, boot: BootId) -> Vec<ChildId> {
+    pub(in crate::node) fn blamed_for(&self, boot: BootId) -> Vec<ChildId> {
         self.matching_ids(self.table.columns.flagged(), |child| child.detail().crashes.names(boot))
     }
 
     /// Sets the spec record and recomputes the child's owner.
-    pub(super) fn set_desired(
+    pub(in crate::node) fn set_desired(
         &mut self,
         id: &ChildId,
         desired: Option<Desired>,
@@ -233,7 +237,7 @@ impl Children {
     }
 
     /// Sets or removes a member's report.
-    pub(super) fn set_report(
+    pub(in crate::node) fn set_report(
         &mut self,
         id: &ChildId,
         by: BootId,
@@ -249,7 +253,7 @@ impl Children {
     }
 
     /// Recomputes the owners affected by a change to one member.
-    pub(super) fn replace_member(&mut self, boot: BootId, members: &Members) {
+    pub(in crate::node) fn replace_member(&mut self, boot: BootId, members: &Members) {
         let regrouped = self.pools.learn(boot, members);
         if !regrouped.is_empty() {
             self.regroup(&regrouped, members);
@@ -300,7 +304,7 @@ impl Children {
         }
     }
 
-    pub(super) fn place(&mut self, id: &ChildId) {
+    pub(in crate::node) fn place(&mut self, id: &ChildId) {
         self.set_owner(id, Pools::owner);
     }
 
@@ -432,37 +436,6 @@ impl Children {
             self.table.swap_remove(self.cursor);
             self.local.remove(id);
             self.blocked.remove(id);
-        }
-    }
-}
-
-/// Bulk iteration, which hides the row cursor and prefetching from callers.
-impl Node {
-    /// Calls `visit` for each child that `member` reports, in id order.
-    pub(super) fn for_each_reported_by(
-        &mut self,
-        member: BootId,
-        visit: impl Fn(&mut Self, &ChildId),
-    ) {
-        for (id, row) in self.children.reported_by(member) {
-            self.children.hint_row(row);
-            visit(self, &id);
-        }
-    }
-
-    /// Calls `visit` for each update, in order, after prefetching the child that it refers to.
-    pub(super) fn for_each_update(
-        &mut self,
-        updates: &[OwnedUpdate],
-        visit: impl Fn(&mut Self, &OwnedUpdate),
-    ) {
-        for updates in updates.chunks(PREFETCH_BATCH) {
-            let indexes =
-                self.children.table.prefetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
-            for (update, row) in updates.iter().zip(indexes) {
-                self.children.hint_row(row);
-                visit(self, update);
-            }
         }
     }
 }

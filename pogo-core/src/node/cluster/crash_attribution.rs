@@ -31,7 +31,7 @@ struct Deaths {
 }
 
 impl Crashes {
-    pub(super) const NONE: Self = Self(None);
+    pub(in crate::node) const NONE: Self = Self(None);
 
     /// Returns whether no crash or crash record has ever been seen.
     pub(super) const fn is_untouched(&self) -> bool {
@@ -44,14 +44,14 @@ impl Crashes {
     }
 
     /// Counts a crash that this member observed.
-    pub(super) fn add(&mut self, version: Version, member: &MemberId) {
+    pub(in crate::node) fn add(&mut self, version: Version, member: &MemberId) {
         let deaths = self.of(version);
         deaths.seen.insert(member.boot);
         deaths.names.insert(member.boot, member.name.clone());
     }
 
     /// Applies the shared record unless a newer one is known.
-    pub(super) fn merge(&mut self, stamp: Stamp, record: Option<CrashesRecord>) {
+    pub(in crate::node) fn merge(&mut self, stamp: Stamp, record: Option<CrashesRecord>) {
         let deaths = self.0.get_or_insert_default();
         if deaths.stamp >= Some(stamp) {
             return;
@@ -87,12 +87,12 @@ impl Crashes {
     }
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
-    pub(super) fn retract_crash(&mut self, boot: BootId) -> bool {
+    pub(in crate::node) fn retract_crash(&mut self, boot: BootId) -> bool {
         self.retract_crashes(|other| other == boot)
     }
 
     /// Like [`Crashes::retract_crash`], for every process that matches the predicate.
-    pub(super) fn retract_crashes(&mut self, is_alive: impl Fn(BootId) -> bool) -> bool {
+    pub(in crate::node) fn retract_crashes(&mut self, is_alive: impl Fn(BootId) -> bool) -> bool {
         let Some(deaths) = &mut self.0 else { return false };
         let before = deaths.recorded.len();
         deaths.seen.retain(|boot| !is_alive(*boot));

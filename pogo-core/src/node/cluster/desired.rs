@@ -69,7 +69,7 @@ impl Desired {
     }
 
     /// Returns the same version at a later stage.
-    pub(super) fn at(&self, stage: Stage) -> Self {
+    pub(in crate::node) fn at(&self, stage: Stage) -> Self {
         let whole = Whole { stage, value: self.encoded() };
         Self { version: self.version, write: Write::Other(Box::new(whole)) }
     }
@@ -172,7 +172,7 @@ impl Desired {
 
     /// Returns whether both records have the same value, as after identical concurrent requests
     /// (R3). Fields that do not affect a run are ignored, and a copy equals its original (R33).
-    pub(super) fn has_same_value(&self, next: &Self) -> bool {
+    pub(in crate::node) fn has_same_value(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
         let over =
             if next.declaration().is_some_and(|it| it.is_copy) { old.over } else { new.over };
@@ -185,7 +185,7 @@ impl Desired {
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).
-    pub(super) fn differs_only_in_labels(&self, next: &Self) -> bool {
+    pub(in crate::node) fn differs_only_in_labels(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
         // The feed may skip versions. The generation begins again after a stop, and a label may
         // have been changed and changed back.

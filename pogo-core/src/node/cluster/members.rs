@@ -39,9 +39,9 @@ pub(in crate::node) struct Member {
     /// The membership view that the member last published.
     pub(in crate::node) view: Option<ViewRecord>,
     /// The children for which the member has requested a handover (R7).
-    pub(super) wants: BTreeSet<ChildId>,
+    pub(in crate::node) wants: BTreeSet<ChildId>,
     /// The children that the member cannot run (R31).
-    pub(super) rejected: BTreeSet<ChildId>,
+    pub(in crate::node) rejected: BTreeSet<ChildId>,
     /// The signals that the member has raised.
     pub(in crate::node) signals: Vec<crate::node::Signal>,
 }
@@ -73,7 +73,7 @@ impl Member {
     }
 
     /// Returns the member's published count of cordon and uncordon operations.
-    pub(super) fn cordons(&self) -> u32 {
+    pub(in crate::node) fn cordons(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.cordons)
     }
 
@@ -174,7 +174,7 @@ pub(in crate::node) struct Members {
 
 /// The effect of a membership change on placement and starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ViewChange {
+pub(in crate::node) enum ViewChange {
     /// The change has no effect.
     None,
     /// A member lost eligibility. Starts need not wait for agreement.
@@ -247,7 +247,10 @@ impl Members {
     }
 
     /// Replaces the forgotten names, and returns the live members that this changes.
-    pub(super) fn set_forgotten(&mut self, names: BTreeSet<MemberName>) -> Vec<MemberView> {
+    pub(in crate::node) fn set_forgotten(
+        &mut self,
+        names: BTreeSet<MemberName>,
+    ) -> Vec<MemberView> {
         let mut changed = Vec::new();
         for member in self.by_boot.values_mut() {
             let is_forgotten = names.contains(&member.info.id.name);
@@ -286,7 +289,7 @@ impl Members {
     }
 
     /// Inserts or updates a member, keeping the records that it has published.
-    pub(super) fn upsert(&mut self, info: MemberInfo) -> ViewChange {
+    pub(in crate::node) fn upsert(&mut self, info: MemberInfo) -> ViewChange {
         let boot = info.id.boot;
         let before = self.by_boot.get(&boot).map(Self::placement_inputs);
         match self.by_boot.get_mut(&boot) {
@@ -311,7 +314,11 @@ impl Members {
     }
 
     /// Stores the metadata record that a member published.
-    pub(super) fn set_record(&mut self, boot: BootId, record: Arc<MetadataRecord>) -> ViewChange {
+    pub(in crate::node) fn set_record(
+        &mut self,
+        boot: BootId,
+        record: Arc<MetadataRecord>,
+    ) -> ViewChange {
         let Some(member) = self.by_boot.get_mut(&boot) else { return ViewChange::None };
         let is_changed = member.allowed.apply(&record);
         member.record = Some(record);
@@ -323,7 +330,11 @@ impl Members {
     }
 
     /// Stores the membership view that a member published.
-    pub(super) fn set_view(&mut self, boot: BootId, view: Option<ViewRecord>) -> ViewChange {
+    pub(in crate::node) fn set_view(
+        &mut self,
+        boot: BootId,
+        view: Option<ViewRecord>,
+    ) -> ViewChange {
         let before = self.by_boot.get(&boot).map(Self::placement_inputs);
         if let Some(member) = self.by_boot.get_mut(&boot) {
             member.view = view;
@@ -331,7 +342,7 @@ impl Members {
         self.count(before, boot)
     }
 
-    pub(super) fn remove(&mut self, boot: BootId) -> Option<Member> {
+    pub(in crate::node) fn remove(&mut self, boot: BootId) -> Option<Member> {
         self.changes += 1;
         self.by_boot.remove(&boot)
     }

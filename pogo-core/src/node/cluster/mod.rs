@@ -1,7 +1,8 @@
 //! The local copy of the cluster state: members, children and the reports of their instances.
+//!
+//! This is data with its indexes, and has no access to the node. `updates` changes it.
 
 mod allow_list;
-mod apply_peer_records;
 mod child;
 mod child_columns;
 mod child_table;
@@ -9,13 +10,9 @@ mod children;
 mod crash_attribution;
 mod desired;
 mod eligible_members;
-mod member_events;
-mod member_failures;
+mod features;
 mod members;
-mod merge_shared_records;
-mod metadata;
 mod optional_child_fields;
-mod probation;
 mod rejections;
 mod reports;
 
@@ -24,9 +21,10 @@ pub(crate) use self::allow_list::http_text;
 pub use self::allow_list::{AllowListError, Only};
 pub(in crate::node) use self::{
     child::Child,
+    child_table::PREFETCH_BATCH,
     children::Children,
+    crash_attribution::Crashes,
     desired::Desired,
-    member_failures::MemberFailures,
-    members::{Member, Members},
+    members::{Member, Members, ViewChange},
     reports::RemoteReport,
 };

@@ -106,7 +106,7 @@ pub(in crate::node) struct Rare {
     /// The receiver of the last withdrawn release, and the time of the withdrawal (R7).
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
     /// The members that cannot run the child, with their reasons (R31).
-    pub(super) rejections: Vec<(BootId, String)>,
+    pub(in crate::node) rejections: Vec<(BootId, String)>,
 }
 
 impl Rare {

@@ -24,7 +24,7 @@ pub(in crate::node) struct RemoteReport {
     pub(in crate::node) since: Timestamp,
     /// Whether this member saw the run become ready. If not, `since` says nothing about the run's
     /// age.
-    pub(super) saw_ready: bool,
+    pub(in crate::node) saw_ready: bool,
 }
 
 impl RemoteReport {
@@ -177,7 +177,7 @@ impl Child {
     }
 
     /// Records that a member withdrew its report without crashing, and so may have stored state.
-    pub(super) fn note_report_withdrawn(&mut self, by: BootId) {
+    pub(in crate::node) fn note_report_withdrawn(&mut self, by: BootId) {
         // Another spec version may have been terminated, which deletes its state.
         let wanted = self.wanted().map(|(_, version)| version);
         let held_it = |seen: Cow<'_, RemoteReport>| {

@@ -88,7 +88,10 @@ mod tests {
         }
         assert_eq!(sizes, [1; REQUESTS]);
         window.finish(10);
-        assert_eq!(window.next_request(256, REQUESTS).unwrap().0, (REQUESTS..100).collect::<Vec<_>>());
+        assert_eq!(
+            window.next_request(256, REQUESTS).unwrap().0,
+            (REQUESTS..100).collect::<Vec<_>>()
+        );
     }
 
     #[test]

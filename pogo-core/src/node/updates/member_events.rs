@@ -1,11 +1,14 @@
 //! Handles members joining, changing and leaving.
 
-use super::members::{Member, ViewChange};
 use crate::{
     id::{BootId, MemberId},
     membership::{DownReason, MemberInfo, MemberStatus},
     mutant::is_mutated,
-    node::{Event, Feature, Node, wire::ViewRecord},
+    node::{
+        Event, Feature, Node,
+        cluster::{Member, ViewChange},
+        wire::ViewRecord,
+    },
 };
 
 impl Node {

@@ -2,39 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::members::{Member, Members, ViewChange};
 use crate::{
-    id::{BootId, Kind, MemberName},
-    node::{Feature, Node, Only, wire::MetadataRecord},
+    id::{BootId, Kind},
+    node::{Feature, Node, Only, cluster::ViewChange, wire::MetadataRecord},
 };
-
-impl Member {
-    /// Returns whether the member has announced `feature`.
-    pub(in crate::node) fn supports(&self, feature: Feature) -> bool {
-        self.record.as_ref().is_some_and(|record| record.features.contains(feature.name()))
-    }
-
-    /// Returns whether the member's features are known. The metadata record precedes the view, so
-    /// a view without that record comes from an older release.
-    pub(super) const fn has_known_features(&self) -> bool {
-        self.record.is_some() || self.view.is_some()
-    }
-}
-
-impl Members {
-    /// Iterates over the live members that lack `feature`. Skips members whose first records have
-    /// not arrived, so that the join of an upgraded member never disables a feature.
-    pub(in crate::node) fn lacking(&self, feature: Feature) -> impl Iterator<Item = &MemberName> {
-        self.iter()
-            .filter(move |member| member.has_known_features() && !member.supports(feature))
-            .map(|member| &member.info.id.name)
-    }
-
-    /// Returns whether no live member is known to lack `feature`.
-    pub(in crate::node) fn all_support(&self, feature: Feature) -> bool {
-        self.lacking(feature).next().is_none()
-    }
-}
 
 impl Node {
     /// Builds this member's metadata record.
@@ -65,13 +36,13 @@ impl Node {
     pub(crate) fn check_allow_lists(
         &self,
         lists: &BTreeMap<Kind, Only>,
-    ) -> Result<(), super::AllowListError> {
+    ) -> Result<(), crate::node::AllowListError> {
         if !Only::fit(lists) {
-            return Err(super::AllowListError::TooLong);
+            return Err(crate::node::AllowListError::TooLong);
         }
         match self.members.lacking(Feature::AllowListUpdates).next() {
             Some(member) if self.changes_allow_lists(lists) => {
-                Err(super::AllowListError::NeedsUpgrade { member: member.clone() })
+                Err(crate::node::AllowListError::NeedsUpgrade { member: member.clone() })
             }
             Some(_) | None => Ok(()),
         }

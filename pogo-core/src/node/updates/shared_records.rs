@@ -3,13 +3,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{child::Child, crash_attribution::Crashes, desired::Desired};
 use crate::{
     id::{ChildId, MemberName},
     membership::Gone,
     mutant::is_mutated,
     node::{
-        Event, Node, register,
+        Event, Node,
+        cluster::{Child, Crashes, Desired},
+        register,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, crashes_key,
             from_json, spec_key, state_key,

@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     id::{BootId, MemberId, MemberName},
-    node::{Node, timers::Timer},
+    node::{Node, cluster::Member, timers::Timer},
     time::Timestamp,
 };
 
@@ -116,7 +116,7 @@ impl Node {
         probation.crashes.extend(crashes.filter(|boot| **boot != me.boot));
         let Some(length) = probation.length() else { return };
         // An unstable member is better than none.
-        if now < joined + length && peers().any(super::Member::is_candidate) {
+        if now < joined + length && peers().any(Member::is_candidate) {
             probation.state = State::Active;
             self.timers.arm(Timer::Probation, joined + length);
         } else {

@@ -3,14 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    members::Member,
-    probation::{CrashHistory, Probation},
-};
+use super::probation::{CrashHistory, Probation};
 use crate::{
     id::{BootId, MemberName},
     membership::Guarantee,
-    node::{Event, Node, decision::Voters, wire::FailuresRecord},
+    node::{Event, Node, cluster::Member, decision::Voters, wire::FailuresRecord},
 };
 
 /// This member's knowledge of crash loops.

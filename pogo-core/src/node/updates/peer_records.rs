@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::reports::RemoteReport;
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
     mutant::is_mutated,
     node::{
         Node,
+        cluster::{PREFETCH_BATCH, RemoteReport},
         runs::{FailureHistory, Phase},
         wire::{
             DrainRecord, FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report,
@@ -254,6 +254,37 @@ impl Node {
         }
         if has_view && gone.owned(boot, &OwnedKey::View.to_key()) {
             self.on_member_view(boot, None);
+        }
+    }
+}
+
+/// Bulk iteration, which hides the row cursor and prefetching from callers.
+impl Node {
+    /// Calls `visit` for each child that `member` reports, in id order.
+    pub(super) fn for_each_reported_by(
+        &mut self,
+        member: BootId,
+        visit: impl Fn(&mut Self, &ChildId),
+    ) {
+        for (id, row) in self.children.reported_by(member) {
+            self.children.hint_row(row);
+            visit(self, &id);
+        }
+    }
+
+    /// Calls `visit` for each update, in order, after prefetching the child that it refers to.
+    fn for_each_update(
+        &mut self,
+        updates: &[OwnedUpdate],
+        visit: impl Fn(&mut Self, &OwnedUpdate),
+    ) {
+        for updates in updates.chunks(PREFETCH_BATCH) {
+            let indexes =
+                self.children.prefetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
+            for (update, row) in updates.iter().zip(indexes) {
+                self.children.hint_row(row);
+                visit(self, update);
+            }
         }
     }
 }

@@ -1,0 +1,32 @@
+//! The features that members have announced (R28).
+
+use super::members::{Member, Members};
+use crate::{id::MemberName, node::Feature};
+
+impl Member {
+    /// Returns whether the member has announced `feature`.
+    pub(in crate::node) fn supports(&self, feature: Feature) -> bool {
+        self.record.as_ref().is_some_and(|record| record.features.contains(feature.name()))
+    }
+
+    /// Returns whether the member's features are known. The metadata record precedes the view, so
+    /// a view without that record comes from an older release.
+    pub(in crate::node) const fn has_known_features(&self) -> bool {
+        self.record.is_some() || self.view.is_some()
+    }
+}
+
+impl Members {
+    /// Iterates over the live members that lack `feature`. Skips members whose first records have
+    /// not arrived, so that the join of an upgraded member never disables a feature.
+    pub(in crate::node) fn lacking(&self, feature: Feature) -> impl Iterator<Item = &MemberName> {
+        self.iter()
+            .filter(move |member| member.has_known_features() && !member.supports(feature))
+            .map(|member| &member.info.id.name)
+    }
+
+    /// Returns whether no live member is known to lack `feature`.
+    pub(in crate::node) fn all_support(&self, feature: Feature) -> bool {
+        self.lacking(feature).next().is_none()
+    }
+}

@@ -1,0 +1,11 @@
+//! Applies what the backend delivers to the local copy of the cluster state, and reacts to the changes.
+
+mod member_events;
+mod member_failures;
+mod metadata;
+mod peer_records;
+mod probation;
+mod rejections;
+mod shared_records;
+
+pub(in crate::node) use self::member_failures::MemberFailures;
