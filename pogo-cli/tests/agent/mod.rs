@@ -49,3 +49,5 @@ mod state;
 mod status;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;
+#[cfg(unix)]
+mod upgrade;

@@ -1,0 +1,4 @@
+- {id: web, kind: idle, labels: {tier: front}}
+- {id: resting, kind: idle}
+- {id: migrate, kind: command, args: {program: /usr/bin/true}, restart: transient}
+- {id: report, kind: command, args: {program: /usr/bin/true, schedule: "0 0 29 2 *"}}
