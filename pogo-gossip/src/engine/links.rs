@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use pogo_core::time::Timestamp;
 
-use super::{Engine, LinkId, Output, Target, keepalive::IdleState};
+use super::{Engine, LinkId, Output, Target, keepalive::IdleState, pacing::Pacer};
 use crate::{
     LOG,
     message::{Hello, Message},
@@ -26,6 +26,7 @@ struct Link<A> {
     /// The address that the peer advertised in its `Hello`.
     addr: Option<A>,
     idle: IdleState,
+    pacer: Pacer,
     /// Whether the remote peer has been caught up and now receives every change.
     subscribed: bool,
     /// Whether this peer has been caught up by the remote peer.
@@ -126,6 +127,16 @@ impl<A: Address> Links<A> {
         self.by_id.len()
     }
 
+    pub(super) fn pacer_mut(&mut self, id: LinkId) -> Option<&mut Pacer> {
+        self.by_id.get_mut(&id).map(|link| &mut link.pacer)
+    }
+
+    /// Returns the flow control state of each link to `peer`.
+    pub(super) fn pacers(&self, peer: PeerId) -> impl Iterator<Item = &Pacer> {
+        let links = self.by_peer.get(&peer).into_iter().flatten();
+        links.filter_map(|id| self.by_id.get(id)).map(|link| &link.pacer)
+    }
+
     pub(super) fn idle_states(&mut self) -> impl Iterator<Item = (LinkId, &mut IdleState)> {
         self.by_id.iter_mut().map(|(id, link)| (*id, &mut link.idle))
     }
@@ -169,6 +180,7 @@ impl<A: Address> Engine<A> {
             peer: None,
             addr: None,
             idle: IdleState::default(),
+            pacer: Pacer::default(),
             subscribed: false,
             in_step: false,
             copied: false,

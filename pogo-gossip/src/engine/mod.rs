@@ -16,6 +16,7 @@ mod keepalive;
 mod links;
 mod naming;
 mod outputs;
+mod pacing;
 mod persistence;
 mod quorum;
 mod quorum_probes;
@@ -210,6 +211,7 @@ impl<A: Address> Engine<A> {
     fn on_received(&mut self, link: LinkId, message: Message<A>) {
         self.links.heard(link);
         self.note_join_progress(link, &message);
+        self.note_bulk_data(link, &message);
         if message.is_signal(Signal::Heartbeat) {
             if let Some(peer) = self.links.peer(link) {
                 self.swim.heartbeat(self.now.mono, peer);

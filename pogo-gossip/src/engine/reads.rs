@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{id::Scope, membership::MembershipError, node::Answer, record::Key};
 
-use super::{CallId, Engine, LinkId, Output, quorum::Quorum, records::parts, timers::Timer};
+use super::{CallId, Engine, LinkId, Output, pacing::Purpose, quorum::Quorum, timers::Timer};
 use crate::{
     message::Message,
     peer::{Address, PeerId},
-    shared_records::{ScopedKey, SyncMessage},
+    shared_records::ScopedKey,
 };
 
 #[derive(Debug)]
@@ -68,10 +68,7 @@ impl<A: Address> Engine<A> {
     pub(super) fn on_get(&mut self, link: LinkId, question: u64, keys: Vec<ScopedKey>) {
         let found = keys.into_iter().filter_map(|key| Some((self.shared.get(&key)?.clone(), key)));
         let found: Vec<_> = found.map(|(record, key)| (key, record)).collect();
-        for part in parts(found) {
-            self.send(link, Message::Sync(SyncMessage::Records { records: part, last: false }));
-        }
-        self.send(link, Message::Answered(question));
+        self.send_paced(vec![link], Purpose::Reply(question), found);
     }
 
     pub(super) fn on_read_response(&mut self, peer: PeerId, id: u64) {
@@ -108,7 +105,14 @@ impl<A: Address> Engine<A> {
         self.emit(Output::Answer { call: question.call, answer: Answer::Got(records) });
     }
 
+    /// Fails a read, unless bulk data is moving on the link to every peer that has not responded.
     pub(super) fn time_out_read(&mut self, id: u64) {
+        let missing = self.reads.open.get(&id).into_iter().flat_map(|it| &it.missing);
+        let progressed = missing.map(|peer| self.last_progress(*peer)).min().flatten();
+        let deadline = progressed.map(|at| self.detected_by(at));
+        if let Some(deadline) = deadline.filter(|at| *at > self.now.mono) {
+            return self.timers.arm(Timer::PendingRead(id), deadline);
+        }
         let Some(question) = self.reads.open.remove(&id) else { return };
         let backend = self.config.backend;
         let reason =

@@ -10,7 +10,11 @@ use pogo_core::{
 };
 
 use super::{
-    CallId, Engine, LinkId, Output, bootstrap::END_OF_ROUND, timers::Timer, writes::is_outranked,
+    CallId, Engine, LinkId, Output,
+    bootstrap::END_OF_ROUND,
+    pacing::{CREDIT, Pacer, Purpose},
+    timers::Timer,
+    writes::is_outranked,
 };
 use crate::{
     message::Message,
@@ -24,7 +28,7 @@ use crate::{
 pub(super) const COLLECT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Maximum size of one part of a record batch, in bytes.
-const PART: usize = 256 * 1024;
+pub(super) const PART: usize = 256 * 1024;
 
 impl<A: Address> Engine<A> {
     pub(super) fn on_message(&mut self, link: LinkId, message: Message<A>) {
@@ -54,6 +58,7 @@ impl<A: Address> Engine<A> {
             Message::Sync(message) => self.on_sync(peer, link, message),
             Message::Get { question, keys } => self.on_get(link, question, keys),
             Message::Answered(END_OF_ROUND) => self.request_shared_records(link),
+            Message::Answered(CREDIT) => self.on_credit(peer, link),
             Message::Answered(question) => self.on_read_response(peer, question),
             Message::Ask(round) => self.on_ask(peer, link, round),
             Message::Counted(round) => self.on_counted(peer, round),
@@ -151,7 +156,7 @@ impl<A: Address> Engine<A> {
     fn forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
         if !records.is_empty() {
             let links = self.broadcast_links(|_, link| link != came_over);
-            self.send_to_all(links, Message::Sync(SyncMessage::Records { records, last: false }));
+            self.send_paced(links, Purpose::Forward, records);
         }
     }
 
@@ -214,6 +219,8 @@ impl<A: Address> Engine<A> {
             let since = self.links.comparing_since(*link);
             since.is_none_or(|since| self.now.mono < since + self.config.timing.compare_interval)
         });
+        // A round would find the records that wait for the window, and send them a second time.
+        subscribed.retain(|(peer, _)| !self.links.pacers(*peer).any(Pacer::has_backlog));
         let pick = self.rng.below(subscribed.len().max(1));
         if let Some((_, link)) = subscribed.get(pick).copied()
             && self.bootstrap.is_done()

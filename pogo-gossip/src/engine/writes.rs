@@ -3,7 +3,8 @@
 //! A write succeeds once every live peer has acknowledged it, so a lone peer succeeds immediately.
 //! After 100 ms, one acknowledgement from a peer that hosts a member is enough. If live peers stay
 //! silent for two detection windows, the outcome is reported as ambiguous. A successful shared
-//! write is still tracked, so that a leaving member can wait for it to replicate fully.
+//! write is still tracked, so that a leaving member can wait for it to replicate fully. While a
+//! write is behind bulk data, its timeout counts from the last progress of that data.
 //!
 //! A write to a quorum also needs that many members, even if fewer are alive (R9).
 //!
@@ -13,6 +14,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
+    ops::RangeInclusive,
     time::Duration,
 };
 
@@ -26,8 +28,8 @@ use pogo_core::{
 };
 
 use super::{
-    CallId, Engine, LinkId, SessionId, quorum::Quorum, records::parts, sessions::too_large,
-    timers::Timer, view::View,
+    CallId, Engine, SessionId, pacing::Purpose, quorum::Quorum, sessions::too_large, timers::Timer,
+    view::View,
 };
 use crate::{
     message::Message,
@@ -58,7 +60,8 @@ pub(super) enum Waiter {
 struct Write {
     waiter: Waiter,
     payload: Payload,
-    began: Timestamp,
+    /// When the write began, or last reached a peer behind bulk data.
+    progressed: Timestamp,
     /// The time after which one acknowledgement is enough.
     for_all: Timestamp,
     /// Live peers that have not acknowledged the write.
@@ -158,6 +161,20 @@ impl Writes {
         let had = self.open.iter().filter(|(_, it)| it.acked.contains(&peer));
         self.to_recheck.extend(had.map(|(id, _)| *id));
     }
+
+    /// Returns whether a caller still waits for the write `id`, or `None` if the write need not be
+    /// sent to `peer` any more.
+    pub(super) fn is_awaited(&self, id: u64, peer: PeerId) -> Option<bool> {
+        let write = self.open.get(&id).filter(|it| !it.acked.contains(&peer))?;
+        Some(write.waiter != Waiter::Nobody)
+    }
+
+    /// Restarts the timeouts of writes that have reached `peer`, which may still have to fsync them.
+    pub(super) fn note_delivery(&mut self, ids: RangeInclusive<u64>, peer: PeerId, now: Timestamp) {
+        for (_, write) in self.open.range_mut(ids).filter(|(_, it)| it.missing.contains(&peer)) {
+            write.progressed = now;
+        }
+    }
 }
 
 impl<A: Address> Engine<A> {
@@ -208,15 +225,7 @@ impl<A: Address> Engine<A> {
         let payload = Payload::Shared { records: written.clone(), outcomes };
         let write = self.await_acks(Waiter::Call(call), payload, quorum);
         if let Some(write) = write {
-            self.send_batch(&self.broadcast_links(|_, _| true), write, written);
-        }
-    }
-
-    fn send_batch(&mut self, links: &[LinkId], batch: u64, records: Vec<(ScopedKey, Record)>) {
-        let mut parts = parts(records).into_iter().peekable();
-        while let Some(records) = parts.next() {
-            let more = parts.peek().is_some();
-            self.send_to_all(links.to_vec(), Message::Put { batch, records, more });
+            self.send_paced(self.broadcast_links(|_, _| true), Purpose::Write(write), written);
         }
     }
 
@@ -274,7 +283,7 @@ impl<A: Address> Engine<A> {
         let began = self.now.mono;
         let for_all = began
             + if payload.has_start_marker() { self.config.timing.detection } else { WAIT_FOR_ALL };
-        let write = Write { waiter, payload, began, for_all, missing, acked, quorum };
+        let write = Write { waiter, payload, progressed: began, for_all, missing, acked, quorum };
         if write.missing.is_empty() && self.has_quorum(write.quorum.as_ref(), &write.acked) {
             self.finish(write);
             return None;
@@ -373,14 +382,13 @@ impl<A: Address> Engine<A> {
         let records = records.clone();
         let links: Vec<_> =
             missing.into_iter().filter_map(|peer| self.links.subscribed(peer)).collect();
-        self.send_batch(&links, id, records);
+        self.send_paced(links, Purpose::Write(id), records);
     }
 
     pub(super) fn check_write(&mut self, id: u64) {
         self.ask_newcomers(id);
         let Some(write) = self.writes.open.get(&id) else { return };
-        let (began, is_shared) = (write.began, write.is_shared());
-        let waited = self.now.mono.since(began);
+        let (since, is_shared) = (write.progressed, write.is_shared());
         let timeout = self.config.timing.detection * 2;
         let has_quorum = self.has_quorum(write.quorum.as_ref(), &write.acked);
         let is_everywhere = has_quorum && write.missing.is_empty();
@@ -395,9 +403,13 @@ impl<A: Address> Engine<A> {
             true => Duration::ZERO,
             false => timeout,
         };
-        if !is_everywhere && waited < timeout {
+        let mut deadline = since + timeout;
+        if !is_everywhere && deadline <= self.now.mono {
+            deadline = self.renew_write(id).map_or(deadline, |since| since + timeout);
+        }
+        if !is_everywhere && self.now.mono < deadline {
             if !self.timers.is_armed(Timer::Write(id)) {
-                self.timers.arm(Timer::Write(id), began + timeout);
+                self.timers.arm(Timer::Write(id), deadline);
             }
             return;
         }
@@ -414,6 +426,24 @@ impl<A: Address> Engine<A> {
             Waiter::Name(..) | Waiter::Nobody => self.finish(write),
         }
         self.leave_if_known();
+    }
+
+    /// Returns the last progress of an overdue write that is still on its way to a peer. An accepted
+    /// write drops its replaced records first, so that a slow peer's backlog cannot outgrow the store.
+    fn renew_write(&mut self, id: u64) -> Option<Timestamp> {
+        let missing = self.writes.open.get(&id)?.missing.iter();
+        let progressed = missing.filter_map(|peer| self.last_progress_of_write(*peer, id)).max()?;
+        let write = self.writes.open.get_mut(&id)?;
+        if let (Waiter::Nobody, Payload::Shared { records, .. }) =
+            (write.waiter, &mut write.payload)
+        {
+            records
+                .retain(|(key, old)| self.shared.get(key).is_some_and(|it| it.stamp == old.stamp));
+            if records.is_empty() {
+                return None;
+            }
+        }
+        Some(progressed)
     }
 
     /// Sends the records of an ambiguous write to its own session as events. They may still
@@ -491,7 +521,7 @@ impl<A: Address> Engine<A> {
             })
             .collect();
         for (batch, records) in batches {
-            self.send_batch(&[link], batch, records);
+            self.send_paced(vec![link], Purpose::Write(batch), records);
         }
         self.resend_reads(peer, link);
     }

@@ -8,6 +8,7 @@ mod joining;
 mod keepalive;
 mod merges;
 mod net;
+mod pacing;
 mod partial_mesh;
 mod persistence;
 mod quorum_probes;

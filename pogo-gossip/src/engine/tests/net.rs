@@ -90,6 +90,10 @@ pub(super) struct Net {
     pub(super) drops_pages: bool,
     /// Bytes per second in each direction of a link, if limited.
     pub(super) bandwidth: Option<u32>,
+    /// A host to which `bandwidth` applies alone.
+    pub(super) slow_host: Option<usize>,
+    /// The most bytes that have been queued on one link with limited bandwidth.
+    pub(super) longest_queue: u128,
     /// When each link end finishes transmitting its queue.
     busy_until: BTreeMap<LinkId, Timestamp>,
     last: u64,
@@ -158,6 +162,8 @@ impl Net {
             pulls: 0,
             drops_pages: false,
             bandwidth: None,
+            slow_host: None,
+            longest_queue: 0,
             busy_until: BTreeMap::new(),
             last: 0,
         }
@@ -463,12 +469,15 @@ impl Net {
     /// Returns the time until `message` has arrived at `link` on host `to`. Like a real link,
     /// reports a partial frame in the meantime.
     fn transmit(&mut self, to: usize, link: LinkId, message: &Message) -> Duration {
-        let Some(bandwidth) = self.bandwidth else { return LATENCY };
+        let bandwidth = self.bandwidth.filter(|_| self.slow_host.is_none_or(|it| it == to));
+        let Some(bandwidth) = bandwidth else { return LATENCY };
         let bytes = u32::try_from(postcard::to_allocvec(message).unwrap().len()).unwrap();
         self.hosts[to].received += bytes;
         let start = self.busy_until.get(&link).map_or(Duration::ZERO, |at| at.since(self.now));
         let end = start + Duration::from_secs(1) * bytes / bandwidth;
         self.busy_until.insert(link, self.now + end);
+        let queued = end.as_micros() * u128::from(bandwidth) / 1_000_000;
+        self.longest_queue = self.longest_queue.max(queued);
         let ticks = (1..).map(|tick| start + Duration::from_millis(200) * tick);
         for after in ticks.take_while(|after| *after < end) {
             self.later(after, to, Input::Received { link, message: Message::OwnedAck(0) });
