@@ -20,6 +20,9 @@ use crate::{
 
 /// Maximum response size in bytes. A snapshot page holds many records of up to 1 MiB each.
 const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
+/// The silence after which a further connection with an open stream is checked with an HTTP/2 ping.
+/// By default, etcd closes a connection that sends pings less than 5 s apart.
+const PING_AFTER: Duration = Duration::from_secs(10);
 /// The first versions that do not drop events for a watcher that lags behind a compaction (etcd
 /// issue 17529).
 const FIRST_FIXED_VERSIONS: [(u32, u32, u32); 2] = [(3, 4, 31), (3, 5, 13)];
@@ -60,7 +63,7 @@ impl Connection {
         let mut failed = None;
         let endpoints = config.endpoints.iter().enumerate().cycle().skip(from % count);
         for (index, endpoint) in endpoints.take(count) {
-            match Self::open_one(config, index, endpoint, key).await {
+            match Self::open_one(config, index, key, ConnectOptions::new()).await {
                 Ok(opened) => return Ok(opened),
                 // All servers share the same users, so trying another would not help.
                 Err(error @ MembershipError::Denied { .. }) => return Err(error),
@@ -73,14 +76,27 @@ impl Connection {
         Err(failed.unwrap_or_else(|| unavailable("no endpoint")))
     }
 
+    /// Opens a further connection to the same endpoint, for data that must not delay lease renewals.
+    pub(crate) async fn another(
+        &self,
+        config: &EtcdConfig,
+        key: &str,
+    ) -> Result<Self, MembershipError> {
+        let options = ConnectOptions::new()
+            .with_keep_alive(PING_AFTER, self.request_timeout)
+            .with_keep_alive_while_idle(false);
+        Ok(Box::pin(Self::open_one(config, self.index, key, options)).await?.0)
+    }
+
     async fn open_one(
         config: &EtcdConfig,
         index: usize,
-        endpoint: &str,
         key: &str,
+        options: ConnectOptions,
     ) -> Result<(Self, GetResponse), MembershipError> {
+        let endpoint = config.endpoints.get(index).ok_or_else(|| unavailable("no endpoint"))?;
         let request_timeout = config.request_timeout();
-        let mut options = ConnectOptions::new()
+        let mut options = options
             .with_connect_timeout(request_timeout)
             .with_require_leader(true)
             .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));

@@ -243,6 +243,7 @@ impl<'a> Attempt<'a> {
         snapshot: Snapshot,
     ) -> Session {
         let me = info.id.clone();
+        let (sender, receiver) = channel();
         let shared = Arc::new(Shared::new(
             self.config.clone(),
             self.keys.clone(),
@@ -253,8 +254,8 @@ impl<'a> Attempt<'a> {
             granted.renewed,
             self.remembered.clone(),
             (Arc::clone(&self.connection), mark),
+            sender.value_sizes(),
         ));
-        let (sender, receiver) = channel();
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);

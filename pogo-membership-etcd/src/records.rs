@@ -54,9 +54,9 @@ impl Table for Shared {
 
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
         let mut records = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(MAX_BATCH) {
+        for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
             let reads = keys.iter().map(|key| TxnOp::get(self.keys.shared(key), None)).collect();
-            for response in self.read_all(reads).await? {
+            for response in self.read_all(reads, bytes).await? {
                 if let TxnOpResponse::Get(stored) = response {
                     records.push(stored_record(stored.kvs().first()));
                 }
@@ -97,9 +97,10 @@ impl Table for Shared {
             }
             TxnOp::txn(Txn::new().when(unchanged).and_then(puts).or_else(gets))
         };
-        let size = writes.iter().map(|write| write.value.len() + OPERATION_BYTES).sum();
+        let bytes: usize = writes.iter().map(|write| write.value.len()).sum();
+        let size = bytes + writes.len() * OPERATION_BYTES;
         let operations = writes.chunks(MAX_BATCH).map(operation).collect();
-        let changed = self.change(Vec::new(), operations, size).await?;
+        let changed = self.change_values(Vec::new(), operations, size, bytes).await?;
         let Changed::Done { responses, .. } = changed else {
             return Err(unavailable("unexpected response from etcd"));
         };

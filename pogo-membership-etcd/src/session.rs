@@ -12,8 +12,8 @@ use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError},
     store::{
-        ConnectionId, Disconnect, JoinedGeneration, KnownState, LastRenewal, Link, Witnesses,
-        Written, decode, encode, lock,
+        Admitted, ConnectionId, Disconnect, JoinedGeneration, KnownState, Lanes, LastRenewal, Link,
+        ValueSizes, Witnesses, Written, decode, encode, lock,
     },
     time::Clock,
 };
@@ -43,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) memory: Arc<Mutex<KnownState>>,
     pub(crate) early_expiry: Arc<EarlyExpiry>,
     pub(crate) link: Link<Connection>,
+    lanes: Lanes<Connection>,
+    pub(crate) sizes: Arc<ValueSizes>,
     /// The revision of the session's latest acknowledged write.
     written: AtomicI64,
 }
@@ -68,6 +70,7 @@ impl Shared {
         renewed: LastRenewal,
         remembered: RetainedState,
         link: (Arc<Connection>, ConnectionId),
+        sizes: Arc<ValueSizes>,
     ) -> Self {
         Self {
             config,
@@ -81,6 +84,8 @@ impl Shared {
             memory: remembered.memory,
             early_expiry: remembered.early_expiry,
             link: Link::new(NAME, link.0, link.1),
+            lanes: Lanes::default(),
+            sizes,
             written: AtomicI64::new(0),
         }
     }
@@ -88,6 +93,14 @@ impl Shared {
     /// Returns the endpoint index of the current connection, if connected.
     pub(crate) fn server(&self) -> Option<usize> {
         self.link.connection().ok().map(|(connection, _)| connection.index)
+    }
+
+    /// Waits until a request that transfers `bytes` of record values may be sent.
+    async fn admit(&self, bytes: usize) -> Result<Admitted<'_, Connection>, MembershipError> {
+        let open = |main: Arc<Connection>| async move {
+            main.another(&self.config, &self.keys.epoch()).await.ok()
+        };
+        self.lanes.admit(&self.link, bytes, open).await
     }
 
     /// Marks the connection as failed if the error requires it.
@@ -112,12 +125,23 @@ impl Shared {
     pub(crate) async fn change(
         &self,
         conditions: Vec<Compare>,
+        writes: Vec<TxnOp>,
+        size: usize,
+    ) -> Result<Changed, MembershipError> {
+        self.change_values(conditions, writes, size, 0).await
+    }
+
+    /// Like [`change`](Self::change), for writes with `value_bytes` of shared records.
+    pub(crate) async fn change_values(
+        &self,
+        conditions: Vec<Compare>,
         mut writes: Vec<TxnOp>,
         size: usize,
+        value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
         let witness = self.keys.last_incarnation(&self.me.name);
         writes.push(TxnOp::put(witness.clone(), encode(&self.me.incarnation), None));
-        let changed = self.commit(conditions, writes, size).await?;
+        let changed = self.commit(conditions, writes, size, value_bytes).await?;
         if let Changed::Done { revision, .. } = &changed {
             let mut memory = lock(&self.memory);
             Witnesses::note(&mut memory.witnesses.own, witness.as_bytes(), *revision);
@@ -127,7 +151,7 @@ impl Shared {
 
     /// Deletes keys without writing any, so that it also succeeds on a full store.
     pub(crate) async fn free(&self, deletes: Vec<TxnOp>) -> Result<Changed, MembershipError> {
-        self.commit(Vec::new(), deletes, 0).await
+        self.commit(Vec::new(), deletes, 0, 0).await
     }
 
     async fn commit(
@@ -135,8 +159,10 @@ impl Shared {
         conditions: Vec<Compare>,
         writes: Vec<TxnOp>,
         size: usize,
+        value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
-        let (connection, mark) = self.link.connection()?;
+        let admitted = self.admit(value_bytes).await?;
+        let (connection, mark) = (&admitted.connection, admitted.id);
         let mut when = vec![self.is_current(mark)];
         when.extend(conditions);
         let link = TxnOp::get(self.keys.link(&self.me.name), None);
@@ -187,19 +213,21 @@ impl Shared {
         key: impl Into<Vec<u8>>,
         options: Option<GetOptions>,
     ) -> Result<GetResponse, MembershipError> {
-        let (connection, mark) = self.link.connection()?;
-        connection.get(key, options).await.map_err(|failure| {
-            self.fail(mark, &failure);
+        let admitted = self.admit(0).await?;
+        admitted.connection.get(key, options).await.map_err(|failure| {
+            self.fail(admitted.id, &failure);
             failure.into_error(Intent::Read, 0)
         })
     }
 
-    /// Reads many keys at once.
+    /// Reads many keys at once, whose values are expected to have `value_bytes` in total.
     pub(crate) async fn read_all(
         &self,
         reads: Vec<TxnOp>,
+        value_bytes: usize,
     ) -> Result<Vec<TxnOpResponse>, MembershipError> {
-        let (connection, mark) = self.link.connection()?;
+        let admitted = self.admit(value_bytes).await?;
+        let (connection, mark) = (&admitted.connection, admitted.id);
         let mut kv = connection.kv.clone();
         let response: Result<TxnResponse, Failure> =
             connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await;

@@ -10,8 +10,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        AbortOnDrop, ConnectionId, Events, JoinedGeneration, LastRenewal, Link, Log, Presence,
-        Witnesses, channel, decode, encode, lock,
+        AbortOnDrop, ConnectionId, Events, JoinedGeneration, Lanes, LastRenewal, Link, Log,
+        Presence, Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -270,6 +270,8 @@ impl<'a> Attempt<'a> {
             info: Mutex::new(info),
             memory: Arc::clone(&self.memory),
             link: Link::new(crate::NAME, Arc::clone(&self.connection), link),
+            lanes: Lanes::default(),
+            sizes: sender.value_sizes(),
             oom: OomState::new(sender.clone()),
             written: AtomicI64::new(joined),
             newest: AtomicI64::new(0),

@@ -43,7 +43,9 @@ impl PresenceApi for RedisPresence {
             return Ok(());
         }
         info.status = status;
-        self.shared.change_and_track(&SET_STATUS, [encode(&Presence::Here(info.clone()))]).await?;
+        self.shared
+            .change_and_track(&SET_STATUS, [encode(&Presence::Here(info.clone()))], 0)
+            .await?;
         *lock(&self.shared.info) = info;
         Ok(())
     }
@@ -69,7 +71,7 @@ impl PresenceApi for RedisPresence {
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let reply =
-            self.shared.query(cmd("HGETALL").arg(self.shared.keys.segments(member))).await?;
+            self.shared.query(cmd("HGETALL").arg(self.shared.keys.segments(member)), 0).await?;
         let segments = pairs(reply).map_err(|it| it.into_error(Intent::Read))?;
         let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
         for segment in in_order(segments) {
@@ -87,7 +89,7 @@ impl PresenceApi for RedisPresence {
 
     async fn leave(&self) -> Result<(), MembershipError> {
         let shared = &self.shared;
-        let mut reply = shared.change_and_track(&SET_STATUS, [Vec::new()]).await?;
+        let mut reply = shared.change_and_track(&SET_STATUS, [Vec::new()], 0).await?;
         if reply.number().is_ok_and(|left| left > 0)
             && let Ok((connection, _)) = shared.link.connection()
         {
@@ -112,7 +114,7 @@ impl RedisPresence {
             let keep = keep_from.filter(|_| at == last).map(number).unwrap_or_default();
             let arguments =
                 [kind.into(), keep.into_bytes(), number(log.number()).into_bytes(), part];
-            self.shared.change_and_track(&PUBLISH, arguments).await?;
+            self.shared.change_and_track(&PUBLISH, arguments, 0).await?;
         }
         Ok(())
     }

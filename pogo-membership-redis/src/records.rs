@@ -19,8 +19,8 @@ use crate::{
 
 /// Maximum number of records per request, which limits how long the server is blocked.
 const MAX_BATCH: usize = 250;
-/// Maximum request size in bytes.
-const MAX_REQUEST_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum request size in bytes, unless a single record is larger.
+const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 /// The length of the revision prefix in hex digits.
 const REVISION_DIGITS: usize = 16;
 
@@ -54,14 +54,14 @@ impl Table for Shared {
 
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
         let mut records = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(MAX_BATCH) {
+        for (keys, size) in self.sizes.split(keys, MAX_BATCH) {
             let mut command = cmd("HMGET");
             command.arg(self.keys.shared());
             for key in keys {
                 command.arg(key.as_str());
             }
             let unexpected = |it: crate::error::Failure| it.into_error(Intent::Read);
-            let mut reply = Reply::of(self.query(&command).await?).map_err(unexpected)?;
+            let mut reply = Reply::of(self.query(&command, size).await?).map_err(unexpected)?;
             for key in keys {
                 let value = reply.bytes().map_err(unexpected)?;
                 records.push(stored_record(key, value.as_deref()));
@@ -76,7 +76,7 @@ impl Table for Shared {
             total += size;
             total <= MAX_REQUEST_BYTES
         };
-        sizes.take(MAX_BATCH).take_while(fits).count()
+        sizes.take(MAX_BATCH).take_while(fits).count().max(1)
     }
 
     async fn write(
@@ -93,7 +93,8 @@ impl Table for Shared {
         let kind =
             if writes.iter().all(|write| is_removal(write.record())) { "removals" } else { "" };
         let arguments: Vec<_> = std::iter::once(kind.into()).chain(arguments).collect();
-        let mut reply = self.change_and_track(&PUT, arguments).await?;
+        let size = writes.iter().map(|write| write.value.len()).sum();
+        let mut reply = self.change_and_track(&PUT, arguments, size).await?;
         let mut refused = Vec::with_capacity(writes.len());
         for write in writes {
             refused.push(match reply.next() {
@@ -125,7 +126,7 @@ pub(crate) async fn collect(
                 );
             }
         }
-        shared.change_and_track(&COLLECT, arguments).await?;
+        shared.change_and_track(&COLLECT, arguments, 0).await?;
         remaining.extend(shared.read(&keys).await?.into_iter().map(|it| it.record));
     }
     Ok(remaining)

@@ -9,7 +9,10 @@ use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError},
     record::Key,
-    store::{ConnectionId, JoinedGeneration, LastRenewal, Link, Witnesses, Written, lock},
+    store::{
+        Admitted, ConnectionId, JoinedGeneration, Lanes, LastRenewal, Link, ValueSizes, Witnesses,
+        Written, lock,
+    },
     time::Clock,
 };
 use redis::Script;
@@ -37,6 +40,8 @@ pub(crate) struct Shared {
     pub(crate) info: Mutex<MemberInfo>,
     pub(crate) memory: Arc<Mutex<RetainedState>>,
     pub(crate) link: Link<Connection>,
+    pub(crate) lanes: Lanes<Connection>,
+    pub(crate) sizes: Arc<ValueSizes>,
     pub(crate) oom: OomState,
     /// The log entry number of the session's latest acknowledged write.
     pub(crate) written: AtomicI64,
@@ -62,15 +67,25 @@ impl Shared {
         ]
     }
 
+    /// Waits until a request that transfers `bytes` of record values may be sent.
+    async fn admit(&self, bytes: usize) -> Result<Admitted<'_, Connection>, MembershipError> {
+        let open = |main: Arc<Connection>| async move {
+            main.another(&self.config, &self.keys).await.ok()
+        };
+        self.lanes.admit(&self.link, bytes, open).await
+    }
+
     /// Runs a write script, which fails unless this session and connection are still current.
-    /// Returns the reply after its status code.
+    /// Returns the reply after its status code. The arguments have `value_bytes` of shared records.
     pub(crate) async fn change(
         &self,
         script: &Script,
         arguments: impl IntoIterator<Item = Vec<u8>>,
+        value_bytes: usize,
     ) -> Result<Reply, MembershipError> {
-        let (connection, link) = self.link.connection()?;
-        connection.failover.check_writable()?;
+        let admitted = self.admit(value_bytes).await?;
+        let (connection, link) = (&admitted.connection, admitted.id);
+        admitted.main.failover.check_writable()?;
         let arguments = self.session_args(link).into_iter().chain(arguments);
         let reply = connection.run(script, &self.keys, arguments).await;
         reply.map_err(|failure| self.failed(link, failure, Intent::Write))
@@ -82,8 +97,9 @@ impl Shared {
         &self,
         script: &Script,
         arguments: impl IntoIterator<Item = Vec<u8>>,
+        value_bytes: usize,
     ) -> Result<Reply, MembershipError> {
-        let mut reply = self.change(script, arguments).await?;
+        let mut reply = self.change(script, arguments, value_bytes).await?;
         let entry = reply.number().map_err(|it| it.into_error(Intent::Write))?;
         if entry > 0 {
             self.written.fetch_max(entry, Ordering::AcqRel);
@@ -94,12 +110,14 @@ impl Shared {
         Ok(reply)
     }
 
-    /// Sends a read command on the session's connection.
+    /// Sends a read command whose reply is expected to have `value_bytes` of shared records.
     pub(crate) async fn query(
         &self,
         command: &redis::Cmd,
+        value_bytes: usize,
     ) -> Result<redis::Value, MembershipError> {
-        let (connection, link) = self.link.connection()?;
+        let admitted = self.admit(value_bytes).await?;
+        let (connection, link) = (&admitted.connection, admitted.id);
         let reply = connection.query(command, std::time::Duration::ZERO).await;
         reply.map_err(|failure| self.failed(link, failure, Intent::Read))
     }

@@ -16,6 +16,7 @@ use std::{
 use futures_core::Stream;
 use tokio::sync::{Notify, mpsc};
 
+use super::value_sizes::ValueSizes;
 use crate::{LOG, membership::Event};
 
 /// The backpressure limit. With more unread items, the backend stops reading its watch, and the
@@ -36,6 +37,7 @@ pub enum FeedItem {
 pub struct Sender {
     sender: mpsc::UnboundedSender<FeedItem>,
     unread: Arc<Unread>,
+    sizes: Arc<ValueSizes>,
 }
 
 #[derive(Debug, Default)]
@@ -47,10 +49,18 @@ struct Unread {
 impl Sender {
     /// Queues an item. It never waits, so cancelling the task cannot leave a change partly sent.
     pub fn send(&self, item: FeedItem) {
+        if let FeedItem::Event(event) = &item {
+            self.sizes.observe(event);
+        }
         self.unread.count.fetch_add(1, Ordering::AcqRel);
         if self.sender.send(item).is_err() {
             tracing::debug!(target: LOG, "discarding an event: the session's event stream was dropped");
         }
+    }
+
+    /// Returns the sizes of the large values in the events, which stay up to date.
+    pub fn value_sizes(&self) -> Arc<ValueSizes> {
+        Arc::clone(&self.sizes)
     }
 
     /// Waits until the number of unread items is within the backpressure limit.
@@ -72,7 +82,10 @@ pub struct Receiver {
 pub fn channel() -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let unread = Arc::<Unread>::default();
-    (Sender { sender, unread: Arc::clone(&unread) }, Receiver { receiver, unread })
+    (
+        Sender { sender, unread: Arc::clone(&unread), sizes: Arc::default() },
+        Receiver { receiver, unread },
+    )
 }
 
 /// A session that tracks the revision of its latest write.

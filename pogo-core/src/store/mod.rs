@@ -1,7 +1,7 @@
 //! Building blocks for backends that use an external store, such as etcd or Redis.
 //!
 //! They cover value encoding, the owned-record log, data loss detection, event ordering,
-//! compare-and-set writes and reconnection. The backend performs all I/O.
+//! compare-and-set writes, flow control and reconnection. The backend performs all I/O.
 
 mod codec;
 #[cfg(feature = "runtime")]
@@ -9,8 +9,12 @@ mod connection;
 #[cfg(feature = "runtime")]
 mod feed;
 mod generation;
+#[cfg(feature = "runtime")]
+mod lanes;
 mod owned_record_log;
 mod records;
+#[cfg(feature = "runtime")]
+mod value_sizes;
 
 pub use self::{
     codec::{ConnectionId, Presence, Segment, decode, encode},
@@ -25,6 +29,8 @@ pub use self::{
 pub use self::{
     connection::{AbortOnDrop, Disconnect, LastRenewal, Link, Outage, lock},
     feed::{Events, FeedItem, Receiver, Sender, Written, channel},
+    lanes::{Admitted, Lanes},
+    value_sizes::ValueSizes,
 };
 
 // Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used

@@ -38,6 +38,8 @@ mod fencing_deadline;
 #[cfg(test)]
 mod fixture_checks;
 #[cfg(test)]
+mod flow_control;
+#[cfg(test)]
 mod full_store;
 #[cfg(test)]
 mod garbage_collection;

@@ -1,0 +1,89 @@
+//! Splits reads by the expected size of their responses.
+//!
+//! A store cannot limit a response by bytes. Even a small write, such as a tombstone, first reads
+//! the value that it replaces, so the session remembers the sizes of large values from its feed.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use super::connection::lock;
+use crate::{membership::Event, record::Key};
+
+/// Values up to this many bytes are not tracked.
+const UNTRACKED_BYTES: usize = 4 * 1024;
+/// Maximum expected size of a response, unless a single value is larger.
+const RESPONSE_BYTES: usize = 1024 * 1024;
+
+/// The sizes of the large values in the store.
+#[derive(Debug, Default)]
+pub struct ValueSizes(Mutex<BTreeMap<Key, usize>>);
+
+impl ValueSizes {
+    pub(super) fn observe(&self, event: &Event) {
+        if let Event::Shared(records) = event {
+            let mut sizes = lock(&self.0);
+            for (key, record) in records {
+                match record.value.as_ref().filter(|it| it.len() > UNTRACKED_BYTES) {
+                    Some(value) => sizes.insert(key.clone(), value.len()),
+                    None => sizes.remove(key),
+                };
+            }
+        } else if let Event::SharedGone(keys) = event {
+            let mut sizes = lock(&self.0);
+            for key in keys {
+                sizes.remove(key);
+            }
+        } else if matches!(event, Event::Reset { .. }) {
+            lock(&self.0).clear();
+        }
+    }
+
+    /// Splits `keys` into reads of at most `max_keys` keys, each with its expected size in bytes.
+    pub fn split<'a>(&self, mut keys: &'a [Key], max_keys: usize) -> Vec<(&'a [Key], usize)> {
+        let sizes = lock(&self.0);
+        let mut reads = Vec::new();
+        while !keys.is_empty() {
+            let (mut count, mut bytes) = (0, 0);
+            for size in keys.iter().map(|key| sizes.get(key).copied().unwrap_or_default()) {
+                if count > 0 && (count >= max_keys || bytes + size > RESPONSE_BYTES) {
+                    break;
+                }
+                count += 1;
+                bytes += size;
+            }
+            let (read, rest) = keys.split_at(count);
+            reads.push((read, bytes));
+            keys = rest;
+        }
+        reads
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        id::BootId,
+        record::{Record, Stage, Stamp, Version},
+    };
+
+    #[test]
+    fn reads_are_split_by_the_current_sizes() {
+        let keys = ["a", "b", "c", "d"].map(Key::new);
+        let stamp =
+            Stamp { version: Version::of(1, BootId::from_random(1), None), stage: Stage::Live };
+        let written = |key: &Key, bytes| {
+            Event::Shared(vec![(key.clone(), Record { stamp, value: Some(vec![0; bytes].into()) })])
+        };
+        let sizes = ValueSizes::default();
+        let split = || -> Vec<_> {
+            sizes.split(&keys, 3).into_iter().map(|(keys, bytes)| (keys.len(), bytes)).collect()
+        };
+        for (key, bytes) in keys.iter().zip([1_100_000, 500_000, 500_000, 500_000]) {
+            sizes.observe(&written(key, bytes));
+        }
+        assert_eq!(split(), [(1, 1_100_000), (2, 1_000_000), (1, 500_000)]);
+        sizes.observe(&written(&keys[0], 10));
+        sizes.observe(&Event::SharedGone(vec![keys[1].clone()]));
+        assert_eq!(split(), [(3, 500_000), (1, 500_000)]);
+    }
+}
