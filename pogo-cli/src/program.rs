@@ -14,7 +14,7 @@ use std::{
 
 use crate::{
     agent::{self, AgentArgs, AgentError, Departure},
-    bench::{self, BenchArgs},
+    bench::{self, BenchArgs, StateOptions},
     client::{self, Answered, ClientCommand, ClientError, WaitOptions},
     completions::{self, CompletionsArgs},
     demo::{self, DemoArgs},
@@ -40,7 +40,12 @@ struct Pogo {
 enum Command {
     Agent(AgentArgs),
     Demo(DemoArgs),
-    Bench(BenchArgs),
+    Bench {
+        #[command(flatten)]
+        state: StateOptions,
+        #[command(flatten)]
+        args: BenchArgs,
+    },
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
@@ -83,7 +88,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Bench(args) => match run(bench::run(args)) {
+        Command::Bench { args, state } => match run(bench::run_with(args, state)) {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },

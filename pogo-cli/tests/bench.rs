@@ -144,6 +144,7 @@ fn table_for_people_ends_with_medians() {
 fn invalid_options_are_rejected() {
     for (args, words) in [
         (&["--scenario", "heal", "--nodes", "1"][..], "needs --nodes 2 or more"),
+        (&["--scenario", "start", "--state-bytes", "9"], "needs --scenario rolling"),
         (&["--scenario", "rest"], "invalid value 'rest' for '--scenario"),
         (&["--scenario", "join", "--nodes", "1"], "needs --nodes 2 or more"),
         (&["--scenario", "idle", "--for", "10ms"], "--for must be at least 1s"),

@@ -204,8 +204,10 @@ stage_stores() {
     local run=(timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}")
     if is_soak; then
         # At their soak size, these tests take so much CPU that the leases of other tests would expire.
-        "${run[@]}" --skip garbage_collection:: || status=$?
+        "${run[@]}" --skip garbage_collection:: --skip jobs_due_together --skip with_large_states || status=$?
         "${run[@]}" garbage_collection:: || status=$?
+        "${run[@]}" jobs_due_together || status=$?
+        "${run[@]}" with_large_states || status=$?
     else
         "${run[@]}" || status=$?
     fi >"$LOGS/stores.tests" 2>&1

@@ -14,6 +14,7 @@ use std::{
 use pogo::{AllBackends, BackendError, Backends, IdError, SpecError, placement::MaxLoad};
 use pogo_core::membership::MembershipError;
 
+pub(crate) use self::options::StateOptions;
 pub use self::options::{BenchArgs, Scenario};
 use self::{
     report::{Printer, Row},
@@ -60,6 +61,9 @@ pub enum BenchError {
         /// The selected scenario.
         scenario: Scenario,
     },
+    /// The children of the scenario have no state.
+    #[error("--state-bytes needs --scenario rolling")]
+    Stateless,
     /// The `--for` duration is too short to measure.
     #[error("--for must be at least 1s")]
     Looks,
@@ -135,6 +139,7 @@ impl BenchError {
                 | Self::Heal
                 | Self::Nodes { .. }
                 | Self::Children { .. }
+                | Self::Stateless
                 | Self::Looks
                 | Self::NoMeter { .. }
         )
@@ -146,7 +151,12 @@ impl BenchError {
 /// # Errors
 /// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
 pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
-    let plan = plan(&args)?;
+    run_with(args, StateOptions::default()).await
+}
+
+/// Like [`run`], with all flags of the command line.
+pub(crate) async fn run_with(args: BenchArgs, state: StateOptions) -> Result<Verdict, BenchError> {
+    let plan = plan(&args, state)?;
     let mut interrupts = Interrupts::listen()?;
     let mut printer = Printer::new(args.json);
     let mut verdict = Verdict::Kept;
@@ -163,6 +173,7 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
             backend: plan.template.scheme().to_owned(),
             nodes: args.nodes,
             children: args.children,
+            state_bytes: state.state_bytes,
             max_load: args.max_load.map(MaxLoad::factor),
             trial: number,
             results,
@@ -172,7 +183,7 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
     Ok(verdict)
 }
 
-fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
+fn plan(args: &BenchArgs, state: StateOptions) -> Result<Plan, BenchError> {
     let scenario = args.scenario;
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
@@ -183,6 +194,9 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     }
     if args.children == 0 && scenario != Scenario::Idle {
         return Err(BenchError::Children { scenario });
+    }
+    if state.state_bytes.is_some() && scenario != Scenario::Rolling {
+        return Err(BenchError::Stateless);
     }
     if args.looks < Duration::from_secs(1) {
         return Err(BenchError::Looks);
@@ -202,6 +216,7 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
         template,
         nodes,
         children,
+        state_bytes: state.state_bytes,
         looks,
         max_load: args.max_load,
         meter,

@@ -71,6 +71,14 @@ pub struct BenchArgs {
     pub json: bool,
 }
 
+/// The flags that [`BenchArgs`] cannot gain without breaking its users.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct StateOptions {
+    /// Size of each child's state in the `rolling` scenario, up to 1000000 [default: a few bytes]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
+    pub(super) state_bytes: Option<u32>,
+}
+
 /// A benchmark scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {

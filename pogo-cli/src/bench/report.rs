@@ -15,6 +15,8 @@ pub(super) struct Row {
     pub(super) nodes: u16,
     pub(super) children: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) state_bytes: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_load: Option<f64>,
     pub(super) trial: u32,
     #[serde(flatten)]
@@ -230,8 +232,16 @@ mod tests {
             ..Measurements::default()
         };
         let (scenario, backend) = ("start".to_owned(), "gossip".to_owned());
-        let trial =
-            Row { scenario, backend, nodes: 3, children: 10, max_load: None, trial: 1, results };
+        let trial = Row {
+            scenario,
+            backend,
+            nodes: 3,
+            children: 10,
+            state_bytes: None,
+            max_load: None,
+            trial: 1,
+            results,
+        };
         assert_eq!(
             serde_json::to_value(&trial).unwrap(),
             json!({

@@ -33,6 +33,8 @@ pub(super) struct Plan {
     pub(super) template: Template,
     pub(super) nodes: u16,
     pub(super) children: u32,
+    /// The size of each child's state in the `rolling` scenario.
+    pub(super) state_bytes: Option<u32>,
     pub(super) looks: Duration,
     pub(super) max_load: Option<MaxLoad>,
     /// The source of traffic counters for the `idle` scenario.
@@ -71,7 +73,8 @@ impl Plan {
         let is_stateful = self.scenario == Scenario::Rolling;
         fleet.flags.extend(is_stateful.then(|| "--counters".to_owned()));
         fleet.flags.extend(self.max_load.map(|bound| format!("--max-load={bound}")));
-        let specs = specs(if is_stateful { "counter" } else { "idle" }, self.children)?;
+        let kind = if is_stateful { "counter" } else { "idle" };
+        let specs = specs(kind, self.children, self.state_bytes)?;
         let children = specs.iter().map(|spec| spec.id.to_string()).collect();
         let names = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
         let mut trial = Trial { names, fleet, ledger, specs, max_load: self.max_load, children };
@@ -370,9 +373,9 @@ async fn list_ms(member: &Member) -> Result<f64, BenchError> {
     Ok(ms(Duration::try_from_secs_f64(middle / 1e3).unwrap_or_default()))
 }
 
-fn specs(name: &str, children: u32) -> Result<Vec<ChildSpec>, SpecError> {
+fn specs(name: &str, children: u32, state_bytes: Option<u32>) -> Result<Vec<ChildSpec>, SpecError> {
     let kind = Kind::new(name)?;
-    let args = Args::new(&())?;
+    let args = Args::new(&state_bytes)?;
     let id = |n| ChildId::new(format!("{name}/{n}"));
     let spec = |n| Ok(ChildSpec::of_kind(id(n)?, kind.clone(), args.clone()));
     (1..=children).map(spec).collect()
@@ -406,7 +409,7 @@ mod tests {
     fn new_member_gets_a_fair_share() {
         let names = ["pogo-1", "pogo-2", "pogo-3"].map(str::to_owned);
         let children =
-            specs("idle", 1000).unwrap().iter().map(|spec| spec.id.to_string()).collect();
+            specs("idle", 1000, None).unwrap().iter().map(|spec| spec.id.to_string()).collect();
         let due = |name| placed_on(name, &names, &children).unwrap();
         assert_eq!(due("pogo-1") + due("pogo-2") + due("pogo-3"), 1000);
         assert!((250..420).contains(&due("pogo-3")), "{}", due("pogo-3"));

@@ -12,10 +12,14 @@ use crate::{
 
 /// Runs one trial, asserts that no child was lost or duplicated, and returns the results.
 async fn trial(url: &str, scenario: &str, children: u32) -> Value {
+    trial_with(url, scenario, children, &[]).await
+}
+
+async fn trial_with(url: &str, scenario: &str, children: u32, flags: &[&str]) -> Value {
     let children = children.to_string();
     let mut command = Command::new(program("pogo"));
     command.args(["bench", "--json", "--trials", "1", "--for", "3s", "--backend", url]);
-    command.args(["--scenario", scenario, "--children", &children]);
+    command.args(["--scenario", scenario, "--children", &children]).args(flags);
     let printed = output(command).await.unwrap_or_else(|error| panic!("{error}"));
     let trial: Value = serde_json::from_str(&printed).expect("an object");
     assert_eq!((&trial["lost"], &trial["duplicates"]), (&0.into(), &0.into()), "{trial}");
@@ -53,6 +57,30 @@ async fn loses_none(server: &str) {
     for scenario in ["failover", "acknowledged"] {
         let killed = trial(server, scenario, children).await;
         assert!(figure(&killed, "all_running_ms") > 0.0, "{killed}");
+    }
+}
+
+#[tokio::test]
+async fn rolling_restart_with_large_states_loses_nothing_on_any_backend() {
+    let (etcd, redis) = (EtcdServer::start().await, RedisServer::start().await);
+    let urls = [
+        "gossip://127.0.0.1:0?preset=lan".to_owned(),
+        "libp2p://127.0.0.1:0?preset=lan".to_owned(),
+        format!("etcd://{}/bench?new=yes&calls=127.0.0.1:0", etcd.endpoint()),
+        format!("redis://{}/bench?new=yes&calls=127.0.0.1:0", redis.endpoint()),
+    ];
+    for url in urls {
+        let trial =
+            trial_with(&url, "rolling", by_tier(30, 1_000), &["--state-bytes=200000"]).await;
+        assert_eq!(
+            (&trial["state_lost"], &trial["calls_failed"]),
+            (&0.into(), &0.into()),
+            "{trial}"
+        );
+        assert!(
+            trial["state_bytes"] == 200_000 && figure(&trial, "moves_per_child") >= 1.0,
+            "{trial}"
+        );
     }
 }
 
