@@ -3,6 +3,7 @@
 //! The network delays, drops, duplicates and blocks messages, using keyed randomness so that runs
 //! are reproducible (S19). Each member has its own machine, whose address survives restarts.
 
+mod bandwidth;
 mod faults;
 mod latency;
 mod link_faults;
@@ -15,6 +16,7 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fmt::Debug,
+    num::NonZeroU32,
     time::Duration,
 };
 
@@ -83,6 +85,8 @@ enum Step {
     Break(LinkId, u64),
     /// A TCP reset arrives at a stream end.
     Reset(LinkId),
+    /// The transport reports that it closed a stream whose send queue overflowed.
+    Overflow(MachineIndex, LinkId),
 }
 
 /// All gossip engines and the network between them.
@@ -90,6 +94,8 @@ enum Step {
 pub(super) struct Net<E> {
     sampler: NetworkSampler,
     link_faults: LinkFaults,
+    /// Bytes per second in each direction of a stream, if limited.
+    bandwidth: Option<NonZeroU32>,
     timing: Timing,
     seeds: usize,
     join_within: Duration,
@@ -158,6 +164,7 @@ impl<E: Endpoint> Net<E> {
         Self {
             sampler: NetworkSampler::new(plan.seed, options),
             link_faults: LinkFaults::new(options),
+            bandwidth: None,
             timing: options.timing(),
             seeds: usize::try_from(options.seeds).unwrap_or(0),
             join_within: options.join_within,
@@ -319,6 +326,7 @@ impl<E: Endpoint> Net<E> {
             Step::Resend(link) => self.resend(link),
             Step::Break(link, wait) => self.break_off(link, wait),
             Step::Reset(link) => self.reset(link),
+            Step::Overflow(index, link) => self.handle(index, Input::LinkDown(link)),
         }
     }
 

@@ -6,6 +6,8 @@
 //!
 //! A rejecting firewall resets streams and refuses connections on behalf of the target. A firewall
 //! that has lost a stream's state drops that stream's data permanently.
+//!
+//! With limited bandwidth, messages wait in a send queue, and the stream closes if that overflows.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -16,7 +18,10 @@ use pogo_gossip::{
     timing::Timing,
 };
 
-use super::{Endpoint, MachineIndex, Net, Step};
+use super::{
+    Endpoint, MachineIndex, Net, Step,
+    bandwidth::{SendQueue, Transmission},
+};
 
 /// The initial delay before retransmitting an unanswered connection request. It doubles each time.
 const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -34,6 +39,7 @@ pub(super) struct End {
     /// The data in flight to this end, in order.
     inbox: VecDeque<(Timestamp, Item)>,
     last: Timestamp,
+    outbox: SendQueue,
     /// Whether the data in `inbox` is waiting for retransmission.
     waits: bool,
     /// The number of stalls so far, used to ignore outdated timeouts.
@@ -148,7 +154,24 @@ impl<E: Endpoint> Net<E> {
         let from = end.index;
         let message = self.message(from, message);
         let latency = self.sampler.stream_latency(from) + self.extra(link);
-        self.push(other(link), latency, Item::Message(message));
+        let Some(transmission) = self.transmit(link, &message) else {
+            self.add(Duration::ZERO, Step::Overflow(from, link));
+            return self.add(latency, Step::Reset(other(link)));
+        };
+        for after in transmission.partial_frames() {
+            self.push(other(link), latency + after, Item::Message(Message::OwnedAck(0)));
+        }
+        self.push(other(link), latency + transmission.end, Item::Message(message));
+    }
+
+    /// Adds a message to the send queue. If that overflows, closes this end and returns `None`.
+    fn transmit(&mut self, link: LinkId, message: &Message) -> Option<Transmission> {
+        let Some(bandwidth) = self.bandwidth else { return Some(Transmission::default()) };
+        let bytes = postcard::to_allocvec(message).map_or(0, |bytes| bytes.len());
+        let end = self.ends.get_mut(&link)?;
+        let transmission = end.outbox.push(self.now, bytes, bandwidth);
+        end.is_open = transmission.is_some();
+        transmission
     }
 
     /// Closes one end of a stream gracefully.
@@ -357,6 +380,7 @@ impl End {
             is_open: true,
             inbox: VecDeque::new(),
             last: Timestamp::ZERO,
+            outbox: SendQueue::EMPTY,
             waits: false,
             wait: 0,
             is_forgotten: false,

@@ -401,3 +401,28 @@ fn half_open_stream_drops_data_silently_while_new_streams_work() {
     world.run_until(at(1_000));
     assert!(world.is_down(A) && world.is_down(B), "both ends must eventually time out");
 }
+
+#[test]
+fn limited_bandwidth_delays_messages_and_a_full_send_queue_closes_the_stream() {
+    let mut world = World::new(1, |_| {});
+    world.0.bandwidth = NonZeroU32::new(1_000_000);
+    let (link, _) = world.linked();
+    let key = ScopedKey { scope: SCOPE.parse().unwrap(), key: Key::new("k".repeat(500)) };
+    let megabyte = Message::Get { question: 1, keys: vec![key; 2_000] };
+    let send = |world: &mut World, count| {
+        for _ in 0..count {
+            world.asks(A, Output::Send { link, message: megabyte.clone() });
+        }
+    };
+    send(&mut world, 16);
+    world.sends(A, link, 0..1);
+    world.run_until(at(17));
+    assert!(world.received(B).is_empty());
+    world.run_until(at(18));
+    assert_eq!(world.received(B), [0]);
+    assert!(!world.is_down(A));
+
+    send(&mut world, 17);
+    world.run_until(at(19));
+    assert!(world.is_down(A) && world.is_down(B));
+}
