@@ -103,7 +103,7 @@ options! {
     calls: u32 = 0, "calls";
     /// The size of each state that an instance hands over, in kB. With 0, a state has eight bytes.
     state_size: u32 = 0, "state-size";
-    /// How fast a member can write state, in kB per second; 0 means unlimited.
+    /// How fast a member can write state or, on gossip, send to one peer, in kB per second; 0 means unlimited.
     bandwidth: u32 = 0, "bandwidth";
     /// The interval between a node's full reconciliation passes.
     sync_interval: Duration = Duration::from_secs(5), "sync-interval";
@@ -182,6 +182,8 @@ pub fn parse_mode(text: &str) -> Result<Exclusivity, PlanError> {
     }
 }
 
+/// The bytes that can precede a small message on a gossip link: its window, and one more state.
+const LINK_QUEUE_BYTES: usize = 3 * 1024 * 1024;
 /// The retransmission delay for a lost stream segment.
 pub(crate) const RESEND: Duration = Duration::from_millis(200);
 /// The largest extra delay of a message with tail latency.
@@ -208,7 +210,8 @@ impl Options {
         match self.backend {
             BackendKind::Hub => delay * 2,
             BackendKind::Gossip => {
-                delay * 2 + self.longest_way() + self.resend() + self.longest_tail()
+                let queued = self.transfer_time(LINK_QUEUE_BYTES);
+                delay * 2 + self.longest_way() + self.resend() + self.longest_tail() + queued
             }
             // A snapshot is already stale by its transfer time.
             BackendKind::Store => delay * 2 + self.longest_way(),

@@ -400,7 +400,9 @@ impl World {
     fn transmit(&mut self, name: &MemberName, request: &MembershipRequest) -> Timestamp {
         let (now, bytes) = (self.now, written_bytes(request));
         let lasts = self.options.transfer_time(bytes);
-        let Some(up) = self.up(name).filter(|_| bytes > SMALL_WRITE) else { return now };
+        // The gossip network limits each of its links instead.
+        let is_slow = bytes > SMALL_WRITE && self.options.backend != BackendKind::Gossip;
+        let Some(up) = self.up(name).filter(|_| is_slow) else { return now };
         up.uplink_free_at = up.uplink_free_at.max(now) + lasts;
         up.uplink_free_at
     }

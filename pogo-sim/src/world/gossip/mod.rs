@@ -164,7 +164,7 @@ impl<E: Endpoint> Net<E> {
         Self {
             sampler: NetworkSampler::new(plan.seed, options),
             link_faults: LinkFaults::new(options),
-            bandwidth: None,
+            bandwidth: NonZeroU32::new(options.bandwidth.saturating_mul(1_000)),
             timing: options.timing(),
             seeds: usize::try_from(options.seeds).unwrap_or(0),
             join_within: options.join_within,
