@@ -25,8 +25,8 @@ const BANDWIDTH: u32 = 4_000_000;
 /// Together, the states take 10 s to transfer, which is longer than every timeout.
 const STATES: usize = 200;
 const STATE_BYTES: usize = 200_000;
-/// The window, one more part, and one anti-entropy response.
-const LONGEST_QUEUE: u128 = 3_500_000;
+/// The window, one more part, and the responses of the two anti-entropy rounds on a new link.
+const LONGEST_QUEUE: u128 = 4_500_000;
 
 fn state(hlc: u64) -> Record {
     static VALUE: [u8; STATE_BYTES] = [b'v'; STATE_BYTES];
@@ -191,8 +191,11 @@ fn write_times_out_once_the_data_stops_moving() {
 fn forwarded_records_are_paced() {
     let last = FULL_MESH + 2;
     let mut net = slow(Net::formed(last + 1), Some(last));
-    write_states(&mut net, 1);
-    net.run(SECOND * 13);
-    assert!(has_states(&net, last, 1));
+    // Every peer forwards these 6 MB to each of its neighbours.
+    for key in &keys()[..30] {
+        net.request(0, put(key.as_str(), state(1)));
+    }
+    net.run(SECOND * 3);
+    assert_eq!(records(&net, last).len(), 30);
     assert_short_queues(&net);
 }
