@@ -1,0 +1,57 @@
+//! Finds the members on which a spec would start if it were applied now.
+
+use std::sync::Arc;
+
+use super::{Stopped, Supervisor};
+use crate::{
+    id::MemberName,
+    node::{Exclusion, Inspect, PendingReason, Status},
+    spec::ChildSpec,
+};
+
+/// The number of specs checked between two inputs of the driver.
+const SPECS_PER_READ: usize = 512;
+
+impl<B> Supervisor<B> {
+    /// Returns, for each spec, the members that placement could choose, or the reason why there are none. Unlike
+    /// [`matching_members`](Self::matching_members), it takes cordons and drains into account.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn eligible_members(
+        &self,
+        specs: &[Arc<ChildSpec>],
+    ) -> Result<Vec<Result<Vec<MemberName>, PendingReason>>, Stopped> {
+        let mut all = Vec::with_capacity(specs.len());
+        for specs in specs.chunks(SPECS_PER_READ) {
+            let specs = specs.to_vec();
+            let read = self.read(move |node| {
+                specs.iter().map(|spec| eligible(node, spec)).collect::<Vec<_>>()
+            });
+            all.extend(read.await?);
+        }
+        Ok(all)
+    }
+}
+
+fn eligible(node: Inspect<'_>, spec: &ChildSpec) -> Result<Vec<MemberName>, PendingReason> {
+    let mut members = node.matching_members(spec)?;
+    let child = node.child(&spec.id);
+    if child.as_ref().is_some_and(|it| matches!(it.status, Status::Idle | Status::Paused)) {
+        return Ok(members);
+    }
+    let holder = child.and_then(|it| it.member);
+    for (name, exclusion) in node.exclusions(spec) {
+        // A joining member is about to be eligible, and a cordoned one keeps a child whose spec is replaced.
+        let is_eligible = matches!(exclusion, None | Some(Exclusion::Joining))
+            || (matches!(exclusion, Some(Exclusion::Cordoned)) && holder.as_ref() == Some(&name));
+        if !is_eligible {
+            members.retain(|it| *it != name);
+        }
+    }
+    if members.is_empty() { Err(PendingReason::NoMemberAvailable) } else { Ok(members) }
+}
