@@ -1,6 +1,7 @@
 //! `pogo snapshot`: saves the cluster's children to a file and restores them.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Read, Write},
     path::{Path, PathBuf},
@@ -16,6 +17,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::{Answered, Client, ClientError, Target, table::printable};
+use crate::text::{REPLICA_OF, option_name};
 
 /// How long to wait for the next part of a response.
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -52,6 +54,12 @@ pub(crate) enum SnapshotCommand {
         /// Accept children whose kind, labels or program no current member offers
         #[arg(long)]
         allow_pending: bool,
+        /// Restore only this child or replica group, and no cordons; may be repeated
+        #[arg(long = "id", value_name = "ID", value_parser = option_name)]
+        ids: Vec<String>,
+        /// Print what would be restored, without changing anything
+        #[arg(long)]
+        dry_run: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -72,16 +80,41 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
         SnapshotCommand::Save { file, target } => {
             save(&Client::of(&target)?.wait_for_startup(), &file).await?;
         }
-        SnapshotCommand::Restore { file, revive, allow_pending, target } => {
+        SnapshotCommand::Restore { file, revive, allow_pending, ids, dry_run, target } => {
             let client = Client::of(&target)?.wait_for_startup();
-            let bytes = read(&file).map_err(|error| file_error(&file, &error))?;
-            ClusterSnapshot::from_bytes(&bytes).map_err(|error| file_error(&file, &error))?;
-            let path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
+            let mut bytes = read(&file).map_err(|error| file_error(&file, &error))?;
+            let snapshot =
+                ClusterSnapshot::from_bytes(&bytes).map_err(|error| file_error(&file, &error))?;
+            if !ids.is_empty() {
+                bytes =
+                    select(snapshot, &ids).map_err(|error| file_error(&file, &error))?.to_bytes();
+            }
+            // A 0.2.0 agent refuses this parameter, whatever its value.
+            let preview = if dry_run { "&dry_run=true" } else { "" };
+            let path =
+                format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}{preview}");
             let response = open(&client, &path, Some(bytes.into())).await?;
-            client.show(&follow_restore(&client, response).await?, describe_restore)?;
+            let report = follow_restore(&client, response, dry_run).await?;
+            client.show(&report, |report| describe_restore(report, dry_run))?;
         }
     }
     Ok(Answered::Done)
+}
+
+/// Keeps the children and replica groups called `names`, each of which must be in the snapshot.
+fn select(snapshot: ClusterSnapshot, names: &[String]) -> Result<ClusterSnapshot, String> {
+    let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
+    let mut missing = names.clone();
+    let selected = snapshot.select(|id, spec| {
+        let group = spec.and_then(|it| it.labels.get(REPLICA_OF)).map(String::as_str);
+        let matches: Vec<_> =
+            group.into_iter().chain([id.as_str()]).filter(|it| names.contains(*it)).collect();
+        missing.retain(|name| !matches.contains(name));
+        !matches.is_empty()
+    });
+    missing.first().map_or(Ok(selected), |name| {
+        Err(format!("the snapshot has no child or replica group {name:?}; nothing was restored"))
+    })
 }
 
 async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
@@ -120,6 +153,11 @@ async fn open(client: &Client, path: &str, upload: Option<Bytes>) -> Result<Inco
             let error = "this agent does not support snapshots: use one of version 0.2.0 or later";
             Err(ClientError::Refused { error: error.to_owned(), code })
         }
+        Err(ClientError::Refused { code, .. }) if code == "bad_query" => {
+            let error =
+                "this agent does not support --dry-run, so nothing was changed: upgrade it first";
+            Err(ClientError::Refused { error: error.to_owned(), code })
+        }
         response => response,
     }
 }
@@ -135,8 +173,13 @@ async fn next_part(client: &Client, response: &mut Incoming) -> Result<Option<By
 async fn follow_restore(
     client: &Client,
     mut response: Incoming,
+    dry_run: bool,
 ) -> Result<RestoreReport, ClientError> {
-    const ADVICE: &str = "the restore is incomplete, so run the command again";
+    let advice = if dry_run {
+        "nothing was changed"
+    } else {
+        "the restore is incomplete, so run the command again"
+    };
     let (mut buffer, mut shown) = (Vec::new(), None::<Instant>);
     while let Some(part) = next_part(client, &mut response).await? {
         buffer.extend_from_slice(&part);
@@ -144,10 +187,10 @@ async fn follow_restore(
             match client.agent.read(buffer.drain(..=end).as_slice())? {
                 Line::Report(report) => return Ok(report),
                 Line::Failed { error, code } => {
-                    return Err(ClientError::Refused { error: format!("{error}; {ADVICE}"), code });
+                    return Err(ClientError::Refused { error: format!("{error}; {advice}"), code });
                 }
                 Line::Progress { .. }
-                    if shown.is_some_and(|it| it.elapsed() < PROGRESS_INTERVAL) => {}
+                    if dry_run || shown.is_some_and(|it| it.elapsed() < PROGRESS_INTERVAL) => {}
                 Line::Progress { done, total } => {
                     shown = Some(Instant::now());
                     drop(writeln!(io::stderr(), "restoring: {done} of {total} children"));
@@ -155,7 +198,7 @@ async fn follow_restore(
             }
         }
     }
-    Err(ClientError::Ended(format!("the agent closed the connection; {ADVICE}")))
+    Err(ClientError::Ended(format!("the agent closed the connection; {advice}")))
 }
 
 fn read(file: &Path) -> io::Result<Vec<u8>> {
@@ -240,15 +283,25 @@ fn describe_save(summary: &SnapshotSummary) -> String {
     )
 }
 
-fn describe_restore(report: &RestoreReport) -> String {
-    let RestoreReport { restored, unchanged, skipped, .. } = report;
+fn describe_restore(report: &RestoreReport, dry_run: bool) -> String {
+    let RestoreReport { total, restored, unchanged, skipped, would_restore, .. } = report;
+    let (was, would) = if dry_run { ("would be", "would be ") } else { ("was", "") };
     let mut text = String::new();
-    for id in skipped {
-        text.extend([printable(id.as_str()).as_str(), " skipped\n"]);
+    for (ids, what) in [(would_restore, "restored"), (skipped, "skipped")] {
+        text.extend(ids.iter().map(|id| format!("{} {would}{what}\n", printable(id.as_str()))));
     }
     if !skipped.is_empty() {
         text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\
             if a saved state lost to the child's own, `pogo state ID` shows it as a fork\n";
     }
-    format!("{text}{restored} restored, {unchanged} unchanged, {} skipped\n", skipped.len())
+    if *restored == 0 {
+        let reason = match (total, skipped.len()) {
+            (0, _) => "the snapshot has no children",
+            (_, 0) => "the cluster already has every child",
+            _ => "every child is skipped or unchanged",
+        };
+        text.extend([format!("no child {was} restored: {reason}\n")]);
+    }
+    let suffix = if dry_run { " (dry run: nothing was changed)" } else { "" };
+    format!("{text}{restored} restored, {unchanged} unchanged, {} skipped{suffix}\n", skipped.len())
 }

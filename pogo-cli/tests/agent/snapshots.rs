@@ -77,3 +77,66 @@ fn saving_an_empty_cluster_keeps_the_earlier_backup() {
     }
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 3);
 }
+
+#[test]
+fn restore_is_previewed_and_limited_to_the_named_children() {
+    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    let path = dir.path().join("backup");
+    let file = path.to_str().unwrap();
+    for (id, group) in [("a", "other"), ("b", "other"), ("w-0", "w"), ("w-1", "w")] {
+        agent.run_child(id, &json!({"kind": "idle", "labels": {"pogo.replica-of": group}}));
+    }
+    agent.done(&["snapshot", "save", file]);
+    let restore =
+        |options: &[&str]| agent.done(&[&["snapshot", "restore", file], options].concat());
+    assert!(restore(&[]).contains("no child was restored: the cluster already has every child"));
+    agent.done(&["stop", "a", "b", "w", "--wait"]);
+    assert!(restore(&[]).contains("no child was restored: every child is skipped"));
+
+    let preview = restore(&["--revive", "--id", "a", "--id", "w", "--dry-run"]);
+    assert!(
+        preview.starts_with(
+            "a would be restored\nw-0 would be restored\nw-1 would be restored\n3 restored"
+        ),
+        "{preview}"
+    );
+    let typo = agent.command(&["snapshot", "restore", file, "--revive", "--id", "a", "--id", "c"]);
+    assert_eq!((typo.status.code(), agent.children()), (Some(2), vec![]));
+    assert!(restore(&["--revive", "--id", "a", "--id", "w"]).starts_with("3 restored"));
+    assert_eq!(
+        agent.children().into_iter().map(|(id, ..)| id).collect::<Vec<_>>(),
+        ["a", "w-0", "w-1"]
+    );
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn revived_schedule_repeats_no_due_time() {
+    use super::{
+        command::{agent, shell},
+        process::wait_for,
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let (agent, backup, ran) =
+        (agent(dir.path()), dir.path().join("backup"), dir.path().join("ran"));
+    let mut args = shell(&format!("echo $POGO_DUE >>{}", ran.display()));
+    args["schedule"] = json!("@every 1s");
+    let due_times = || {
+        fs::read_to_string(&ran).unwrap_or_default().lines().map(str::to_owned).collect::<Vec<_>>()
+    };
+    let wait_for_runs = |count| {
+        let expected = due_times().len() + count;
+        wait_for("the runs", || (due_times().len() >= expected).then_some(()));
+    };
+    agent.run_child("job", &json!({"kind": "command", "args": args}));
+    wait_for_runs(1);
+    agent.done(&["snapshot", "save", backup.to_str().unwrap()]);
+    wait_for_runs(2);
+    agent.done(&["stop", "job", "--wait"]);
+    for _ in 0..2 {
+        agent.done(&["snapshot", "restore", backup.to_str().unwrap(), "--revive"]);
+        wait_for_runs(1);
+    }
+    assert!(due_times().is_sorted_by(|a, b| a < b), "{:?}", due_times());
+    assert_eq!(agent.get("/v1/children/job/state").json()["forks"], json!([]));
+}

@@ -2,7 +2,9 @@
 
 mod direct_requests;
 mod restore;
+mod revival;
 mod save;
+mod selection;
 mod state;
 
 use std::time::Duration;

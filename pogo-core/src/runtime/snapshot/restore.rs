@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{BATCH, SnapshotError, batches, unavailable};
+use super::{BATCH, SnapshotError, batches, revival::without_outdated_schedule, unavailable};
 use crate::{
     id::ChildId,
     membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
@@ -30,6 +30,8 @@ pub struct RestoreOptions {
     /// Accepts children whose kind, labels or allow-list no current member matches. They stay
     /// pending until such a member joins.
     pub allow_pending: bool,
+    /// Runs the checks and returns the report, without changing anything.
+    pub dry_run: bool,
 }
 
 /// The progress or result of a restore. Stopped and finished children count too.
@@ -45,6 +47,9 @@ pub struct RestoreReport {
     /// Children that differ from the snapshot but were left alone. The cluster runs them, or has
     /// changed, stopped or finished them since.
     pub skipped: Vec<ChildId>,
+    /// In a dry run, the children that are counted in `restored`. Otherwise it is empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub would_restore: Vec<ChildId>,
 }
 
 impl RestoreReport {
@@ -60,6 +65,8 @@ impl<B> Supervisor<B> {
     /// The restore is idempotent, and leaves newer specs and state alone. If a child has lost its checkpoint, or its
     /// history has forked and is shorter than the saved one, it continues from the saved state. The restore calls
     /// `progress` once the checks have passed, and again after each batch of children.
+    ///
+    /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
     ///
     /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
     /// On etcd and Redis, all members then rejoin, which restarts strict and quorum children.
@@ -80,13 +87,16 @@ impl<B> Supervisor<B> {
         self.check_runnable(snapshot, &capabilities, options).await?;
         let mut report = RestoreReport { total: snapshot.children.len(), ..Default::default() };
         progress(&report);
-        if let Some(epoch) = snapshot.epoch {
-            self.retrying(|| self.restore_epoch(epoch, capabilities.claims)).await?;
-        }
-        self.retrying(|| self.restore_cordons(snapshot)).await?;
-        for (set, record) in &snapshot.sets {
-            let puts = [Put { key: set_key(set), record: record.clone(), expect: Expect::Newer }];
-            self.retrying(|| self.put_records(&puts)).await?;
+        if !options.dry_run {
+            if let Some(epoch) = snapshot.epoch {
+                self.retrying(|| self.restore_epoch(epoch, capabilities.claims)).await?;
+            }
+            self.retrying(|| self.restore_cordons(snapshot)).await?;
+            for (set, record) in &snapshot.sets {
+                let puts =
+                    [Put { key: set_key(set), record: record.clone(), expect: Expect::Newer }];
+                self.retrying(|| self.put_records(&puts)).await?;
+            }
         }
         for batch in batches(&snapshot.children, |it| it.state.is_some()) {
             let mut open: Vec<_> = batch.iter().collect();
@@ -200,8 +210,9 @@ impl<B> Supervisor<B> {
         let now = SystemClock::start_now().now().wall;
         let (mut forks, mut states, mut writes) = (Vec::new(), Vec::new(), Vec::new());
         for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
+            let stateless = without_outdated_schedule(child, &stored);
             let RestorePlan { fork, state, spec, is_skipped } =
-                child.plan(&stored, is_held, options.revive, now);
+                stateless.as_ref().unwrap_or(child).plan(&stored, is_held, options.revive, now);
             forks.extend(fork);
             if state.is_some() || spec.is_some() {
                 states.extend(state);
@@ -211,6 +222,11 @@ impl<B> Supervisor<B> {
             } else {
                 report.unchanged += 1;
             }
+        }
+        if options.dry_run {
+            report.restored += writes.len();
+            report.would_restore.extend(writes.iter().map(|(child, _)| child.id.clone()));
+            return Ok(Vec::new());
         }
         self.retrying(|| self.put_records(&forks)).await?;
         // A child starts as soon as its spec is written, so its state must be stored first.

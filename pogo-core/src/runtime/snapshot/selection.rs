@@ -1,0 +1,18 @@
+//! Reduces a snapshot to some of its children.
+
+use crate::{id::ChildId, node::snapshot::ClusterSnapshot, spec::ChildSpec};
+
+impl ClusterSnapshot {
+    /// Keeps only the children for which `select` returns `true`, so that a restore leaves all others alone. The spec
+    /// is `None` for a child that was stopped or had finished.
+    ///
+    /// Cordons and the revisions of sets are removed too. The fencing epoch stays, because the selected children need it.
+    #[must_use]
+    pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
+        self.children.retain(|child| select(&child.id, child.runnable_spec().as_ref()));
+        self.running = self.running.min(self.children.len());
+        self.cordons.clear();
+        self.sets.clear();
+        self
+    }
+}
