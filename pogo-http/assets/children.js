@@ -18,7 +18,7 @@ export class Children {
     this.filters = Object.fromEntries(["kind", "member", "status"].map((name) => [name, root.querySelector(`[data-test="filter-${name}"]`)]));
     STATES.forEach((state, at) => this.filters.status.append(new Option(state.name, at)));
     this.sort = { by: null, down: false };
-    this.groups = new ReplicaGroups();
+    this.groups = new ReplicaGroups(() => this.fill());
     this.rows = [];
     this.view = [];
     this.active = null;
@@ -37,6 +37,11 @@ export class Children {
     this.body.addEventListener("click", (event) => this.click(event));
     this.room = 0;
     new ResizeObserver(() => { this.measure(); this.fill(); }).observe(this.grid);
+  }
+
+  /** Notes a change of the model, which may have begun or finished a deploy. */
+  take({ all, changed, gone }) {
+    this.groups.isOutdated ||= (all && this.groups.mixed.groups.size > 0) || [changed, [...gone]].some((rows) => rows.some((row) => row.group));
   }
 
   /** Shows children of one state only, or all again. */
@@ -200,7 +205,7 @@ export class Children {
       cells.status.replaceChildren(stateElement(child.status));
     }
     setText(cells.restarts, child.restarts > 0 ? number(child.restarts) : "0");
-    setText(cells.note, withLocalTime(child.note));
+    setText(cells.note, withLocalTime(this.groups.noteOf(child)));
     cells.note.title = cells.note.textContent;
   }
 

@@ -52,6 +52,7 @@ function draw(change) {
   problems.update();
   members.draw();
   placement.take(change);
+  children.take(change);
   if (child.id === null) children.draw();
   child.take(change);
 }

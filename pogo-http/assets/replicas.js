@@ -1,7 +1,10 @@
 // @ts-check
 // Arranges the list of children: problems first, and one expandable row for each group of replicas.
 
+import { read } from "./actions.js";
 import { natural, number, STATES } from "./words.js";
+
+const MIXED_MS = 2_000;
 
 /**
  * A row of the list.
@@ -33,6 +36,48 @@ export class ReplicaGroups {
    * @type {Map<string, Group>}
    */
   groups = new Map();
+
+  /**
+   * A note for each group whose replicas have different specs, and for each of those replicas.
+   * @type {{ groups: Map<string, string>, replicas: Map<string, string> }}
+   */
+  mixed = { groups: new Map(), replicas: new Map() };
+
+  /** Whether a replica has changed since `mixed` was requested. The stream does not carry specs. */
+  isOutdated = false;
+
+  /** @param {() => void} onMixed Called after `mixed` has been loaded. */
+  constructor(onMixed) {
+    const poll = async () => {
+      if (this.isOutdated && !document.hidden && await this.loadMixed()) onMixed();
+      setTimeout(poll, MIXED_MS);
+    };
+    setTimeout(poll, MIXED_MS);
+  }
+
+  /** Returns whether the request succeeded. After an error, the notes stay until the next attempt. */
+  async loadMixed() {
+    this.isOutdated = false;
+    /** @type {Record<string, string[][]> | null} */
+    const response = await read("/v1/mixed-groups").catch(() => null);
+    this.isOutdated ||= !response;
+    if (!response) return false;
+    this.mixed = { groups: new Map(), replicas: new Map() };
+    for (const [group, specs] of Object.entries(response)) {
+      this.mixed.groups.set(group, `deploy unfinished: ${number(specs.length)} different specs`);
+      specs.forEach((ids, at) => ids.forEach((id) => this.mixed.replicas.set(id, `spec ${at + 1} of ${specs.length}`)));
+    }
+    return true;
+  }
+
+  /**
+   * Returns the note of a row, preceded by its part in a half-finished deploy.
+   * @param {Child} row
+   */
+  noteOf(row) {
+    const mixed = ("replicas" in row ? this.mixed.groups : this.mixed.replicas).get(row.id);
+    return [mixed, row.note].filter(Boolean).join("; ");
+  }
 
   /**
    * @param {Child[]} children All children, ordered by id.

@@ -65,6 +65,9 @@ POST   /v1/children?all_or_nothing=true       start children from a JSON array o
 POST   /v1/check                              find the specs that no live member can run
 POST   /v1/apply?set=NAME&prune=true          make children equal to the body's `specs`;
                                               also takes revision and dry_run
+GET    /v1/deploys                            the specs before and after deploys (needs full access)
+POST   /v1/deploys                            record a deploy, so that it can be rolled back
+GET    /v1/mixed-groups                       list the replica groups that have different specs
 POST   /v1/stop                               stop children from a JSON array of ids
 GET    /v1/children/{id}                      get a child's status and spec
 PUT    /v1/children/{id}?replace=true         start or replace a child from a spec without an id
@@ -84,7 +87,8 @@ GET    /v1/children/{id}/spec                 get a child's spec
 GET    /v1/children/{id}/ending               get the final outcome of a removed child
 GET    /v1/specs                              list the specs of all children
 GET    /v1/snapshot                           save specs, state, cordons and the fencing epoch
-POST   /v1/snapshot?revive=false              restore a snapshot and stream the progress
+POST   /v1/snapshot?revive=false              restore a snapshot and stream the progress;
+                                              also takes allow_pending and dry_run
 GET    /v1/count                              count children and time the listing
 GET    /v1/events                             stream a snapshot, then events (server-sent events)
 GET    /v1/openapi.json                       OpenAPI description of this API

@@ -29,6 +29,7 @@ use super::{
     concurrency::{self, Limiter},
     dashboard, dashboard_stream,
     departed::DepartedMembers,
+    deploys,
     error::ApiError,
     events,
     history::{self, History},
@@ -36,7 +37,7 @@ use super::{
     limits::{self, Limits},
     logs, member_logs, members,
     metrics::{self, Missed},
-    output_handover, preflight,
+    mixed_groups, output_handover, preflight,
     server::{Server, closed},
     snapshot, specs, state,
     token::Tokens,
@@ -282,6 +283,7 @@ impl Interface {
             .route("/v1/children", post(children::start).layer(starts.clone()))
             .route("/v1/check", post(preflight::check).layer(starts.clone()))
             .route("/v1/apply", post(crate::apply::apply).layer(starts.clone()))
+            .route("/v1/deploys", get(deploys::list).post(deploys::store).layer(starts.clone()))
             .route("/v1/stop", post(children::terminate_many).layer(starts))
             .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
@@ -301,6 +303,7 @@ impl Interface {
             .route("/v1/children/{id}/resume", post(children::resume))
             .route("/v1/children/{id}/spec", get(specs::one))
             .route("/v1/children/{id}/ending", get(specs::ending))
+            .route("/v1/mixed-groups", get(mixed_groups::list).layer(lists.clone()))
             .route("/v1/specs", get(specs::list).layer(lists))
             .route("/v1/count", get(children::count).layer(metrics_limit))
             .route("/v1/events", get(events::stream))

@@ -1,6 +1,6 @@
 //! Handler for `/v1/check`, which finds the specs that no live member can run.
 //!
-//! Only a member itself knows its files and users, so the handler queries the matching members in
+//! Only a member itself knows its files and users, so the handler queries the eligible members in
 //! turn until one accepts the spec. Queries share the streams of [`member_logs`](super::member_logs):
 //!
 //! ```text
@@ -61,7 +61,7 @@ pub(super) async fn check(
     // The routes that start children report invalid specs.
     let valid = batch::split(&body)?.into_iter().filter_map(|spec| batch::read(spec).ok());
     let specs: Vec<_> = valid.map(|(spec, _)| Arc::new(spec)).collect();
-    let matching = supervisor.matching_members(&specs).await?;
+    let matching = supervisor.eligible_members(&specs).await?;
     let mut open = Vec::with_capacity(specs.len());
     for (spec, matching) in specs.into_iter().zip(matching) {
         let reason = matching.as_ref().err().map(ToString::to_string);

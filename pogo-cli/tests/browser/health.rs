@@ -141,6 +141,22 @@ fn replicas_share_one_row_and_one_problem() {
 }
 
 #[test]
+fn half_finished_deploy_is_marked_until_the_specs_agree() {
+    let agent = Agent::alone();
+    let replica =
+        |n| json!({"id": format!("web-{n}"), "kind": "idle", "labels": {"pogo.replica-of": "web"}});
+    start_all(&agent, (0..2).map(replica));
+    agent.done(&["replace", "web-0", "--grace", "7s"]);
+    let mut page = page(&agent, 1280);
+    wait_for_text(&mut page, "[data-id=web]", "deploy unfinished: 2 different specs");
+    page.click("[data-id=web]:not([hidden])");
+    wait_for_text(&mut page, "[data-id=web-1]", "spec 2 of 2");
+    page.screenshot("half-finished");
+    agent.done(&["replace", "web-1", "--grace", "7s"]);
+    page.wait("!document.querySelector('.rows').innerText.includes('spec')");
+}
+
+#[test]
 fn failed_one_off_job_precedes_many_pending_children_and_can_be_dismissed() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
