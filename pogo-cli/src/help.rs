@@ -4,7 +4,10 @@ use clap::Command;
 
 /// The headings and their commands. A test checks that every command is listed.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Everyday Commands", &["status", "apply", "children", "logs", "restart", "top", "agent"]),
+    (
+        "Everyday Commands",
+        &["status", "apply", "rollback", "children", "logs", "restart", "top", "agent"],
+    ),
     ("Change children", &["start", "replace", "pause", "resume", "stop", "trigger", "call"]),
     ("Inspect children", &["lookup", "explain", "state", "history", "events"]),
     ("Manage members", &["members", "cordon", "uncordon", "plan", "drain", "forget"]),

@@ -38,8 +38,16 @@ impl Interrupts {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub(crate) async fn next(&mut self) {
+        self.next_number().await;
+    }
+
+    /// Like [`Self::next`], and returns the signal's number.
+    pub(crate) async fn next_number(&mut self) -> u8 {
+        const SIGINT: u8 = 2;
+        const SIGTERM: u8 = 15;
         let waits = self.signals.iter_mut().map(|signal| Box::pin(signal.recv()));
-        futures_util::future::select_all(waits).await;
+        let (_, index, _) = futures_util::future::select_all(waits).await;
+        if index == 0 { SIGINT } else { SIGTERM }
     }
 }
 

@@ -53,6 +53,7 @@ enum Command {
     /// state, members that failed in the last hour, and a degraded backend.
     Status(client::Target),
     State(client::state::StateArgs),
+    Rollback(client::rollback::RollbackArgs),
     #[command(flatten)]
     Client(ClientCommand),
     #[command(subcommand)]
@@ -99,6 +100,7 @@ pub fn main(build: Build) -> ExitCode {
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Client(command) => client_exit_code(run(client::run_with(command, waiting))),
         Command::State(args) => client_exit_code(run(client::state::run(args))),
+        Command::Rollback(args) => client_exit_code(run(client::rollback::run(args))),
         Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,
@@ -142,6 +144,8 @@ fn client_exit_code(result: Result<Answered, ClientError>) -> ExitCode {
         Ok(Answered::Done) => ExitCode::SUCCESS,
         Ok(Answered::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
         Ok(_) => ExitCode::FAILURE,
+        // A shell reports the same code for a process that the signal has killed.
+        Err(ClientError::Interrupted { signal }) => ExitCode::from(128 + signal),
         Err(error) => fail_with_hint(&error, error.is_usage(), token_advice(&error)),
     }
 }
@@ -239,7 +243,8 @@ mod tests {
 
     #[test]
     fn every_command_that_changes_children_can_wait() {
-        for command in ["apply", "start --kind k", "replace", "restart", "pause", "resume", "stop"]
+        for command in
+            ["apply", "rollback", "start --kind k", "replace", "restart", "pause", "resume", "stop"]
         {
             for wait in ["--wait", "--wait 30s"] {
                 let line = format!("pogo {command} x {wait}");

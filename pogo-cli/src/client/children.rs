@@ -23,7 +23,7 @@ use super::{
     apply::Verifier,
     display, groups, is_unknown_outcome,
     members::POLL_INTERVAL,
-    specs,
+    scheduled_runs, specs,
     table::{printable, table, table_with_limits},
 };
 use crate::text::{self, segment};
@@ -61,11 +61,7 @@ pub(super) async fn show_all(
 ) -> Result<Answered, ClientError> {
     let notes =
         if client.json { BTreeMap::new() } else { groups::mixed_specs(client, children).await };
-    let row = |child: &ChildInfo| {
-        let [id, kind, member, mut status, restarts] = display::child(child);
-        status.extend(notes.get(&child.id).map(|note| format!(" ({note})")));
-        [id, kind, member, status, restarts]
-    };
+    let row = |child: &ChildInfo| display::child_with_note(child, notes.get(&child.id));
     client.show(&children, |children| {
         let rows: Vec<_> = children.iter().map(row).collect();
         table_with_limits(display::CHILD, &rows, COLUMN_LIMITS)
@@ -238,14 +234,17 @@ pub(super) async fn replace(
     change: &ReplaceArgs,
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
-    let body = to_json(&specs::changed(client, id, change).await?)?;
+    let (spec, restarts) = specs::changed(client, id, change).await?;
+    let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
     let mut ids = vec![id.to_owned()];
     let mut verifier = Verifier::new(client, options, &ids).await?;
     if let Some(verifier) = &mut verifier {
         verifier.next_batch(&mut ids, false).await?;
     }
+    let before = if restarts { find(client, id).await.ok() } else { None };
     let mut outcome: Outcome = client.agent.request(Method::PUT, &path, Some(body)).await?;
+    scheduled_runs::warn(&before, false);
     if let Some(verifier) = &mut verifier {
         verifier.until_healthy([id]).await?;
     }

@@ -14,6 +14,7 @@ use super::{
     children::{find, is_absent, path_of},
     display, each, groups,
     members::POLL_INTERVAL,
+    scheduled_runs,
     table::printable,
 };
 use crate::text::duration;
@@ -44,7 +45,7 @@ impl WaitOptions {
             command.group(waiting).arg(wait("become healthy").group("waiting")).arg(healthy_for)
         };
         let rolling = arg!(--rolling <N>)
-            .help("Restart N children at a time, and stop if one does not become healthy")
+            .help("Restart up to N children at a time, as far as their groups allow, and stop if one does not become healthy")
             .value_parser(batch_size)
             .group("waiting");
         pogo.mut_subcommand("pause", |it| it.arg(wait("stop")))
@@ -203,7 +204,10 @@ async fn send_all(
 ) -> Result<(Answered, Vec<(String, Value)>), ClientError> {
     let mut accepted = Vec::new();
     let answered = each(ids, async |id| {
+        // The command's own request reports an error.
+        let before = if action == Action::Resume { None } else { find(client, id).await.ok() };
         let outcome = send(client, action, id).await?;
+        scheduled_runs::warn(&before, false);
         if !will_wait {
             client.show(&outcome, |_| format!("{} will {}\n", printable(id), action.words().0))?;
         }

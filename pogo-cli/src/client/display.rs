@@ -92,3 +92,10 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
         child.restarts.to_string(),
     ]
 }
+
+/// Like [`child`], with a note after the status.
+pub(super) fn child_with_note(info: &ChildInfo, note: Option<&String>) -> [String; 5] {
+    let [id, kind, member, mut status, restarts] = child(info);
+    status.extend(note.map(|note| format!(" ({note})")));
+    [id, kind, member, status, restarts]
+}

@@ -6,7 +6,7 @@ use std::{
 };
 
 use hyper::Method;
-use pogo::{ChildId, ChildInfo, ChildSpec, Ending};
+use pogo::{ChildId, ChildInfo, Ending};
 
 use super::{
     Client, ClientError,
@@ -54,37 +54,35 @@ pub(super) async fn mixed_specs(
     if groups.is_empty() {
         return BTreeMap::new();
     }
-    // The table is useful without the notes.
-    let specs = client.agent.request::<Vec<ChildSpec>>(Method::GET, "/v1/specs", None).await;
-    let mut notes = BTreeMap::new();
-    for (group, variants) in variants(specs.unwrap_or_default()) {
+    let mut mixed = mixed_groups(client).await;
+    mixed.retain(|group, _| groups.contains(group));
+    for (group, variants) in &mixed {
         let total = variants.len();
-        if total == 1 || !groups.contains(&group) {
-            continue;
-        }
         drop(writeln!(
             io::stderr(),
             "pogo: the replicas of {} have {total} different specs: unless a deploy is in progress, \
-             run `pogo apply` again",
-            printable(&group)
+             run `pogo apply` again or `pogo rollback`",
+            printable(group)
         ));
+    }
+    spec_notes(mixed)
+}
+
+/// For each group with different specs, its replicas divided by spec.
+type MixedGroups = BTreeMap<String, Vec<Vec<ChildId>>>;
+
+/// Returns no groups after an error, because a table is useful without them.
+pub(super) async fn mixed_groups(client: &Client) -> MixedGroups {
+    client.agent.request(Method::GET, "/v1/mixed-groups", None).await.unwrap_or_default()
+}
+
+pub(super) fn spec_notes(groups: MixedGroups) -> BTreeMap<ChildId, String> {
+    let mut notes = BTreeMap::new();
+    for variants in groups.into_values() {
+        let total = variants.len();
         for (ids, number) in variants.into_iter().zip(1_usize..) {
             notes.extend(ids.into_iter().map(|id| (id, format!("spec {number} of {total}"))));
         }
     }
     notes
-}
-
-/// Divides the replicas of each group into those with the same spec.
-fn variants(specs: Vec<ChildSpec>) -> BTreeMap<String, Vec<Vec<ChildId>>> {
-    let mut groups = BTreeMap::<String, BTreeMap<String, Vec<ChildId>>>::new();
-    for mut spec in specs {
-        let Some(group) = spec.labels.get(REPLICA_OF).cloned() else { continue };
-        let Ok(group_id) = group.parse() else { continue };
-        let id = std::mem::replace(&mut spec.id, group_id);
-        spec.labels.remove(REPLICA_INDEX);
-        let template = serde_json::to_string(&spec).unwrap_or_default();
-        groups.entry(group).or_default().entry(template).or_default().push(id);
-    }
-    groups.into_iter().map(|(group, variants)| (group, variants.into_values().collect())).collect()
 }

@@ -17,6 +17,7 @@ mod jobs;
 mod logs;
 mod members;
 mod options;
+mod scheduled_runs;
 pub(crate) mod snapshot;
 mod specs;
 pub(crate) mod state;
@@ -41,7 +42,7 @@ pub use self::jobs::TriggerArgs;
 pub use self::options::{
     ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target, When,
 };
-pub(crate) use self::{connection::Connection, control::WaitOptions};
+pub(crate) use self::{apply::rollback, connection::Connection, control::WaitOptions};
 use crate::text::{NameError, printable_json, printable_lines};
 
 /// An error from a client command.
@@ -99,6 +100,13 @@ pub enum ClientError {
     /// The child failed, or the agent exited, while the command was waiting.
     #[error("{0}")]
     Ended(String),
+    /// Ctrl-C or SIGTERM ended a deploy or rollback. What it has left has been printed.
+    #[error("interrupted by signal {signal}")]
+    #[non_exhaustive]
+    Interrupted {
+        /// The signal's number.
+        signal: u8,
+    },
     /// An argument is missing or invalid.
     #[error("{0}")]
     Usage(String),

@@ -53,15 +53,16 @@ pub(super) async fn read(client: &Client, id: &str) -> Result<ChildSpec, ClientE
     client.agent.request(Method::GET, &path, None).await
 }
 
-/// Fetches the child's current spec and returns it with `change` applied.
+/// Fetches the child's current spec and returns it with `change` applied, and whether more than labels differ.
 pub(super) async fn changed(
     client: &Client,
     id: &str,
     change: &ReplaceArgs,
-) -> Result<ChildSpec, ClientError> {
+) -> Result<(ChildSpec, bool), ClientError> {
     change.placement.warn_of_repeated_labels(&change.labels, &change.require);
     let mut spec = read(client, id).await?;
     spec.id = ChildId::new(id)?;
+    let mut old = spec.clone();
     if let Some(kind) = &change.kind {
         spec.kind = Kind::new(kind.as_str())?;
     }
@@ -79,5 +80,7 @@ pub(super) async fn changed(
     spec.placement.require.extend(change.require.iter().cloned());
     spec = change.placement.apply(spec);
     spec.validate()?;
-    Ok(spec)
+    old.labels.clone_from(&spec.labels);
+    let restarts = old != spec;
+    Ok((spec, restarts))
 }

@@ -3,11 +3,13 @@
 use std::{
     collections::BTreeMap,
     io,
+    pin::pin,
     time::{Duration, Instant},
 };
 
+use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
-use pogo::{ChildInfo, MemberView};
+use pogo::{ChildId, ChildInfo, MemberView};
 use pogo_http::status::problem;
 use ratatui::{
     Frame,
@@ -25,11 +27,14 @@ use super::{
     colour::{Severity, severity},
     display,
     events::Lines,
+    groups,
 };
 use crate::text::printable;
 
 /// Interval between redraws.
 const FRAME: Duration = Duration::from_millis(100);
+/// Interval between requests for the half-finished deploys, which events do not show.
+const NOTES_INTERVAL: Duration = Duration::from_secs(3);
 const HELP: &str = "type to search, Up/Down to scroll, Esc to clear, q to quit";
 
 /// The displayed cluster state, search text and scroll position.
@@ -37,6 +42,8 @@ const HELP: &str = "type to search, Up/Down to scroll, Esc to clear, q to quit";
 struct View {
     members: BTreeMap<String, MemberView>,
     children: BTreeMap<String, ChildInfo>,
+    /// The notes of the replicas whose group has different specs.
+    notes: BTreeMap<ChildId, String>,
     search: String,
     /// Index of the first visible row.
     top: usize,
@@ -112,7 +119,10 @@ impl View {
     /// Returns the rows that match the search, with failing children first.
     fn rows(&self) -> Vec<[String; 5]> {
         let search = self.search.to_lowercase();
-        let rows = self.children.values().map(display::child);
+        let rows = self
+            .children
+            .values()
+            .map(|child| display::child_with_note(child, self.notes.get(&child.id)));
         let mut rows: Vec<_> =
             rows.filter(|row| row.iter().any(|it| it.to_lowercase().contains(&search))).collect();
         // The sort is stable, so rows of equal severity stay ordered by id.
@@ -198,6 +208,10 @@ pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
     let mut keys = keys();
     let (mut view, mut lines) = (View::default(), Lines::default());
     let mut due = Instant::now();
+    let mut notes = pin!(stream::unfold(Duration::ZERO, async |delay| {
+        tokio::time::sleep(delay).await;
+        Some((groups::spec_notes(groups::mixed_groups(client).await), NOTES_INTERVAL))
+    }));
     let ended = loop {
         if Instant::now() >= due || !view.is_live {
             if let Err(error) = terminal.draw(|frame| view.draw(frame)) {
@@ -221,6 +235,7 @@ pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
                     }
                 }
             }
+            Some(notes) = notes.next() => view.notes = notes,
             () = tokio::time::sleep(FRAME) => {}
         }
     };

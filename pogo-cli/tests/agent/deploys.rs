@@ -27,16 +27,16 @@ case $VERSION-$i in
 esac
 sleep 600 & wait
 "#;
-const ROLLING: [&str; 4] = ["--rolling", "2", "--healthy-for", "100ms"];
+pub(super) const ROLLING: [&str; 4] = ["--rolling", "2", "--healthy-for", "100ms"];
 
-struct Cluster {
-    agents: Vec<Agent>,
-    dir: TempDir,
+pub(super) struct Cluster {
+    pub(super) agents: Vec<Agent>,
+    pub(super) dir: TempDir,
 }
 
 impl Cluster {
     /// Starts members named `m0`, `m1` and so on, each with its name as the label `name`.
-    fn start(members: usize) -> Self {
+    pub(super) fn start(members: usize) -> Self {
         let mut cluster = Self { agents: Vec::new(), dir: tempfile::tempdir().unwrap() };
         for n in 0..members {
             let seeds = cluster.agents.first().map(|it| format!("&seeds={}", it.gossip_address()));
@@ -67,7 +67,7 @@ impl Cluster {
         cluster
     }
 
-    fn with_workers(members: usize, replicas: usize) -> Self {
+    pub(super) fn with_workers(members: usize, replicas: usize) -> Self {
         let cluster = Self::start(members);
         cluster.expect(0, &workers("v1", replicas), &["--wait", "--healthy-for", "0s"]);
         wait_for("the workers are spread evenly", || {
@@ -80,11 +80,11 @@ impl Cluster {
         cluster
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         fs::write(self.dir.path().join(name), text).unwrap();
     }
 
-    fn record(&self) -> String {
+    pub(super) fn record(&self) -> String {
         fs::read_to_string(self.dir.path().join("record")).unwrap_or_default()
     }
 
@@ -97,7 +97,7 @@ impl Cluster {
 
     /// Applies `specs`, checks the exit code, and returns stderr followed by stdout.
     #[track_caller]
-    fn expect(&self, code: i32, specs: &Value, options: &[&str]) -> String {
+    pub(super) fn expect(&self, code: i32, specs: &Value, options: &[&str]) -> String {
         let output = self.apply(specs, options).output().unwrap();
         let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{text}");
@@ -105,7 +105,7 @@ impl Cluster {
     }
 
     /// Starts a deploy, and returns once it has replaced its first batch.
-    fn begin(&self, specs: &Value, options: &[&str]) -> Child {
+    pub(super) fn begin(&self, specs: &Value, options: &[&str]) -> Child {
         let deploy =
             self.apply(specs, options).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         wait_for("the first batch", || (self.record().matches("down").count() >= 2).then_some(()));
@@ -118,7 +118,7 @@ impl Cluster {
         deploy.wait().unwrap();
     }
 
-    fn specs(&self) -> Vec<Value> {
+    pub(super) fn specs(&self) -> Vec<Value> {
         serde_json::from_str(&self.agents[0].get("/v1/specs").body).unwrap()
     }
 
@@ -126,11 +126,11 @@ impl Cluster {
         self.specs().iter().map(|spec| spec["id"].clone()).collect()
     }
 
-    fn count(&self, version: &str) -> usize {
+    pub(super) fn count(&self, version: &str) -> usize {
         self.specs().iter().filter(|spec| spec["args"]["env"]["VERSION"] == version).count()
     }
 
-    fn workers_on(&self, member: usize) -> Vec<String> {
+    pub(super) fn workers_on(&self, member: usize) -> Vec<String> {
         let children = self.agents[0].children().into_iter();
         let here = children
             .filter(|(_, on, state)| *on == Some(format!("m{member}")) && state == "running");
@@ -138,7 +138,7 @@ impl Cluster {
     }
 
     /// Returns the most workers that were down at once, and the number that is down now.
-    fn outage(&self, except: &[String]) -> (usize, usize) {
+    pub(super) fn outage(&self, except: &[String]) -> (usize, usize) {
         let (record, mut down, mut most) = (self.record(), BTreeSet::new(), 0);
         for (event, index) in record.lines().filter_map(|line| line.split_once(' ')) {
             let id = format!("w-{index}");
@@ -158,17 +158,17 @@ impl Cluster {
     }
 }
 
-fn program(id: &str, script: &str) -> Value {
+pub(super) fn program(id: &str, script: &str) -> Value {
     json!({"id": id, "kind": "command", "args": {"program": "/bin/sh", "args": ["-c", script]}})
 }
 
-fn job(restart: &str, script: &str) -> Value {
+pub(super) fn job(restart: &str, script: &str) -> Value {
     let mut spec = program(restart, script);
     spec["restart"] = json!(restart);
     spec
 }
 
-fn workers(version: &str, replicas: usize) -> Value {
+pub(super) fn workers(version: &str, replicas: usize) -> Value {
     let mut spec = program("w", WORKER);
     (spec["replicas"], spec["grace"]) = (json!(replicas), json!("30s"));
     spec["args"]["env"] = json!({"VERSION": version});
@@ -232,28 +232,29 @@ fn late_failure_rolls_back_in_batches_and_removes_new_children() {
 
 #[test]
 fn rerun_continues_without_restarting_replaced_workers() {
-    let cluster = Cluster::with_workers(1, 4);
-    cluster.interrupt_first_batch(&workers("v2", 4));
-    cluster.expect(0, &workers("v2", 4), &ROLLING);
-    assert_eq!((cluster.count("v2"), cluster.record().matches("down").count()), (4, 4));
+    let cluster = Cluster::with_workers(1, 8);
+    cluster.interrupt_first_batch(&workers("v2", 8));
+    cluster.expect(0, &workers("v2", 8), &ROLLING);
+    assert_eq!((cluster.count("v2"), cluster.record().matches("down").count()), (8, 8));
     cluster.assert_at_most_two_were_down(&[]);
-    assert_eq!(fs::read_dir(cluster.dir.path().join("pogo")).unwrap().count(), 0);
+    assert!(!cluster.dir.path().join("pogo").exists());
 }
 
 #[test]
 fn rerun_of_a_bad_batch_takes_down_no_more_workers() {
-    let cluster = Cluster::with_workers(1, 4);
-    let bad = workers("hanging", 4);
+    let cluster = Cluster::with_workers(1, 8);
+    let bad = workers("hanging", 8);
     let impatient = [&ROLLING[..], &["--wait", "500ms"]].concat();
     cluster.interrupt_first_batch(&bad);
 
     let elsewhere = tempfile::tempdir().unwrap();
     let output = cluster.apply(&bad, &impatient).env("XDG_STATE_HOME", elsewhere.path()).output();
-    assert_eq!((output.unwrap().status.code(), cluster.count("v1")), (Some(1), 2));
-
-    let text = cluster.expect(1, &bad, &impatient);
-    assert!(text.contains("not healthy after 500ms"), "{text}");
-    assert_eq!(cluster.count("v1"), 4);
+    let output = output.unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("not healthy after 500ms"),
+        "{output:?}"
+    );
+    assert_eq!((output.status.code(), cluster.count("v1")), (Some(1), 8));
     wait_for("all workers serve", || (cluster.outage(&[]) == (2, 0)).then_some(()));
 }
 
@@ -278,8 +279,8 @@ fn service_that_exits_successfully_is_rolled_back() {
     let mut exiting = workers("exiting", 3);
     exiting["restart"] = json!("transient");
     let text = cluster.expect(1, &exiting, &ROLLING);
-    assert!(text.contains("must keep running") && text.contains("2 rolled back"), "{text}");
-    assert_eq!((cluster.count("v1"), cluster.outage(&[])), (3, (2, 0)));
+    assert!(text.contains("must keep running") && text.contains("1 rolled back"), "{text}");
+    assert_eq!((cluster.count("v1"), cluster.outage(&[])), (3, (1, 0)));
     assert!(cluster.expect(1, &exiting, &["--wait"]).contains("must keep running"));
 }
 

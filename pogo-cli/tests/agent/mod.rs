@@ -25,6 +25,7 @@ mod libp2p;
 mod lifecycle;
 mod limits;
 mod log;
+mod operators;
 mod option_parsing;
 mod otlp_export;
 #[cfg(target_os = "linux")]
@@ -35,6 +36,8 @@ pub(crate) mod process;
 mod process_cleanup;
 #[cfg(target_os = "linux")]
 mod reload;
+#[cfg(target_os = "linux")]
+mod rollbacks;
 #[cfg(target_os = "linux")]
 mod schedules;
 #[cfg(target_os = "linux")]

@@ -18,7 +18,7 @@ use crate::client::{ClientError, children::ending};
 #[derive(Debug, Default)]
 pub(super) struct Conflicts<'a> {
     specs: BTreeMap<&'a ChildId, &'a ChildSpec>,
-    /// What a child may have instead, before its turn or after a rollback. `None` means no spec.
+    /// What a child may have instead, before its turn. `None` means no spec.
     alternatives: BTreeMap<ChildId, Option<ChildSpec>>,
     /// The generation of each child when it was last compared, or `None` if it was not listed.
     generations: BTreeMap<&'a ChildId, Option<Generation>>,
@@ -41,11 +41,7 @@ impl<'a> Conflicts<'a> {
         self.alternatives.remove(id);
     }
 
-    pub(super) fn is_applied(&self, id: &ChildId) -> bool {
-        !self.alternatives.contains_key(id)
-    }
-
-    /// Accepts the spec that a rollback restores, or the absence of a child that it stops.
+    /// Accepts `spec`, or the absence of the child, until it is marked as applied.
     pub(super) fn allow(&mut self, id: &ChildId, spec: Option<ChildSpec>) {
         self.alternatives.insert(id.clone(), spec);
     }

@@ -1,83 +1,76 @@
-//! Saves the previous specs during a rolling deploy, so that a rerun can still roll back.
-//!
-//! The cluster keeps only current specs, so the journal is a local file. A rerun without it is safe,
-//! but cannot restore the children that the interrupted run replaced.
+//! Reads the local file in which 0.2.0 kept the previous specs of an interrupted rolling deploy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
     hash::{DefaultHasher, Hash, Hasher},
-    io::{self, Write as _},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use pogo::{ChildId, ChildSpec, MemberView};
 use pogo_core::id::Generation;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::note;
+use super::{
+    Children,
+    record::{Change, Changes, Specs},
+    watch::Role,
+};
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub(super) struct Journal {
     #[serde(skip)]
     path: Option<PathBuf>,
     /// The members' boot ids. They identify the cluster, whichever agent a rerun connects to.
     members: BTreeSet<String>,
-    pub(super) entries: BTreeMap<ChildId, Entry>,
+    entries: BTreeMap<ChildId, Entry>,
 }
 
 /// How to undo the change of one child.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
+#[derive(Debug, Deserialize)]
+struct Entry {
     /// The spec to restore, or `None` if the child did not exist or had finished.
-    pub(super) previous: Option<ChildSpec>,
+    previous: Option<ChildSpec>,
     /// The generation of `previous`.
-    pub(super) generation: Option<Generation>,
-    pub(super) was_healthy: bool,
+    generation: Option<Generation>,
 }
 
 impl Journal {
     /// Returns the journal of an interrupted deploy of `specs` to this cluster, or an empty one.
-    pub(super) fn open(specs: &BTreeMap<&ChildId, &ChildSpec>, members: &[MemberView]) -> Self {
+    pub(super) fn open(specs: &Specs<'_>, members: &[MemberView]) -> Self {
         let mut hasher = DefaultHasher::new();
         serde_json::to_vec(specs).unwrap_or_default().hash(&mut hasher);
         let name = format!("pogo/deploy-{:016x}.json", hasher.finish());
-        let path = state_directory().map(|directory| directory.join(name));
-        Self::at(path, members.iter().map(|member| member.id.boot.to_string()).collect())
+        let read = |path: PathBuf| {
+            let saved: Self = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+            let is_ours = members.iter().any(|it| saved.members.contains(&it.id.boot.to_string()));
+            is_ours.then_some(Self { path: Some(path), ..saved })
+        };
+        state_directory().and_then(|directory| read(directory.join(name))).unwrap_or_default()
     }
 
-    fn at(path: Option<PathBuf>, members: BTreeSet<String>) -> Self {
-        let saved = path
-            .as_ref()
-            .and_then(|path| serde_json::from_slice::<Self>(&fs::read(path).ok()?).ok());
-        let saved = saved.filter(|saved| !saved.members.is_disjoint(&members));
-        Self { path, members, entries: saved.unwrap_or_default().entries }
-    }
-
-    /// Writes the journal, or warns if that fails.
-    pub(super) fn save(&self) {
-        let path = self.path.as_ref().ok_or_else(|| io::Error::other("no home directory"));
-        if let Err(error) = path.and_then(|path| self.write(path)) {
-            note(format_args!(
-                "warning: cannot save the previous specs ({error}), so a rerun after an interruption \
-                 cannot restore them: set XDG_STATE_HOME to a writable directory"
-            ));
-        }
-    }
-
-    fn write(&self, path: &Path) -> io::Result<()> {
-        let directory = path.parent().unwrap_or(path);
-        fs::create_dir_all(directory)?;
-        // Specs may contain secrets. A temporary file is readable only by its owner.
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
+    /// Returns the changes that the interrupted deploy has made to the children in `unchanged`.
+    pub(super) fn changes(
+        &self,
+        specs: &Specs<'_>,
+        unchanged: &[ChildId],
+        children: &Children,
+    ) -> Changes {
+        let change = |id: &ChildId| {
+            let (entry, spec) = (self.entries.get(id)?, *specs.get(id)?);
+            // An entry is obsolete if the child has been changed again since. A service that has exited is not listed.
+            let expected = entry.generation.unwrap_or_default().next();
+            let is_current = children
+                .get(id)
+                .map_or_else(|| Role::of(spec) == Role::Service, |it| it.generation == expected);
+            let (previous, applied) = (entry.previous.clone(), Some(spec.clone()));
+            is_current.then(|| (id.clone(), Change { previous, applied, member: None }))
+        };
+        unchanged.iter().filter_map(change).collect()
     }
 
     pub(super) fn delete(&self) {
-        // The file is missing if there was nothing to save or saving failed.
+        // A file that remains has only obsolete entries after the next change.
         drop(self.path.as_ref().map(fs::remove_file));
     }
 }
@@ -85,26 +78,4 @@ impl Journal {
 fn state_directory() -> Option<PathBuf> {
     let configured = env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|it| it.is_absolute());
     configured.or_else(|| Some(env::home_dir()?.join(".local/state")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn journal_is_private_and_applies_only_to_its_cluster() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("pogo/deploy.json");
-        let open =
-            |members: [&str; 2]| Journal::at(Some(path.clone()), members.map(str::to_owned).into());
-        let mut journal = open(["a", "b"]);
-        let entry = Entry { previous: None, generation: None, was_healthy: false };
-        journal.entries.insert("w".parse().unwrap(), entry);
-        journal.save();
-        #[cfg(unix)]
-        assert_eq!(std::os::unix::fs::MetadataExt::mode(&path.metadata().unwrap()) & 0o777, 0o600);
-        assert_eq!((open(["b", "c"]).entries.len(), open(["c", "d"]).entries.len()), (1, 0));
-        journal.delete();
-        assert!(!path.exists());
-    }
 }

@@ -28,7 +28,7 @@ pub(super) async fn apply(
     specs: &[&ChildSpec],
     dry_run: bool,
 ) -> Result<Report, ClientError> {
-    let mut report = compare(specs, cluster.get("/v1/specs").await?);
+    let mut report = compare(specs, cluster.specs().await?);
     let by_id: BTreeMap<_, _> = specs.iter().map(|spec| (&spec.id, *spec)).collect();
     let [mut batch, mut changed] = [&report.created, &report.changed]
         .map(|ids| ids.iter().filter_map(|id| by_id.get(id).copied()).collect::<Vec<_>>());
@@ -68,7 +68,7 @@ pub(super) async fn others(
     cluster: &Cluster<'_>,
     keep: &[&ChildId],
 ) -> Result<Vec<ChildId>, ClientError> {
-    let present: Vec<ChildSpec> = cluster.get("/v1/specs").await?;
+    let present = cluster.specs().await?;
     Ok(present.into_iter().map(|it| it.id).filter(|id| keep.binary_search(&id).is_err()).collect())
 }
 

@@ -1,13 +1,20 @@
-//! `pogo apply`: creates, updates and prunes children to match spec files.
+//! `pogo apply`: creates, updates and prunes children to match spec files. `pogo rollback` undoes that.
 
+mod budget;
 mod conflicts;
 mod diff;
+mod failed_moves;
+mod interruption;
 mod journal;
 mod legacy;
 mod options;
+mod pacer;
 mod plan;
+mod preflight;
 mod prune;
+mod record;
 mod requests;
+pub(crate) mod rollback;
 mod rolling;
 mod verifier;
 mod watch;
@@ -24,19 +31,25 @@ use pogo::{ChildId, ChildInfo, Restart, Status};
 pub use self::options::{ApplyArgs, DeployArgs};
 use self::{
     conflicts::Conflicts,
+    interruption::until_signal,
     plan::Plan,
-    requests::Cluster,
-    watch::{Role, Watch},
+    record::{Record, Specs},
+    requests::{Cluster, Report},
+    watch::{Role, Times, Watch},
 };
 pub(super) use self::{
     options::{DEFAULT_TIMEOUT, batch_size},
     verifier::Verifier,
+    watch::reports,
 };
-use super::{Answered, Client, ClientError};
+use super::{Answered, Client, ClientError, scheduled_runs};
 use crate::text::{SpecFiles, printable};
 
 /// Default of `--healthy-for` without `--rolling`. It catches a program that exits at start-up.
 const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
+
+const WAIT_INTERRUPTED: &str = "the wait was interrupted: all specs are applied, but they are not verified and \
+                                nothing is pruned; run the same command again to continue";
 
 /// The listed children, by id.
 type Children = BTreeMap<ChildId, ChildInfo>;
@@ -60,6 +73,39 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     for warning in &plan.warnings {
         note(format_args!("warning: {} cannot run: {}", warning.id, warning.reason));
     }
+    let finished = already_ran(&report, &plan);
+    let waits = args.rolling.is_some() || args.wait.is_some();
+    if waits {
+        warn_of_paused(&files, &before);
+    }
+    if args.apply.dry_run {
+        plan.preview(&report.previous, &files.specs);
+    }
+    let mut record = Record::new(args);
+    if let Some(size) = args.rolling {
+        rolling::deploy(&cluster, (args, size), (&files, report), &mut record, &mut plan).await?;
+    } else {
+        let record = (!plan.dry_run).then_some(&mut record);
+        report_changes(&cluster, (&files, &report), &before, record).await;
+        if waits && plan.dry_run {
+            plan.failed = preflight::unrunnable(&plan);
+        } else if waits && plan.is_success() {
+            let result = until_signal(wait(&cluster, args, &files, &before, &mut plan)).await;
+            result.inspect_err(|_| note(WAIT_INTERRUPTED))?;
+        }
+    }
+    if waits && plan.dry_run && plan.is_success() {
+        plan.failed = preflight::failed_job(&cluster, &finished).await?;
+    }
+    // Print the changes that were made, even if the agent fails during pruning.
+    let pruned =
+        prune::run(&cluster, &files, &before, args.apply.prune, &mut record, &mut plan).await;
+    client.show(&plan, Plan::to_text)?;
+    pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
+}
+
+/// Returns the finished jobs that do not run again, and says so.
+fn already_ran(report: &Report, plan: &Plan) -> Vec<ChildId> {
     let mut finished = report.finished.clone();
     finished.retain(|id| plan.changed.binary_search(id).is_err());
     if !finished.is_empty() {
@@ -68,20 +114,30 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
             names(&finished)
         ));
     }
-    if args.rolling.is_some() || args.wait.is_some() {
-        warn_of_paused(&files, &before);
+    finished
+}
+
+/// Warns about the runs that changing all children at once interrupts, and records the changes. A dry run has no record.
+async fn report_changes(
+    cluster: &Cluster<'_>,
+    (files, report): (&SpecFiles, &Report),
+    before: &Children,
+    record: Option<&mut Record>,
+) {
+    let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
+    let restarted = report
+        .previous
+        .iter()
+        .filter(|old| specs.get(&old.id).is_some_and(|new| !cluster.keeps_running(old, new)));
+    scheduled_runs::warn(restarted.filter_map(|spec| before.get(&spec.id)), record.is_none());
+    if let Some(record) = record
+        && !(report.created.is_empty() && report.changed.is_empty())
+    {
+        // Saving the record reports why there are none.
+        record.resume(&Record::all(cluster).await.unwrap_or_default(), &specs, report);
+        record.add(&specs, report, before);
+        record.save(cluster).await;
     }
-    if args.apply.dry_run {
-        plan.preview(&report.previous, &files);
-    } else if let Some(batch_size) = args.rolling {
-        rolling::deploy(&cluster, args, batch_size, (&files, report), &mut plan).await?;
-    } else if args.wait.is_some() && plan.is_success() {
-        wait(&cluster, args, &files, &before, &mut plan).await?;
-    }
-    // Print the changes that were made, even if the agent fails during pruning.
-    let pruned = prune::run(&cluster, &files, &before, args.apply.prune, &mut plan).await;
-    client.show(&plan, Plan::to_text)?;
-    pruned.map(|()| if plan.is_success() { Answered::Done } else { Answered::Refused })
 }
 
 /// Waits until all children in the files are healthy with the specs that were applied.
@@ -92,7 +148,8 @@ async fn wait(
     before: &Children,
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
-    let mut watch = Watch::new(args.timeout(), args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR));
+    let healthy_for = args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR);
+    let mut watch = Watch::new(Times { timeout: args.timeout(), healthy_for });
     for spec in &files.specs {
         let is_job = args.healthy_for.is_none() && spec.restart == Restart::Temporary;
         watch.add(&spec.id, if is_job { Role::Job } else { Role::of(spec) }, before);
@@ -148,7 +205,7 @@ pub(super) fn note(message: impl Display) {
 }
 
 /// Lists the first few ids.
-fn names(ids: &[ChildId]) -> String {
+pub(super) fn names(ids: &[ChildId]) -> String {
     const SHOWN: usize = 5;
     let shown = ids.iter().take(SHOWN).map(ChildId::as_str).collect::<Vec<_>>().join(", ");
     if ids.len() > SHOWN { format!("{shown} and {} more", ids.len() - SHOWN) } else { shown }

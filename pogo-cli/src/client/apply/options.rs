@@ -41,7 +41,7 @@ pub struct DeployArgs {
     /// Put the children into this set, and limit --prune to it
     #[arg(long, value_name = "NAME", value_parser = option_name)]
     pub(super) set: Option<String>,
-    /// Replace N children at a time, and restore the previous specs if one fails
+    /// Replace up to N children at a time, as far as their groups allow, and restore the previous specs if one fails
     #[arg(long, value_name = "N", value_parser = batch_size)]
     pub(super) rolling: Option<NonZeroUsize>,
     /// Wait up to this long for the children, or each batch of --rolling, to become healthy

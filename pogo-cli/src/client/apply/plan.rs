@@ -1,4 +1,4 @@
-//! The result of `pogo apply`, as JSON and as text.
+//! The result of `pogo apply` and `pogo rollback`, as JSON and as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,9 @@ pub(super) struct Plan {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) superseded: Vec<ChildId>,
     pub(super) rolled_back: Vec<ChildId>,
+    /// The children that a rollback has left as they are, and why.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) not_rolled_back: BTreeMap<ChildId, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     diffs: BTreeMap<ChildId, Vec<Change>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -70,10 +73,14 @@ impl Plan {
     }
 
     /// Adds the details of a dry run.
-    pub(super) fn preview(&mut self, previous: &[ChildSpec], files: &SpecFiles) {
+    pub(super) fn preview<'a>(
+        &mut self,
+        previous: &[ChildSpec],
+        specs: impl IntoIterator<Item = &'a ChildSpec>,
+    ) {
         self.dry_run = true;
         let previous: BTreeMap<_, _> = previous.iter().map(|spec| (&spec.id, spec)).collect();
-        for spec in &files.specs {
+        for spec in specs {
             if let Some(old) = previous.get(&spec.id) {
                 self.diffs.insert(spec.id.clone(), diff::between(old, spec));
             }
@@ -93,6 +100,7 @@ impl Plan {
             && self.not_pruned.is_empty()
             && self.failed.is_none()
             && self.superseded.is_empty()
+            && self.not_rolled_back.is_empty()
     }
 
     pub(super) fn record_outcome(&mut self, outcome: Outcome) {
@@ -100,6 +108,40 @@ impl Plan {
             Outcome::Healthy => {}
             Outcome::Failed(child) => self.failed = Some(child),
             Outcome::Superseded(ids) => self.superseded = ids,
+        }
+    }
+
+    /// Adds the result of a request.
+    pub(super) fn record_changes(&mut self, report: Report) {
+        self.created.extend(report.created);
+        self.changed.extend(report.changed);
+        self.stopped.extend(report.stopped);
+        self.record_failures(report.failed);
+    }
+
+    /// Adds the result of the rollback that has followed this deploy.
+    pub(super) fn record_rollback(&mut self, rollback: Self) {
+        let undone: BTreeSet<_> = rollback.changed_ids().collect();
+        self.created.retain(|id| !undone.contains(id));
+        self.changed.retain(|id| !undone.contains(id));
+        self.rolled_back.extend(rollback.changed_ids().cloned());
+        self.refused.extend(rollback.refused);
+        self.unknown.extend(rollback.unknown);
+        self.superseded.extend(rollback.superseded);
+        self.not_rolled_back.extend(rollback.not_rolled_back);
+    }
+
+    fn changed_ids(&self) -> impl Iterator<Item = &ChildId> {
+        self.created.iter().chain(&self.changed).chain(&self.stopped)
+    }
+
+    /// Describes the confirmed changes so far.
+    pub(super) fn progress(&self) -> String {
+        let ids: Vec<_> = self.changed_ids().cloned().collect();
+        if ids.is_empty() {
+            "no confirmed change".to_owned()
+        } else {
+            format!("changing {}", names(&ids))
         }
     }
 
@@ -130,10 +172,14 @@ impl Plan {
         for (what, failures) in [(refused, &self.refused), ("was not confirmed", &self.unknown)] {
             lines.extend(failures.iter().map(|it| format!("{} {what}: {}", it.id, it.error)));
         }
+        let left = if self.dry_run { "would not be" } else { "was not" };
+        lines.extend(
+            self.not_rolled_back.iter().map(|(id, why)| format!("{id} {left} rolled back: {why}")),
+        );
         lines.extend(self.failed.iter().flat_map(FailedChild::lines));
         if !self.superseded.is_empty() {
             lines.push(format!(
-                "superseded: another command has changed or stopped {}, so this deploy has ended and \
+                "superseded: another command has changed or stopped {}, so this command has ended and \
                  leaves the children as they are",
                 names(&self.superseded)
             ));
@@ -157,6 +203,7 @@ impl Plan {
         ];
         let problems = [
             (self.rolled_back.len(), "rolled back"),
+            (self.not_rolled_back.len(), "not rolled back"),
             (self.refused.len(), "refused"),
             (self.unknown.len(), "not confirmed"),
         ];

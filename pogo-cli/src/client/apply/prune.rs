@@ -7,9 +7,15 @@ use std::collections::BTreeSet;
 
 use pogo::{ChildId, ChildInfo};
 
-use super::{Children, names, note, plan::Plan, requests::Cluster};
+use super::{
+    Children, names, note,
+    plan::Plan,
+    record::{Change, Record},
+    requests::Cluster,
+    watch::is_suspended,
+};
 use crate::{
-    client::ClientError,
+    client::{ClientError, scheduled_runs},
     text::{REPLICA_OF, SpecFiles},
 };
 
@@ -19,6 +25,7 @@ pub(super) async fn run(
     files: &SpecFiles,
     before: &Children,
     all: bool,
+    record: &mut Record,
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
     // A child that was refused or cannot run may be the replacement of one that would be stopped.
@@ -40,6 +47,12 @@ pub(super) async fn run(
             ids.extend(prunable);
         }
     }
+    let is_recorded = !dry_run && !ids.is_empty() && !cluster.is_legacy;
+    let specs = if is_recorded { cluster.specs().await? } else { Vec::new() };
+    if is_safe && !ids.is_empty() {
+        let children = cluster.children().await?;
+        scheduled_runs::warn(ids.iter().filter_map(|id| children.get(id)), dry_run);
+    }
     let report = cluster.stop(ids.into_iter().collect(), dry_run).await?;
     if is_safe && !all {
         warn_of_leftovers(others(), files);
@@ -49,6 +62,19 @@ pub(super) async fn run(
         plan.record_failures(report.failed);
     } else {
         plan.not_pruned = report.stopped;
+    }
+    if is_recorded {
+        // A rollback would start a child that was paused.
+        let is_stopped = |id: &ChildId| {
+            plan.stopped.binary_search(id).is_ok() && !before.get(id).is_some_and(is_suspended)
+        };
+        for spec in specs.into_iter().filter(|spec| is_stopped(&spec.id)) {
+            record.changes.insert(
+                spec.id.clone(),
+                Change { previous: Some(spec), applied: None, member: None },
+            );
+        }
+        record.save(cluster).await;
     }
     Ok(())
 }

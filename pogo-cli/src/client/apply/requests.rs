@@ -1,6 +1,6 @@
 //! The HTTP requests of `pogo apply`. Long lists are split into as few requests as possible.
 
-use std::io;
+use std::{io, mem};
 
 use hyper::Method;
 use pogo::{ChildId, ChildInfo, ChildSpec, MemberView};
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{Children, legacy};
 use crate::{
-    client::{Client, ClientError},
+    client::{Client, ClientError, is_unknown_outcome},
     text::{self, segment},
 };
 
@@ -87,6 +87,17 @@ impl<'a> Cluster<'a> {
         Ok(children.into_iter().map(|child| (child.id.clone(), child)).collect())
     }
 
+    pub(super) async fn specs(&self) -> Result<Vec<ChildSpec>, ClientError> {
+        self.get("/v1/specs").await
+    }
+
+    /// Returns whether only labels change, and no member runs 0.1.0, which would restart the child.
+    pub(super) fn keeps_running(&self, old: &ChildSpec, new: &ChildSpec) -> bool {
+        let mut relabelled = old.clone();
+        relabelled.labels.clone_from(&new.labels);
+        relabelled == *new && !self.members.iter().any(|it| it.features.is_empty())
+    }
+
     /// Returns the specs that no live member can run. Invalid specs are left to [`Self::apply`].
     pub(super) async fn check(&self, specs: &[ChildSpec]) -> Result<Vec<Unrunnable>, ClientError> {
         if self.is_legacy {
@@ -124,6 +135,19 @@ impl<'a> Cluster<'a> {
             all.failed.extend(part.failed);
         }
         Ok(all)
+    }
+
+    /// Applies `specs`, and repeats the request once if a member or the backend failed during it.
+    pub(super) async fn apply_with_retry(
+        &self,
+        specs: &[&ChildSpec],
+    ) -> Result<Report, ClientError> {
+        let mut report = self.apply(specs, false).await?;
+        if report.failed.iter().any(|it| it.code == "unavailable" || is_unknown_outcome(&it.code)) {
+            let retried = mem::replace(&mut report.failed, self.apply(specs, false).await?.failed);
+            report.changed.extend(retried.into_iter().map(|it| it.id));
+        }
+        Ok(report)
     }
 
     /// Returns the unfinished children of the set, or of no set, that are not in the sorted list `keep`.

@@ -1,31 +1,31 @@
 //! `pogo apply --rolling`: replaces children in batches, and rolls back if one fails.
 //!
 //! A healthy child is replaced only while every child that was replaced before is healthy. This
-//! holds across an interruption, and for the batches of a rollback. The unchanged children in the
-//! files must stay healthy too, because a change can break a child that depends on it.
+//! holds across an interruption. The unchanged children in the files must stay healthy too, because
+//! a change can break a child that depends on it.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    num::NonZeroUsize,
-    time::Duration,
-};
+use std::{collections::BTreeSet, mem, num::NonZeroUsize, time::Duration};
 
-use pogo::{ChildId, ChildSpec, Restart, Status};
+use pogo::{ChildId, ChildSpec};
 use pogo_core::id::Generation;
 
 use super::{
     Children,
+    budget::Groups,
     conflicts::Conflicts,
-    journal::{Entry, Journal},
+    interruption::until_signal,
+    journal::Journal,
     names, note,
+    pacer::{Pacer, Turn},
     plan::Plan,
-    requests::{Cluster, Failure, Report},
-    watch::{FailedChild, Outcome, Role, Watch, health_period, is_healthy, is_suspended},
+    preflight,
+    record::{Record, Specs},
+    requests::{Cluster, Report},
+    rollback::Rollback,
+    watch::{FailedChild, Outcome, Role, Times, Watch, health_period, is_healthy, is_suspended},
 };
 use crate::{
-    client::{ClientError, DeployArgs, is_unknown_outcome},
+    client::{ClientError, DeployArgs, scheduled_runs},
     text::SpecFiles,
 };
 
@@ -34,41 +34,49 @@ const HEALTHY_FOR: Duration = Duration::from_secs(10);
 /// The time allowed for the result of a health check to reach the connected agent.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// Applies the changes that the dry run `preview` found, and records the result in `plan`.
+/// Applies the changes that the dry run `preview` found, and records the result in `plan`. If the plan is a dry run, it
+/// ends after the checks that precede the first change.
 pub(super) async fn deploy(
     cluster: &Cluster<'_>,
-    args: &DeployArgs,
-    batch_size: NonZeroUsize,
+    (args, batch_size): (&DeployArgs, NonZeroUsize),
     (files, preview): (&SpecFiles, Report),
+    record: &mut Record,
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
-    let pending: BTreeSet<_> = plan.created.drain(..).chain(plan.changed.drain(..)).collect();
-    plan.failed = plan.warnings.iter().find(|it| pending.contains(&it.id)).map(|it| FailedChild {
-        id: it.id.clone(),
-        reason: "no live member can run the new spec".to_owned(),
-        output: Vec::new(),
-    });
+    let specs: Specs<'_> = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
+    plan.failed = preflight::unrunnable(plan);
+    let changes =
+        preview.previous.iter().filter_map(|it| Some((it, *specs.get(&it.id)?))).collect();
+    let remedy = "to change the whole group, apply it without --rolling";
+    plan.record_failures(preflight::refused_in_batches(cluster, changes, remedy).await?);
+    let pending = [&plan.created[..], &plan.changed].concat();
+    if !plan.dry_run {
+        plan.created.clear();
+        plan.changed.clear();
+    }
     if !plan.is_success() {
-        note("the deploy was not started; nothing was changed");
+        note("the deploy cannot start; nothing was changed");
         return Ok(());
     }
-    let changing = files.specs.iter().filter(|spec| pending.contains(&spec.id));
+    let changing = pending.iter().filter_map(|id| specs.get(id).copied());
     let healthy_for = args.healthy_for.unwrap_or_else(|| default_healthy_for(changing));
-    let specs = files.specs.iter().map(|spec| (&spec.id, spec)).collect();
+    let times = Times { timeout: args.timeout(), healthy_for };
     let mut deploy = Deploy {
         cluster,
         journal: Journal::open(&specs, &cluster.members),
         specs,
+        pace: (batch_size, times),
+        record,
+        watch: Watch::new(times),
         conflicts: Conflicts::default(),
-        batch_size: batch_size.get(),
-        watch: Watch::new(args.timeout(), healthy_for),
         plan,
+        rollback: None,
     };
-    let result = deploy.run(files, preview).await;
-    if result.is_err() {
-        note(
-            "the deploy was interrupted: run the same command again, through any agent, to continue",
-        );
+    let result = until_signal(Box::pin(deploy.run(files, preview))).await;
+    let is_rolling_back =
+        deploy.rollback.take().map(|it| deploy.plan.record_rollback(it)).is_some();
+    if result.is_err() && !deploy.plan.dry_run {
+        deploy.explain_interruption(&pending, is_rolling_back);
     }
     result
 }
@@ -84,12 +92,15 @@ pub(super) fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>
 
 struct Deploy<'a> {
     cluster: &'a Cluster<'a>,
-    specs: BTreeMap<&'a ChildId, &'a ChildSpec>,
-    batch_size: usize,
+    specs: Specs<'a>,
+    pace: (NonZeroUsize, Times),
     journal: Journal,
+    record: &'a mut Record,
     watch: Watch,
     conflicts: Conflicts<'a>,
     plan: &'a mut Plan,
+    /// The result of the rollback, once it has begun.
+    rollback: Option<Plan>,
 }
 
 /// The children of a deploy, in the order in which they are handled.
@@ -104,7 +115,7 @@ struct Stages {
 
 impl Deploy<'_> {
     async fn run(&mut self, files: &SpecFiles, mut preview: Report) -> Result<(), ClientError> {
-        if self.verify_unchanged(&preview.unchanged).await? {
+        if self.verify_unchanged(&preview).await? {
             // An earlier deploy may have continued meanwhile. It yields at this one's first change.
             preview = self.cluster.apply(&files.specs.iter().collect::<Vec<_>>(), true).await?;
             self.plan.unchanged.clone_from(&preview.unchanged);
@@ -113,13 +124,14 @@ impl Deploy<'_> {
         }
         self.conflicts = Conflicts::new(self.specs.values().copied()).before(&preview);
         match &self.plan.failed {
-            Some(FailedChild { id, .. }) if !self.journal.entries.contains_key(id) => {
+            Some(FailedChild { id, .. }) if !self.record.changes.contains_key(id) => {
                 note(format_args!(
                     "nothing was changed, because {id} already has the spec in the files and is failing: \
-                     apply a spec that works, restart or pause it, or leave its file out"
+                     apply a spec that works, restart or pause it, or use `pogo rollback`"
                 ));
                 return Ok(());
             }
+            _ if self.plan.dry_run => return Ok(()),
             Some(_) => return self.roll_back().await,
             None if !self.plan.is_success() => return Ok(()),
             None => {}
@@ -127,45 +139,58 @@ impl Deploy<'_> {
         let children = self.cluster.children().await?;
         let stages = self.stages(&preview, &children);
         self.watch_healthy(preview.unchanged.iter().chain(&stages.last), &children);
-        if !self.journal.entries.is_empty() {
-            self.journal.save();
-        }
+        self.record.add(&self.specs, &preview, &children);
+        self.record.save(self.cluster).await;
         if !stages.start.is_empty() {
             note(format_args!("starting {}", names(&stages.start)));
             self.apply_and_verify(&stages.start).await?;
         }
-        self.replace_in_batches(stages.replace).await?;
-        if !self.plan.is_success() && self.plan.superseded.is_empty() {
+        let is_blocked = self.replace_in_batches(stages.replace).await?;
+        if is_blocked || !self.plan.superseded.is_empty() {
+            return Ok(());
+        }
+        if !self.plan.is_success() {
             return self.roll_back().await;
         }
-        self.journal.delete();
-        if self.plan.is_success() {
-            self.apply(&stages.last).await?;
+        if self.apply(&stages.last).await?.is_some() {
+            self.finish().await;
         }
         self.verify_all().await
     }
 
-    /// Verifies the children that an interrupted run may have changed. Returns whether there are any.
-    async fn verify_unchanged(&mut self, unchanged: &[ChildId]) -> Result<bool, ClientError> {
+    /// Returns the up-to-date children whose health decides whether the deploy may continue: those that an interrupted
+    /// run has changed, and those whose group is only partly updated. Any other failing child does not block it.
+    async fn canaries(
+        &mut self,
+        preview: &Report,
+        children: &Children,
+    ) -> Result<Vec<ChildId>, ClientError> {
+        // Saving the record reports why there are none.
+        let stored = Record::all(self.cluster).await.unwrap_or_default();
+        self.record.changes = self.journal.changes(&self.specs, &preview.unchanged, children);
+        self.record.resume(&stored, &self.specs, preview);
+        let groups = Groups::new(&self.cluster.specs().await?);
+        let siblings = groups.siblings(&preview.changed);
+        let is_new = |id: &ChildId| {
+            let mut previous = stored.iter().filter_map(|it| it.changes.get(id)?.previous.as_ref());
+            children.get(id).is_some_and(|it| it.generation != Generation::default().next())
+                && !previous.any(|spec| self.specs.get(id) == Some(&spec))
+        };
+        let is_canary = |id: &&ChildId| {
+            self.record.changes.contains_key(*id) || (siblings.contains(id) && is_new(id))
+        };
+        Ok(preview.unchanged.iter().filter(is_canary).cloned().collect())
+    }
+
+    /// Verifies the [canaries](Self::canaries). Returns whether there are any.
+    async fn verify_unchanged(&mut self, preview: &Report) -> Result<bool, ClientError> {
         let children = self.cluster.children().await?;
-        let mut saved = mem::take(&mut self.journal.entries);
-        let mut ids = Vec::new();
-        for id in unchanged {
-            let (generation, role) = (children.get(id).map(|it| it.generation), self.role(id));
-            // An entry is obsolete if the child has been changed again since. A service that has
-            // exited is not listed.
-            let entry = saved.remove(id).filter(|entry| {
-                let expected = entry.generation.unwrap_or_default().next();
-                generation.map_or(role == Role::Service, |it| it == expected)
-            });
-            if entry.is_some() || generation != Some(Generation::default().next()) {
-                self.watch.add(id, role, &children);
-                ids.push(id.clone());
-            }
-            self.journal.entries.extend(entry.map(|entry| (id.clone(), entry)));
-        }
+        let ids = self.canaries(preview, &children).await?;
         if ids.is_empty() {
             return Ok(false);
+        }
+        for id in &ids {
+            self.watch.add(id, self.role(id), &children);
         }
         note(format_args!("checking the children that are already up to date: {}", names(&ids)));
         let mut conflicts = Conflicts::new(ids.iter().filter_map(|id| self.specs.get(id).copied()));
@@ -179,7 +204,7 @@ impl Deploy<'_> {
             self.watch.retain(|id| changed.binary_search(id).is_err());
             for id in &changed {
                 conflicts.ignore(id);
-                self.journal.entries.remove(id);
+                self.record.changes.remove(id);
             }
         }
     }
@@ -232,25 +257,21 @@ impl Deploy<'_> {
         Ok(self.plan.superseded.is_empty().then_some(children))
     }
 
-    /// Assigns each change to a stage, and records how to undo it.
-    fn stages(&mut self, preview: &Report, children: &Children) -> Stages {
-        let previous: BTreeMap<_, _> = preview.previous.iter().map(|it| (&it.id, it)).collect();
+    fn stages(&self, preview: &Report, children: &Children) -> Stages {
+        let previous: Specs<'_> = preview.previous.iter().map(|it| (&it.id, it)).collect();
         let mut stages = Stages::default();
         for id in preview.created.iter().chain(&preview.changed) {
-            let (previous, child) = previous.get(id).copied().zip(children.get(id)).unzip();
-            if child.is_some_and(is_suspended) || previous.is_some_and(|it| self.keeps_running(it))
-            {
-                stages.last.push(id.clone());
-                continue;
-            }
-            let stage = if child.is_some() { &mut stages.replace } else { &mut stages.start };
-            stage.push(id.clone());
-            let entry = Entry {
-                previous: previous.cloned(),
-                generation: child.map(|it| it.generation),
-                was_healthy: child.is_some_and(is_healthy),
+            let specs = previous.get(id).zip(self.specs.get(id));
+            let stage = match specs.zip(children.get(id)) {
+                None => &mut stages.start,
+                Some(((old, new), child))
+                    if is_suspended(child) || self.cluster.keeps_running(old, new) =>
+                {
+                    &mut stages.last
+                }
+                Some(_) => &mut stages.replace,
             };
-            self.journal.entries.insert(id.clone(), entry);
+            stage.push(id.clone());
         }
         if self.cluster.set.is_some() {
             // They may still have to join the set.
@@ -259,28 +280,39 @@ impl Deploy<'_> {
         stages
     }
 
-    /// Returns whether only labels change, and no member runs 0.1.0, which would restart the child.
-    fn keeps_running(&self, previous: &ChildSpec) -> bool {
-        let Some(spec) = self.specs.get(&previous.id) else { return false };
-        let mut relabelled = previous.clone();
-        relabelled.labels.clone_from(&spec.labels);
-        relabelled == **spec && !self.cluster.members.iter().any(|it| it.features.is_empty())
-    }
-
-    async fn replace_in_batches(&mut self, mut remaining: Vec<ChildId>) -> Result<(), ClientError> {
-        let total = remaining.len();
+    /// Returns whether the deploy is blocked by a child that may not stop. Its spec is then not to blame.
+    async fn replace_in_batches(
+        &mut self,
+        mut remaining: Vec<ChildId>,
+    ) -> Result<bool, ClientError> {
+        let (total, mut pacer) = (remaining.len(), Pacer::new(self.pace.0, self.pace.1));
+        let homes = self
+            .record
+            .changes
+            .iter()
+            .filter_map(|(id, it)| Some((id.clone(), it.member.clone()?)));
+        pacer.homes = homes.collect();
         while !remaining.is_empty() && self.plan.is_success() {
-            least_healthy_first(&mut remaining, &self.cluster.children().await?);
-            let batch: Vec<_> = remaining.drain(..self.batch_size.min(remaining.len())).collect();
-            self.watch.until_between_runs(self.cluster, &batch).await?;
-            note(format_args!(
-                "replacing {} ({} of {total})",
-                names(&batch),
-                total - remaining.len()
-            ));
-            self.apply_and_verify(&batch).await?;
+            match pacer.next(self.cluster, &mut self.conflicts, &mut remaining).await? {
+                Turn::Batch(batch, before) => {
+                    let done = total - remaining.len();
+                    note(format_args!("replacing {} ({done} of {total})", names(&batch)));
+                    scheduled_runs::warn(batch.iter().filter_map(|id| before.get(id)), false);
+                    self.apply_and_verify(&batch).await?;
+                }
+                Turn::Superseded(ids) => self.plan.superseded = ids,
+                Turn::Blocked(waiting) => {
+                    self.plan.failed = FailedChild::blocked(&waiting);
+                    note(format_args!(
+                        "the deploy is blocked, and has not changed {}: repair their groups and run it again, or \
+                         apply without --rolling",
+                        names(&remaining)
+                    ));
+                    return Ok(true);
+                }
+            }
         }
-        Ok(())
+        Ok(false)
     }
 
     async fn apply_and_verify(&mut self, ids: &[ChildId]) -> Result<(), ClientError> {
@@ -296,14 +328,12 @@ impl Deploy<'_> {
     async fn apply(&mut self, ids: &[ChildId]) -> Result<Option<Children>, ClientError> {
         let Some(before) = self.list_unless_superseded().await? else { return Ok(None) };
         let specs: Vec<_> = ids.iter().filter_map(|id| self.specs.get(id).copied()).collect();
-        let report = apply_with_retry(self.cluster, &specs).await?;
+        let report = self.cluster.apply_with_retry(&specs).await?;
         let failed: BTreeSet<_> = report.failed.iter().map(|it| &it.id).collect();
         for id in ids.iter().filter(|id| !failed.contains(id)) {
             self.conflicts.mark_applied(id);
         }
-        self.plan.created.extend(report.created);
-        self.plan.changed.extend(report.changed);
-        self.plan.record_failures(report.failed);
+        self.plan.record_changes(report);
         Ok(self.plan.is_success().then_some(before))
     }
 
@@ -314,126 +344,57 @@ impl Deploy<'_> {
                 .as_ref()
                 .map_or_else(|| "a change failed".to_owned(), |id| format!("{id} failed")),
         );
-        self.watch.retain(|_| false);
-        let Some(children) = self.list_unless_superseded().await? else { return Ok(()) };
-        let (mut remaining, started) = self.reversible(&children).await?;
-        for id in &started {
-            self.conflicts.allow(id, None);
+        if self.list_unless_superseded().await?.is_none() {
+            return Ok(());
         }
-        let stopped = self.cluster.stop(started, false).await?;
-        self.record_rollback(&stopped.stopped, stopped.failed);
-        while !remaining.is_empty() && self.plan.superseded.is_empty() {
-            let Some(mut children) = self.list_unless_superseded().await? else { break };
-            // The failed child counts as down, even if it is running between two crashes.
-            children.retain(|id, child| Some(id) != failed.as_ref() || is_suspended(child));
-            let down = least_healthy_first(&mut remaining, &children);
-            let size = self.batch_size.max(down).min(remaining.len());
-            let batch: Vec<_> = remaining.drain(..size).collect();
-            if let Some((id, reason)) = self.restore(&batch, &children).await? {
-                note(format_args!("the rollback failed at {id}: {reason}"));
-                if !remaining.is_empty() {
-                    note(format_args!("the new spec remains on {}", names(&remaining)));
-                }
-                return Ok(());
-            }
+        if self.record.id == 0 {
+            self.record.save(self.cluster).await;
         }
-        self.journal.delete();
+        let result = self.rollback.insert(Plan::default());
+        Rollback::new(self.cluster, &self.record.changes, self.pace, result)
+            .run(failed.as_ref())
+            .await?;
+        if result.is_success() {
+            self.finish().await;
+        }
         Ok(())
     }
 
-    /// Returns the replaced children, the latest first, and the started ones.
-    ///
-    /// Leaves out finished jobs and temporary children, because restoring a spec would run it again.
-    async fn reversible(
-        &self,
-        children: &Children,
-    ) -> Result<(Vec<ChildId>, Vec<ChildId>), ClientError> {
-        let (mut replaced, mut started) = (Vec::new(), Vec::new());
-        let stored: Vec<ChildSpec> = self.cluster.get("/v1/specs").await?;
-        let stored: BTreeMap<_, _> = stored.iter().map(|spec| (&spec.id, spec)).collect();
-        for (id, Entry { previous, .. }) in &self.journal.entries {
-            let Some(spec) = self.specs.get(id).copied() else { continue };
-            let is_service = Role::of(spec) == Role::Service;
-            // The spec of a service that has exited is not listed.
-            let is_applied = stored
-                .get(id)
-                .map_or_else(|| is_service && self.conflicts.is_applied(id), |it| *it == spec);
-            let is_temporary = previous.as_ref().unwrap_or(spec).restart == Restart::Temporary;
-            // A job that has completed is listed as stopping until its completion is stored.
-            let is_finished = spec.restart == Restart::Transient
-                && !is_service
-                && children.get(id).is_none_or(|it| it.status == Status::Stopping && !it.outdated);
-            if is_applied && !is_temporary && !is_finished {
-                let list = if previous.is_some() { &mut replaced } else { &mut started };
-                list.push(id.clone());
+    async fn finish(&mut self) {
+        self.record.finished = true;
+        self.record.save(self.cluster).await;
+        self.journal.delete();
+    }
+
+    /// Says which of the children `pending` have their new spec, and how to continue.
+    fn explain_interruption(&self, pending: &[ChildId], is_rolling_back: bool) {
+        let changed: BTreeSet<_> = self.plan.created.iter().chain(&self.plan.changed).collect();
+        let (done, open): (Vec<_>, Vec<_>) =
+            pending.iter().cloned().partition(|id| changed.contains(id));
+        note(if is_rolling_back {
+            "the rollback was interrupted"
+        } else {
+            "the deploy was interrupted"
+        });
+        for (what, ids) in
+            [("with the new spec", done), ("without the new spec, or not confirmed", open)]
+        {
+            if !ids.is_empty() {
+                note(format_args!("{what}: {}", names(&ids)));
             }
         }
-        let order: BTreeMap<_, _> = self.plan.changed.iter().zip(0_usize..).collect();
-        replaced.sort_by_key(|id| Reverse(order.get(id).copied()));
-        Ok((replaced, started))
-    }
-
-    /// Restores the previous specs of a batch. Returns the child for which that failed, and why.
-    async fn restore(
-        &mut self,
-        batch: &[ChildId],
-        before: &Children,
-    ) -> Result<Option<(ChildId, String)>, ClientError> {
-        note(format_args!("rolling back {}", names(batch)));
-        let entries = &self.journal.entries;
-        let specs: Vec<_> =
-            batch.iter().filter_map(|id| entries.get(id)?.previous.as_ref()).collect();
-        let failures = apply_with_retry(self.cluster, &specs).await?.failed;
-        for spec in specs {
-            self.conflicts.allow(&spec.id, Some(spec.clone()));
-            if entries.get(&spec.id).is_some_and(|it| it.was_healthy) {
-                self.watch.add(&spec.id, Role::of(spec), before);
-            }
+        let undo =
+            if self.record.is_stored() { "run `pogo rollback`" } else { "apply the earlier files" };
+        if is_rolling_back {
+            note(format_args!("to finish the rollback, {undo}"));
+        } else if self.record.changes.is_empty() {
+            note("to continue, run the same command again, through any agent");
+        } else {
+            note(format_args!(
+                "to continue, run the same command again, through any agent; to go back, {undo}"
+            ));
         }
-        let refusal = failures.first().map(|it| (it.id.clone(), it.error.clone()));
-        self.record_rollback(batch, failures);
-        if refusal.is_some() {
-            return Ok(refusal);
-        }
-        let outcome = self.watch.until_healthy(self.cluster, &mut self.conflicts).await?;
-        if let Outcome::Failed(child) = outcome {
-            return Ok(Some((child.id, child.reason)));
-        }
-        self.plan.record_outcome(outcome);
-        Ok(None)
     }
-
-    fn record_rollback(&mut self, ids: &[ChildId], failures: Vec<Failure>) {
-        let mut undone: BTreeSet<_> = ids.iter().collect();
-        for failure in &failures {
-            undone.remove(&failure.id);
-        }
-        self.plan.created.retain(|id| !undone.contains(id));
-        self.plan.changed.retain(|id| !undone.contains(id));
-        self.plan.rolled_back.extend(undone.into_iter().cloned());
-        self.plan.record_failures(failures);
-    }
-}
-
-/// Applies `specs`, and repeats the request once if a member or the backend failed during it.
-async fn apply_with_retry(
-    cluster: &Cluster<'_>,
-    specs: &[&ChildSpec],
-) -> Result<Report, ClientError> {
-    let mut report = cluster.apply(specs, false).await?;
-    if report.failed.iter().any(|it| it.code == "unavailable" || is_unknown_outcome(&it.code)) {
-        let retried = mem::replace(&mut report.failed, cluster.apply(specs, false).await?.failed);
-        report.changed.extend(retried.into_iter().map(|it| it.id));
-    }
-    Ok(report)
-}
-
-/// Sorts first the children that are down, and then those that have crashed before. Replacing them
-/// costs the least availability. Returns how many are down.
-fn least_healthy_first(ids: &mut [ChildId], children: &Children) -> usize {
-    let healthy = |id: &ChildId| children.get(id).filter(|child| is_healthy(child));
-    ids.sort_by_cached_key(|id| healthy(id).map(|child| child.restarts == 0));
-    ids.partition_point(|id| healthy(id).is_none())
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! Applies the health checks of a deploy to `pogo restart`, `resume` and `replace`.
 
-use std::num::NonZeroUsize;
-
 use pogo::{ChildId, ChildSpec, Restart};
 
 use super::{
     Children, WAIT_HEALTHY_FOR,
     conflicts::Conflicts,
+    pacer::{Pacer, Turn},
     requests::Cluster,
     rolling::default_healthy_for,
-    watch::{Outcome, Role, Watch, is_healthy},
+    watch::{FailedChild, Outcome, Role, Times, Watch},
 };
 use crate::client::{Client, ClientError, WaitOptions, children::is_absent, specs};
 
@@ -18,6 +17,7 @@ pub(in crate::client) struct Verifier<'a> {
     cluster: Cluster<'a>,
     options: WaitOptions,
     watch: Watch,
+    pacer: Option<Pacer>,
     /// The children before the current batch was changed.
     before: Children,
 }
@@ -50,8 +50,19 @@ impl<'a> Verifier<'a> {
                 default_healthy_for(specs.iter())
             }
         };
-        let watch = Watch::new(timeout, healthy_for);
-        Ok(Some(Self { cluster, options, watch, before: Children::new() }))
+        let times = Times { timeout, healthy_for };
+        let mut pacer = options.rolling.map(|size| Pacer::new(size, times));
+        if let Some(pacer) = &mut pacer {
+            let children = cluster.children().await?.into_values();
+            pacer.homes = children.filter_map(|it| Some((it.id, it.member?))).collect();
+        }
+        Ok(Some(Self {
+            cluster,
+            options,
+            watch: Watch::new(times),
+            pacer,
+            before: Children::new(),
+        }))
     }
 
     /// Removes the next batch from `remaining`, beginning with the children that are down. A paused
@@ -61,18 +72,28 @@ impl<'a> Verifier<'a> {
         remaining: &mut Vec<String>,
         resumes: bool,
     ) -> Result<Vec<String>, ClientError> {
-        if !resumes {
-            self.before = self.cluster.children().await?;
-        }
-        let Some(size) = self.options.rolling.map(NonZeroUsize::get) else {
+        let Some(pacer) = &mut self.pacer else {
+            if !resumes {
+                self.before = self.cluster.children().await?;
+            }
             return Ok(std::mem::take(remaining));
         };
-        let child = |id: &String| self.before.get(&id.parse::<ChildId>().ok()?);
-        remaining.sort_by_cached_key(|id| child(id).is_some_and(is_healthy));
-        let batch: Vec<_> = remaining.drain(..size.min(remaining.len())).collect();
-        let ids = batch.iter().map(|id| id.parse()).collect::<Result<Vec<ChildId>, _>>()?;
-        self.watch.until_between_runs(&self.cluster, &ids).await?;
-        Ok(batch)
+        let mut ids = remaining.iter().map(|id| id.parse()).collect::<Result<Vec<ChildId>, _>>()?;
+        match pacer.next(&self.cluster, &mut Conflicts::default(), &mut ids).await? {
+            Turn::Batch(batch, before) => {
+                (self.before, *remaining) = (before, ids.into_iter().map(String::from).collect());
+                Ok(batch.into_iter().map(String::from).collect())
+            }
+            Turn::Blocked(waiting) => {
+                let reason: String =
+                    FailedChild::blocked(&waiting).iter().flat_map(FailedChild::lines).collect();
+                Err(ClientError::TooLate(format!(
+                    "{reason}; {} children were not restarted",
+                    ids.len()
+                )))
+            }
+            Turn::Superseded(_) => Ok(Vec::new()),
+        }
     }
 
     /// Waits until `ids` have stayed healthy. The error for a failed child includes its last output.

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use super::{Children, conflicts::Conflicts, names, note, requests::Cluster};
+use super::{
+    Children, budget::Obstacle, conflicts::Conflicts, failed_moves::may_move_back, note,
+    requests::Cluster,
+};
 use crate::{
     client::{ClientError, children, display, members::POLL_INTERVAL},
     kinds::{
@@ -30,6 +33,16 @@ pub(super) struct FailedChild {
 }
 
 impl FailedChild {
+    pub(super) fn new(id: &ChildId, reason: impl Into<String>) -> Self {
+        Self { id: id.clone(), reason: reason.into(), output: Vec::new() }
+    }
+
+    /// Returns the first of the children that a rolling operation may not stop.
+    pub(super) fn blocked(waiting: &[(ChildId, Obstacle)]) -> Option<Self> {
+        let (id, obstacle) = waiting.first()?;
+        Some(Self::new(id, format!("it was not stopped, because {obstacle}")))
+    }
+
     /// Returns the reason, followed by the output.
     pub(super) fn lines(&self) -> Vec<String> {
         let reason = format!("{} failed: {}", self.id, self.reason.trim_start_matches("failed: "));
@@ -88,23 +101,31 @@ pub(super) fn health_period(spec: &ChildSpec) -> Option<Duration> {
     program?.ok()?.health_period()
 }
 
+/// The values of `--wait` and `--healthy-for`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Times {
+    /// How long a child may take to become healthy.
+    pub(super) timeout: Duration,
+    pub(super) healthy_for: Duration,
+}
+
 /// The children that must be healthy.
 pub(super) struct Watch {
-    /// How long a child may take to become healthy.
     timeout: Duration,
     healthy_for: Duration,
     children: BTreeMap<ChildId, Tracker>,
 }
 
 impl Watch {
-    pub(super) const fn new(timeout: Duration, healthy_for: Duration) -> Self {
+    pub(super) const fn new(Times { timeout, healthy_for }: Times) -> Self {
         Self { timeout, healthy_for, children: BTreeMap::new() }
     }
 
     /// Adds a child that has just been changed. `before` lists the children before that change.
     pub(super) fn add(&mut self, id: &ChildId, role: Role, before: &Children) {
         let may_pause = before.get(id).is_some_and(|child| child.status == Status::Paused);
-        self.children.insert(id.clone(), Tracker { role, may_pause, ..Tracker::default() });
+        let home = before.get(id).and_then(|child| child.member.clone());
+        self.children.insert(id.clone(), Tracker { home, role, may_pause, ..Tracker::default() });
     }
 
     /// Adds a child that is not changed, and must stay as healthy as it is now.
@@ -133,8 +154,17 @@ impl Watch {
         cluster: &Cluster<'_>,
         conflicts: &mut Conflicts<'_>,
     ) -> Result<Outcome, ClientError> {
-        let began = Instant::now();
-        let mut reported = began;
+        self.until_healthy_since(Instant::now(), cluster, conflicts).await
+    }
+
+    /// Like [`Self::until_healthy`], for a time limit that has begun earlier.
+    pub(super) async fn until_healthy_since(
+        &mut self,
+        began: Instant,
+        cluster: &Cluster<'_>,
+        conflicts: &mut Conflicts<'_>,
+    ) -> Result<Outcome, ClientError> {
+        let mut reported = Instant::now();
         loop {
             let polled = Instant::now();
             let (mut healthy, mut obstacle) = (0, None);
@@ -190,7 +220,14 @@ impl Watch {
         let mut conditions = Vec::new();
         for (id, tracker) in &mut self.children {
             let condition = match listed.get(id) {
-                Some(child) => tracker.observe(child, now),
+                Some(child) => match tracker.observe(child, now) {
+                    Condition::Failed(reason)
+                        if may_move_back(cluster, child, tracker.home.as_ref()).await =>
+                    {
+                        Condition::Waiting(format!("it fails on its member and may move: {reason}"))
+                    }
+                    condition => condition,
+                },
                 None if tracker.has_completed => Condition::Exempt,
                 None => {
                     tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?)
@@ -203,34 +240,10 @@ impl Watch {
         }
         Ok(conditions)
     }
-
-    /// Waits, at most for the timeout, until none of `ids` is in the middle of a scheduled run.
-    pub(super) async fn until_between_runs(
-        &self,
-        cluster: &Cluster<'_>,
-        ids: &[ChildId],
-    ) -> Result<(), ClientError> {
-        let (began, mut is_reported) = (Instant::now(), false);
-        while began.elapsed() < self.timeout {
-            let (polled, listed) = (Instant::now(), cluster.children().await?);
-            let busy = ids
-                .iter()
-                .filter(|id| listed.get(*id).is_some_and(|it| reports(it, "running_since")));
-            let busy: Vec<_> = busy.cloned().collect();
-            if busy.is_empty() {
-                break;
-            }
-            if !std::mem::replace(&mut is_reported, true) {
-                note(format_args!("waiting for the scheduled run of {} to end", names(&busy)));
-            }
-            pause_after(polled).await;
-        }
-        Ok(())
-    }
 }
 
 /// Waits between polls. In a large cluster, polling then takes at most a third of the time.
-async fn pause_after(polled: Instant) {
+pub(super) async fn pause_after(polled: Instant) {
     sleep(2 * polled.elapsed().max(POLL_INTERVAL)).await;
 }
 
@@ -247,6 +260,8 @@ enum Condition {
 /// The observations of one child.
 #[derive(Debug, Default)]
 struct Tracker {
+    /// The member that had the child before its change, or the first one after it.
+    home: Option<MemberName>,
     /// The member and restart count of the last instance seen with the current spec.
     instance: Option<(MemberName, u32)>,
     healthy_since: Option<Instant>,
@@ -260,6 +275,7 @@ struct Tracker {
 impl Tracker {
     fn observe(&mut self, child: &ChildInfo, now: Instant) -> Condition {
         let healthy_since = self.healthy_since.take();
+        self.home = self.home.take().or_else(|| child.member.clone());
         if child.status == Status::Paused && !self.may_pause {
             return Condition::Failed("it was paused before it had stayed healthy".to_owned());
         }
@@ -330,7 +346,7 @@ pub(super) fn is_healthy(child: &ChildInfo) -> bool {
 }
 
 /// Returns whether the child's application-defined status has `field`.
-fn reports(child: &ChildInfo, field: &str) -> bool {
+pub(in crate::client) fn reports(child: &ChildInfo, field: &str) -> bool {
     let status = child.finding.as_ref().and_then(|finding| finding.decode::<Value>().ok());
     status.is_some_and(|status| status.get(field).is_some_and(|value| !value.is_null()))
 }

@@ -1,0 +1,159 @@
+//! Waits until a rolling operation may stop its next batch. [`budget`](super::budget) has the rule.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
+    time::Duration,
+};
+
+use pogo::{ChildId, MemberName};
+use tokio::time::Instant;
+
+use super::{
+    Children,
+    budget::{Groups, Limits, Obstacle, is_disrupted, is_ready},
+    conflicts::Conflicts,
+    failed_moves::may_move_back,
+    note,
+    requests::Cluster,
+    watch::{Times, is_suspended, pause_after},
+};
+use crate::client::ClientError;
+
+/// How long the cluster gets to undo a failed move.
+const MOVE_BACK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The result of waiting for a batch.
+pub(super) enum Turn {
+    /// The batch, and the children before it is changed.
+    Batch(Vec<ChildId>, Children),
+    /// The time limit has passed, and none of these children may stop.
+    Blocked(Vec<(ChildId, Obstacle)>),
+    /// Another command has changed or stopped these children.
+    Superseded(Vec<ChildId>),
+}
+
+/// Divides the children of one operation into batches.
+pub(super) struct Pacer {
+    limits: Limits,
+    times: Times,
+    /// The member of each child before the deploy or restart.
+    pub(super) homes: BTreeMap<ChildId, MemberName>,
+    /// Children that count as down, even between two crashes, and since when each has been ready again.
+    failing: BTreeMap<ChildId, Option<(Instant, u32)>>,
+    /// The failing children that were ready until this operation changed them.
+    broken: BTreeSet<ChildId>,
+    /// Children that have kept their group waiting for the whole time limit.
+    overdue: BTreeSet<ChildId>,
+}
+
+impl Pacer {
+    pub(super) fn new(size: NonZeroUsize, times: Times) -> Self {
+        Self {
+            limits: Limits { size: size.get(), takes_all_down: false, interrupts_runs: false },
+            times,
+            homes: BTreeMap::new(),
+            failing: BTreeMap::new(),
+            broken: BTreeSet::new(),
+            overdue: BTreeSet::new(),
+        }
+    }
+
+    /// Returns a pacer whose first batch has all children that are down.
+    pub(super) fn for_rollback(size: NonZeroUsize, times: Times) -> Self {
+        let mut pacer = Self::new(size, times);
+        pacer.limits.takes_all_down = true;
+        pacer
+    }
+
+    /// Counts a child as down until it has stayed healthy. If this operation broke it, its group waits for that.
+    pub(super) fn mark_failing(&mut self, id: &ChildId, is_broken_by_change: bool) {
+        self.failing.insert(id.clone(), None);
+        self.broken.extend(is_broken_by_change.then(|| id.clone()));
+    }
+
+    /// Removes the next batch from `remaining`, which must not be empty.
+    pub(super) async fn next(
+        &mut self,
+        cluster: &Cluster<'_>,
+        conflicts: &mut Conflicts<'_>,
+        remaining: &mut Vec<ChildId>,
+    ) -> Result<Turn, ClientError> {
+        let groups = Groups::new(&cluster.specs().await?);
+        let (began, mut reported) = (Instant::now(), None);
+        loop {
+            let (polled, listed) = (Instant::now(), cluster.children().await?);
+            let superseded = conflicts.find_new(cluster, &listed).await?;
+            if !superseded.is_empty() {
+                return Ok(Turn::Superseded(superseded));
+            }
+            let is_late = polled - began >= self.times.timeout;
+            let mut candidates = remaining.clone();
+            if !is_late && polled - began < MOVE_BACK_TIMEOUT {
+                candidates = self.without_failed_moves(cluster, candidates, &listed).await;
+            }
+            let children = self.discount(listed.clone(), polled, is_late);
+            let limits = Limits { interrupts_runs: is_late, ..self.limits };
+            let (batch, waiting) = groups.next_batch(candidates, &children, &self.broken, limits);
+            if !batch.is_empty() {
+                let taken: BTreeSet<_> = batch.iter().collect();
+                remaining.retain(|id| !taken.contains(id));
+                self.failing.retain(|id, _| !taken.contains(id));
+                return Ok(Turn::Batch(batch, listed));
+            }
+            if is_late {
+                return Ok(Turn::Blocked(waiting));
+            }
+            if let Some(first) =
+                waiting.into_iter().next().filter(|it| reported.as_ref() != Some(it))
+            {
+                match reported.insert(first) {
+                    (id, Obstacle::ScheduledRun) => {
+                        note(format_args!("waiting for the scheduled run of {id} to end"));
+                    }
+                    (id, obstacle) => note(format_args!("waiting to stop {id}: {obstacle}")),
+                }
+            }
+            pause_after(polled).await;
+        }
+    }
+
+    /// Leaves out the children whose move may be undone. A change would restart them where they cannot run.
+    async fn without_failed_moves(
+        &self,
+        cluster: &Cluster<'_>,
+        ids: Vec<ChildId>,
+        children: &Children,
+    ) -> Vec<ChildId> {
+        let mut kept = Vec::new();
+        for id in ids {
+            let home = self.homes.get(&id);
+            let moved = children.get(&id).filter(|it| home.is_some() && it.member.as_ref() != home);
+            match moved.filter(|it| !is_ready(it) || it.failed_recently) {
+                Some(child) if may_move_back(cluster, child, home).await => {}
+                Some(_) | None => kept.push(id),
+            }
+        }
+        kept
+    }
+
+    /// Removes the failing and the overdue children, which then count as broken.
+    fn discount(&mut self, mut children: Children, now: Instant, is_late: bool) -> Children {
+        self.failing.retain(|id, ready_since| {
+            let ready = children.get(id).filter(|it| is_ready(it)).map(|it| it.restarts);
+            let since = ready_since.filter(|(_, restarts)| Some(*restarts) == ready);
+            *ready_since = since.or_else(|| Some((now, ready?)));
+            since.is_none_or(|(since, _)| now - since < self.times.healthy_for)
+        });
+        self.broken.retain(|id| self.failing.contains_key(id));
+        if is_late {
+            self.overdue
+                .extend(children.values().filter(|it| is_disrupted(it)).map(|it| it.id.clone()));
+        }
+        children.retain(|id, child| {
+            let is_overdue = self.overdue.contains(id) && is_disrupted(child);
+            is_suspended(child) || !(is_overdue || self.failing.contains_key(id))
+        });
+        children
+    }
+}

@@ -1,0 +1,189 @@
+//! `pogo rollback`: chooses a recorded deploy, undoes it and verifies the result.
+
+use std::{
+    num::NonZeroUsize,
+    time::{Duration, SystemTime},
+};
+
+use clap::Args;
+use pogo_http::display::rfc3339;
+
+use super::{
+    Rollback,
+    survey::{Step, Survey},
+};
+use crate::{
+    client::{
+        Answered, Client, ClientError, Target,
+        apply::{
+            DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size,
+            conflicts::Conflicts,
+            interruption::until_signal,
+            note,
+            plan::Plan,
+            preflight,
+            record::{Change, Record},
+            requests::Cluster,
+            watch::{Role, Times, is_suspended},
+        },
+        control::wait_time,
+        scheduled_runs,
+    },
+    text::{REPLICA_OF, duration, option_name},
+};
+
+/// Undoes the latest `pogo apply`, and waits until the children are healthy
+///
+/// Restores the previous specs in batches, creates pruned children again without their state, and stops the
+/// children that the deploy created. Jobs are not repeated. Running the command again continues the same rollback;
+/// to go back further, apply the earlier files.
+#[derive(Debug, Args)]
+pub(crate) struct RollbackArgs {
+    /// Undo only the latest deploy of this child or replica group
+    #[arg(value_name = "ID", value_parser = option_name)]
+    name: Option<String>,
+    /// Restore N children at a time [default: as in the deploy, or as many as their groups allow]
+    #[arg(long, value_name = "N", value_parser = batch_size)]
+    rolling: Option<NonZeroUsize>,
+    /// Restore all children together, even the last ready replicas of a group
+    #[arg(long, conflicts_with = "rolling")]
+    at_once: bool,
+    /// Wait up to this long for each batch to become healthy [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
+    wait: Option<Duration>,
+    /// How long the children must stay healthy [default: 2s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    healthy_for: Option<Duration>,
+    /// Print the planned changes, field by field, without applying them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
+    let client = &Client::of(&args.target)?.wait_for_startup();
+    let cluster = Cluster::connect(client, None).await?;
+    let record = choose(Record::all(&cluster).await?, args.name.as_deref())?;
+    let cluster = Cluster { set: record.set.as_deref(), ..cluster };
+    let time =
+        SystemTime::UNIX_EPOCH + Duration::from_millis(record.id.min(u64::from(u32::MAX) * 1000));
+    note(format_args!("the deploy to undo is that of {}", rfc3339(time)));
+    let times = Times {
+        timeout: args.wait.unwrap_or(DEFAULT_TIMEOUT),
+        healthy_for: args.healthy_for.unwrap_or(WAIT_HEALTHY_FOR),
+    };
+    let size = args.rolling.or(record.rolling).unwrap_or(NonZeroUsize::MAX);
+    let mut plan = Plan::default();
+    plan.dry_run = args.dry_run;
+    let mut rollback = Rollback::new(&cluster, &record.changes, (size, times), &mut plan);
+    let result = until_signal(rollback.run_as_command(&args)).await;
+    if result.is_err() && !args.dry_run {
+        note(format_args!(
+            "the rollback was interrupted after {}: run the same command again, through any agent, to continue",
+            plan.progress()
+        ));
+    }
+    result?;
+    client.show(&plan, Plan::to_text)?;
+    Ok(if plan.is_success() { Answered::Done } else { Answered::Refused })
+}
+
+/// Returns the latest deploy, or that part of the latest deploy of `name` which concerns it.
+fn choose(records: Vec<Record>, name: Option<&str>) -> Result<Record, ClientError> {
+    let is_named = |change: &Change, name: &str| {
+        let mut specs = change.previous.iter().chain(&change.applied);
+        specs.any(|it| {
+            it.id.as_str() == name || it.labels.get(REPLICA_OF).is_some_and(|it| it == name)
+        })
+    };
+    let select = |mut record: Record| {
+        let Some(name) = name else { return Some(record) };
+        record.changes.retain(|_, change| is_named(change, name));
+        (!record.changes.is_empty()).then_some(record)
+    };
+    let problem = match (records.into_iter().find_map(select), name) {
+        (Some(record), _) if !record.changes.is_empty() => return Ok(record),
+        (Some(_), _) => "the latest deploy was too large to record".to_owned(),
+        (None, Some(name)) => format!("no deploy of {name:?} is recorded"),
+        (None, None) => "no deploy is recorded".to_owned(),
+    };
+    let error = format!("{problem}, so nothing was changed: apply the earlier files instead");
+    Err(ClientError::Refused { error, code: "not_found".to_owned() })
+}
+
+impl Rollback<'_> {
+    async fn run_as_command(&mut self, args: &RollbackArgs) -> Result<(), ClientError> {
+        let survey = self.survey().await?;
+        self.plan.unchanged = survey.with(Step::Done);
+        if survey.steps.values().all(|step| *step == Step::Done) && self.plan.is_success() {
+            note("nothing is left to roll back; to go back further, apply the earlier files");
+        }
+        if !args.at_once {
+            let ids = survey.with(Step::Restore);
+            let changes = ids.iter().filter_map(|id| self.changes.get(id));
+            let specs =
+                changes.filter_map(|it| it.applied.as_ref().zip(it.previous.as_ref())).collect();
+            let refused = preflight::refused_in_batches(
+                self.cluster,
+                specs,
+                "to change the whole group, use --at-once",
+            )
+            .await?;
+            if !refused.is_empty() {
+                note("the rollback was not started; nothing was changed");
+                self.plan.record_failures(refused);
+                return Ok(());
+            }
+        }
+        if args.dry_run {
+            self.preview(&survey, args.at_once);
+            return Ok(());
+        }
+        if args.at_once {
+            self.stop(survey.with(Step::Stop), &survey.children).await?;
+            let ids = [Step::Recreate, Step::Restore, Step::Update].map(|it| survey.with(it));
+            self.restore(&ids.concat(), &survey.children).await?;
+        } else {
+            self.run(None).await?;
+        }
+        self.verify().await
+    }
+
+    fn preview(&mut self, survey: &Survey, at_once: bool) {
+        self.plan.created = survey.with(Step::Recreate);
+        self.plan.changed = [survey.with(Step::Restore), survey.with(Step::Update)].concat();
+        self.plan.stopped = survey.with(Step::Stop);
+        let changes = self.plan.changed.iter().filter_map(|id| self.changes.get(id));
+        let current: Vec<_> = changes.filter_map(|it| it.applied.clone()).collect();
+        self.plan.preview(&current, self.previous(&self.plan.changed));
+        let restarted = if at_once { survey.with(Step::Restore) } else { Vec::new() };
+        let ids = self.plan.stopped.iter().chain(&restarted);
+        scheduled_runs::warn(ids.filter_map(|id| survey.children.get(id)), true);
+    }
+
+    /// Checks that every child has its previous spec and is healthy. One that has failed may still recover.
+    async fn verify(&mut self) -> Result<(), ClientError> {
+        self.plan.unchanged.retain(|id| !self.handled.contains_key(id));
+        if !self.plan.is_success() {
+            return Ok(());
+        }
+        let ids = [&self.plan.created[..], &self.plan.changed, &self.plan.unchanged].concat();
+        let (specs, children) = (self.previous(&ids), self.cluster.children().await?);
+        for spec in &specs {
+            if children.get(&spec.id).is_some_and(is_suspended) && !self.watch.contains(&spec.id) {
+                self.watch.add(&spec.id, Role::of(spec), &children);
+            } else if !self.watch.contains(&spec.id) {
+                self.watch.add_failing(&spec.id, Role::of(spec));
+            }
+        }
+        let mut conflicts = Conflicts::new(specs);
+        self.plan.record_outcome(self.watch.until_healthy(self.cluster, &mut conflicts).await?);
+        if self.plan.is_success() {
+            self.plan.superseded = conflicts.find_all(self.cluster).await?;
+        } else if self.plan.failed.is_some() {
+            note("the previous specs are restored, but not every child is healthy");
+        }
+        Ok(())
+    }
+}
