@@ -53,9 +53,10 @@ pub(super) fn plan(
     specs: &BTreeMap<&ChildId, &ChildSpec>,
     now: u64,
 ) -> (u64, Vec<(usize, Option<Deploy>)>) {
-    if new.id == 0 {
-        new.id =
-            slots.iter().filter_map(Slot::id).map(|id| id.saturating_add(1)).fold(now, u64::max);
+    let next = slots.iter().filter_map(Slot::id).map(|id| id.saturating_add(1)).fold(now, u64::max);
+    // An id that was never issued would stay ahead of all later deploys.
+    if new.id == 0 || new.id > next {
+        new.id = next;
     }
     let (id, own) = (new.id, slot_for(&slots, new.id));
     let mut all = vec![(own, new.to_json().len(), new)];
@@ -158,7 +159,7 @@ mod tests {
         store.specs.remove(&ChildId::new("c").unwrap());
         store.deploy(0, &["a"]);
         assert_eq!(store.content(), ["b", "a"]);
-        store.deploy(0, &[]);
+        assert_eq!(store.deploy(u64::MAX, &[]), first + 3);
         store.deploy(0, &["d"]);
         assert_eq!(store.content(), ["b", "a", "d"]);
     }

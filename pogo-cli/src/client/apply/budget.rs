@@ -270,8 +270,8 @@ mod tests {
         {
             let (groups, children) = cluster(states);
             assert_eq!(
-                Vec::from_iter(groups.needed(&ids(surplus), &children)),
-                ids(needed),
+                groups.needed(&ids(surplus), &children),
+                ids(needed).into_iter().collect(),
                 "{states}"
             );
         }

@@ -219,20 +219,19 @@ impl Watch {
     ) -> Result<Vec<(ChildId, Condition)>, ClientError> {
         let mut conditions = Vec::new();
         for (id, tracker) in &mut self.children {
-            let condition = match listed.get(id) {
-                Some(child) => match tracker.observe(child, now) {
-                    Condition::Failed(reason)
-                        if may_move_back(cluster, child, tracker.home.as_ref()).await =>
-                    {
-                        Condition::Waiting(format!("it fails on its member and may move: {reason}"))
-                    }
-                    condition => condition,
-                },
+            let mut condition = match listed.get(id) {
+                Some(child) => tracker.observe(child, now),
                 None if tracker.has_completed => Condition::Exempt,
                 None => {
                     tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?)
                 }
             };
+            if let (Condition::Failed(reason), Some(child)) = (&condition, listed.get(id))
+                && may_move_back(cluster, child, tracker.home.as_ref()).await
+            {
+                condition =
+                    Condition::Waiting(format!("it fails on its member and may move: {reason}"));
+            }
             if matches!(condition, Condition::Healthy(time) if time >= self.healthy_for) {
                 tracker.may_pause = true;
             }

@@ -81,6 +81,12 @@ struct Running {
     before: Versions,
 }
 
+impl Running {
+    fn has_ended(&mut self) -> bool {
+        self.process.try_wait().unwrap().is_some()
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         drop(self.process.kill());
@@ -100,7 +106,7 @@ struct Operator {
     saved: Option<Versions>,
     /// The members that can be cordoned and drained.
     others: [usize; 2],
-    /// Whether the round began without bad versions. Otherwise commands may fail, and get little time.
+    /// Whether no bad version can hold up this round's commands. Otherwise they may fail, and get little time.
     is_sound: bool,
     /// The replicas that were paused at any time in this round.
     paused: BTreeSet<String>,
@@ -195,7 +201,7 @@ impl Operator {
 
     /// Waits for a command and checks its promise. Returns whether it succeeded.
     async fn end(&mut self, mut running: Running) -> bool {
-        let has_ended = eventually(async || running.process.try_wait().unwrap().is_some()).await;
+        let has_ended = eventually(async || running.has_ended()).await;
         self.history.push(format!("{:?} printed:\n{}", running.action, self.output(&running)));
         self.check(has_ended, "the command hangs");
         let code = running.process.wait().unwrap().code();
@@ -209,171 +215,146 @@ impl Operator {
     }
 
     async fn has_kept_promise(&mut self, running: &Running) -> bool {
-        let (stored, members) =
-            (self.world.versions().await, self.world.members[0].members().await.unwrap());
-        let member = |other: usize| {
-            members.iter().find(|it| it.id.name.as_str() == format!("m{}", self.others[other]))
-        };
+        let stored = self.world.versions().await;
         match running.action {
-            Action::Apply(deploy) => {
-                let mut goal = deploy.goal();
-                let is_reached = self.was_reached(&goal, running.since, &stored);
-                // A rollback also undoes the stops, unless a later deploy has begun.
-                goal.retain(|id, version| {
-                    version.is_none()
-                        && running.before.contains_key(id)
-                        && !self.paused.contains(id)
-                });
-                if let Some(undo) =
-                    self.undo.as_mut().filter(|_| self.latest.version == deploy.version)
-                {
-                    undo.extend(
-                        goal.into_keys().map(|id| (id.clone(), running.before.get(&id).copied())),
-                    );
-                }
-                is_reached
-            }
+            Action::Apply(deploy) => self.has_deployed(deploy, running, &stored),
             Action::Rollback => {
-                self.undo.as_ref().is_none_or(|it| self.was_reached(it, running.since, &stored))
+                self.undo.as_ref().is_none_or(|it| self.was_reached(it, running, &stored))
             }
             Action::Restart(name) => {
                 let group = stored.iter().filter(|(id, _)| group_of(id) == name);
-                self.was_reached(
-                    &group.map(|(id, it)| (id.clone(), Some(*it))).collect(),
-                    running.since,
-                    &stored,
-                )
+                let goal = group.map(|(id, it)| (id.clone(), Some(*it))).collect();
+                self.was_reached(&goal, running, &stored)
             }
             Action::Pause(name) => {
                 !self.world.probe.facts().instances.iter().any(|it| it.starts_with(name))
             }
             Action::Resume(name) => {
-                !self.world.paused().await.iter().any(|it| it.starts_with(name))
+                eventually(async || {
+                    !self.world.paused().await.iter().any(|it| it.starts_with(name))
+                })
+                .await
             }
             Action::Cordon(other) | Action::Uncordon(other) => {
-                let (me, wanted) = (
-                    &self.world.members[self.others[other]],
-                    matches!(running.action, Action::Cordon(_)),
-                );
-                eventually(async || me.me().await.unwrap().cordoned == wanted).await
+                let member = &self.world.members[self.others[other]];
+                let wanted = matches!(running.action, Action::Cordon(_));
+                eventually(async || member.me().await.unwrap().cordoned == wanted).await
             }
             Action::Drain(other) => {
-                let has_left = member(other).is_none();
+                let name = format!("m{}", self.others[other]);
+                let members = self.world.members[0].members().await.unwrap();
                 self.others[other] = self.world.members.len();
                 self.world.add_member().await;
                 // The drain may have ended a migration that had just started.
                 self.latest.release += 1;
-                has_left
+                members.iter().all(|it| it.id.name.as_str() != name)
             }
             Action::Save => {
-                // A deploy that is held may still be creating the other replicas of its batch.
                 self.saved = Some(running.before.clone());
-                pogo::ClusterSnapshot::from_bytes(
-                    &fs::read(self.dir.path().join("backup")).unwrap(),
-                )
-                .is_ok()
+                let file = fs::read(self.dir.path().join("backup")).unwrap();
+                pogo::ClusterSnapshot::from_bytes(&file).is_ok()
             }
             Action::Restore => {
                 let saved = self.saved.clone().unwrap_or_default();
-                eventually(async || {
-                    let stored = self.world.versions().await;
-                    saved.keys().all(|id| stored.contains_key(id))
-                })
-                .await
+                // A rollback leaves a revived replica alone.
+                self.undo.take_if(|_| saved.keys().any(|id| !running.before.contains_key(id)));
+                saved.keys().all(|id| stored.contains_key(id))
             }
         }
     }
 
-    /// Returns whether the replicas served the versions of `goal` at one moment since `since`, and the others are gone.
-    fn was_reached(&self, goal: &Goal, since: usize, stored: &Versions) -> bool {
+    fn has_deployed(&mut self, deploy: Deploy, running: &Running, stored: &Versions) -> bool {
+        let mut goal = deploy.goal();
+        // A replica that is revived during the deploy may remain.
+        goal.retain(|id, version| version.is_some() || running.before.contains_key(id));
+        if let Some(undo) = self.undo.as_mut().filter(|_| self.latest.version == deploy.version) {
+            let stopped = goal.iter().filter(|(id, it)| it.is_none() && !self.paused.contains(*id));
+            undo.extend(stopped.map(|(id, _)| (id.clone(), running.before.get(id).copied())));
+        }
+        self.was_reached(&goal, running, stored)
+    }
+
+    /// Returns whether the replicas served the versions of `goal` at one moment of the command, and the others are gone.
+    fn was_reached(&self, goal: &Goal, running: &Running, stored: &Versions) -> bool {
         let serves = |serving: &Versions| {
             let mut wanted =
                 goal.iter().filter(|(id, it)| it.is_some() && !self.paused.contains(*id));
             wanted.all(|(id, version)| serving.get(id) == version.as_ref())
         };
         goal.iter().all(|(id, version)| version.is_some() || !stored.contains_key(id))
-            && self.world.probe.facts().timeline[since..].iter().any(serves)
+            && self.world.probe.facts().timeline[running.since..].iter().any(serves)
+    }
+
+    /// Returns whether `action` leads to good versions. It must then succeed, however many replicas are failing.
+    fn is_good(&self, action: Action) -> bool {
+        if let Action::Apply(deploy) = action {
+            return !is_bad(deploy.version);
+        }
+        matches!(action, Action::Rollback)
+            && self.undo.as_ref().is_some_and(|undo| !undo.values().flatten().any(|it| is_bad(*it)))
     }
 
     /// Runs one command, which must succeed if nothing is wrong. A bad rolling deploy must change nothing.
     async fn alone(&mut self, action: Action) {
-        let undo = self.undo.as_ref().filter(|it| !it.values().flatten().any(|it| is_bad(*it)));
-        let is_undo_sound = undo.is_some();
-        self.is_sound &= is_undo_sound || !matches!(action, Action::Rollback);
+        let is_good = self.is_good(action);
+        self.is_sound = is_good || (self.is_sound && !matches!(action, Action::Rollback));
         let running = self.begin(action).await;
         let before = running.before.clone();
-        let succeeded = self.end(running).await;
-        match action {
-            _ if !self.is_sound => {}
-            Action::Apply(deploy) if is_bad(deploy.version) => {
-                let is_undone =
-                    succeeded || deploy.rolling == 0 || self.world.versions().await == before;
-                self.check(is_undone, "the failed deploy was not rolled back");
-            }
-            // The group may not exist.
-            Action::Restart(_) | Action::Pause(_) | Action::Resume(_) => {}
-            _ => self.check(succeeded, "the command failed"),
+        if self.end(running).await || !self.is_sound {
+            return;
         }
+        if let Action::Apply(deploy) = action
+            && !is_good
+        {
+            let is_undone = deploy.rolling == 0 || self.world.versions().await == before;
+            return self.check(is_undone, "the failed deploy was not rolled back");
+        }
+        let needs_group =
+            matches!(action, Action::Restart(_) | Action::Pause(_) | Action::Resume(_));
+        self.check(needs_group, "the command failed");
     }
 
     /// Holds a rolling deploy at one replica, and runs another command beside it or after killing it.
     async fn overlapping(&mut self) {
         let deploy = Deploy { rolling: self.pick(&[1, 2]), ..self.deploy(true) };
         let held = if is_bad(deploy.version) { "" } else { self.pick(&["", "api-1", "web-1"]) };
-        self.world.probe.gate.send_replace(Some((deploy.version, held)));
+        let probe = self.world.probe.clone();
+        probe.gate.send_replace(Some((deploy.version, held)));
         let mut first = self.begin(Action::Apply(deploy)).await;
-        eventually(async || {
-            self.world.probe.facts().is_holding || first.process.try_wait().unwrap().is_some()
-        })
-        .await;
-        if first.process.try_wait().unwrap().is_some() {
-            self.world.probe.gate.send_replace(None);
-            self.end(first).await;
-            return;
-        }
-        let mut action = self.action(true);
-        if self.random.below(3) == 0 {
-            drop(first);
-            self.history.push("# the deploy is killed".to_owned());
-            self.world.probe.gate.send_replace(None);
-            action = self.pick(&[action, Action::Rollback, Action::Apply(deploy)]);
-            let second = self.begin(action).await;
-            let succeeded = self.end(second).await;
-            let must_succeed = matches!(action, Action::Rollback)
-                || matches!(action, Action::Apply(it) if !is_bad(it.version));
-            return self.check(
-                succeeded || !must_succeed,
-                "the command failed after an interrupted deploy",
-            );
-        }
-        let mut second = self.begin(action).await;
-        if !matches!(action, Action::Drain(_)) {
+        eventually(async || probe.facts().is_holding || first.has_ended()).await;
+        let action = (!first.has_ended()).then(|| self.action(true));
+        let mut first = Some(first);
+        if let Some(mut action) = action {
+            if self.random.below(3) == 0 {
+                self.kill(&mut first);
+                action = self.pick(&[action, Action::Rollback, Action::Apply(deploy)]);
+            } else if matches!(action, Action::Drain(_)) {
+                probe.gate.send_replace(None);
+            }
+            let mut second = self.begin(action).await;
+            let is_good = self.is_good(action);
             eventually(async || {
-                second.process.try_wait().unwrap().is_some()
-                    || self.output(&second).contains("waiting")
+                second.has_ended() || self.output(&second).contains("waiting to stop")
             })
             .await;
+            if !second.has_ended() {
+                // Deploys take no lock, so two that both continue could stop different replicas at the same moment.
+                self.kill(&mut first);
+            }
+            let succeeded = self.end(second).await;
+            self.check(succeeded || !is_good, "the later command did not win");
         }
-        if second.process.try_wait().unwrap().is_none() {
-            self.world.probe.gate.send_replace(None);
+        probe.gate.send_replace(None);
+        if let Some(first) = first {
+            self.end(first).await;
         }
-        let succeeded = self.end(second).await;
-        self.check(
-            succeeded || !matches!(action, Action::Apply(_) | Action::Rollback),
-            "the later command did not win",
-        );
+    }
+
+    /// Kills the deploy that is held, and lets its replicas become ready.
+    fn kill(&mut self, deploy: &mut Option<Running>) {
+        *deploy = None;
+        self.history.push("# the deploy is killed".to_owned());
         self.world.probe.gate.send_replace(None);
-        if matches!(action, Action::Restore) {
-            // The deploy may stop the revived replicas.
-            first.before.extend(
-                self.world
-                    .versions()
-                    .await
-                    .into_iter()
-                    .filter(|(id, _)| deploy.goal()[id].is_none()),
-            );
-        }
-        self.end(first).await;
     }
 
     async fn round(&mut self) {

@@ -66,8 +66,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let cluster = Cluster::connect(client, None).await?;
     let record = choose(Record::all(&cluster).await?, args.name.as_deref())?;
     let cluster = Cluster { set: record.set.as_deref(), ..cluster };
-    let time =
-        SystemTime::UNIX_EPOCH + Duration::from_millis(record.id.min(u64::from(u32::MAX) * 1000));
+    let time = SystemTime::UNIX_EPOCH + Duration::from_millis(record.id);
     note(format_args!("the deploy to undo is that of {}", rfc3339(time)));
     let times = Times {
         timeout: args.wait.unwrap_or(DEFAULT_TIMEOUT),
@@ -77,7 +76,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let mut plan = Plan::default();
     plan.dry_run = args.dry_run;
     let mut rollback = Rollback::new(&cluster, &record.changes, (size, times), &mut plan);
-    let result = until_signal(rollback.run_as_command(&args)).await;
+    let result = until_signal(Box::pin(rollback.run_as_command(&args))).await;
     if result.is_err() && !args.dry_run {
         note(format_args!(
             "the rollback was interrupted after {}: run the same command again, through any agent, to continue",

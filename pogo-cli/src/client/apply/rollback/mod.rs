@@ -163,7 +163,8 @@ impl<'a> Rollback<'a> {
                 Outcome::Failed(child) => {
                     note(format_args!(
                         "warning: {} fails with its previous spec: {}",
-                        child.id, child.reason
+                        child.id,
+                        child.reason.trim_start_matches("failed: ")
                     ));
                     self.watch.retain(|id| *id != child.id);
                     self.pacer.mark_failing(&child.id, self.handled.get(&child.id) == Some(&true));

@@ -67,11 +67,11 @@ impl Survey {
                 current.zip(change.previous.as_ref()).is_some_and(|(current, previous)| {
                     child.is_some_and(is_suspended) || cluster.keeps_running(current, previous)
                 });
-            let step = match step(change, current, has_finished) {
-                Step::Restore if keeps_running => Step::Update,
-                step => step,
-            };
-            steps.insert(id.clone(), step);
+            let step = step(change, current, has_finished);
+            steps.insert(
+                id.clone(),
+                if step == Step::Restore && keeps_running { Step::Update } else { step },
+            );
         }
         Ok(Self { steps, children, groups: Groups::new(&specs) })
     }
