@@ -247,7 +247,8 @@ fn dry_run_and_deploy_reach_the_same_verdict() {
     for (specs, code, reason) in [
         (by_zone, 1, "without --rolling"),
         (idle("new", 1, 1), 1, "cordoned"),
-        (restarted, 0, "3 changed"),
+        (restarted, 1, "cordoned"),
+        (idle("a", 2, 3), 0, "3 changed"),
     ] {
         let before = cluster.specs();
         for options in [&[&ROLLING[..], &["--dry-run"]].concat()[..], &ROLLING] {
@@ -278,10 +279,10 @@ fn move_to_a_member_that_cannot_run_a_replica_does_not_fail_the_deploy() {
         agent.arg("--config").arg(cluster.dir.path().join("pogo.toml")).current_dir(&empty),
     ));
     let wait_for_rejections = || {
-        wait_for("both replicas run, and one has been moved back", || {
+        wait_for("both replicas run, and each has been moved back", || {
             let explain = |id| cluster.agents[0].get(&format!("/v1/children/{id}/explain")).json();
             let is_rejected =
-                ["w-0", "w-1"].into_iter().any(|id| explain(id)["rejected"][0][0] == "bad");
+                ["w-0", "w-1"].into_iter().all(|id| explain(id)["rejected"][0][0] == "bad");
             (is_rejected && cluster.workers_on(0).len() == 2).then_some(())
         });
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Stopped, Supervisor};
 use crate::{
     id::MemberName,
-    node::{Exclusion, Inspect, PendingReason, Status},
+    node::{ChildInfo, Exclusion, Inspect, PendingReason, Status},
     spec::ChildSpec,
 };
 
@@ -40,18 +40,22 @@ impl<B> Supervisor<B> {
 
 fn eligible(node: Inspect<'_>, spec: &ChildSpec) -> Result<Vec<MemberName>, PendingReason> {
     let mut members = node.matching_members(spec)?;
-    let child = node.child(&spec.id);
-    if child.as_ref().is_some_and(|it| matches!(it.status, Status::Idle | Status::Paused)) {
+    if node.child(&spec.id).is_some_and(|child| needs_no_start(node, child, spec)) {
         return Ok(members);
     }
-    let holder = child.and_then(|it| it.member);
     for (name, exclusion) in node.exclusions(spec) {
-        // A joining member is about to be eligible, and a cordoned one keeps a child whose spec is replaced.
-        let is_eligible = matches!(exclusion, None | Some(Exclusion::Joining))
-            || (matches!(exclusion, Some(Exclusion::Cordoned)) && holder.as_ref() == Some(&name));
-        if !is_eligible {
+        // A joining member is about to be eligible.
+        if !matches!(exclusion, None | Some(Exclusion::Joining)) {
             members.retain(|it| *it != name);
         }
     }
     if members.is_empty() { Err(PendingReason::NoMemberAvailable) } else { Ok(members) }
+}
+
+/// Returns whether the child is suspended, or keeps its instance because at most its labels change.
+fn needs_no_start(node: Inspect<'_>, child: ChildInfo, spec: &ChildSpec) -> bool {
+    let mut relabelled = spec.clone();
+    relabelled.labels = child.labels;
+    matches!(child.status, Status::Idle | Status::Paused)
+        || (child.member.is_some() && node.has_spec(&relabelled))
 }

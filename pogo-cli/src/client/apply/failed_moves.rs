@@ -3,15 +3,44 @@
 //! A new spec or a restart withdraws the rejections of a child, so the cluster may move it to such a member again. The
 //! cluster undoes that move after a few failed attempts, but only if the child is not changed meanwhile.
 
+use std::time::Duration;
+
 use pogo::{ChildInfo, Explanation, MemberName, Status};
 
-use super::requests::Cluster;
+use super::{budget::is_ready, requests::Cluster};
 use crate::client::children::path_of;
 
 /// The cluster has undone a move by the time that the child has failed more often than this.
 const ATTEMPTS: u32 = 3;
+/// How long the cluster gets to undo a move.
+const MOVE_BACK_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a child that may just have arrived on its member gets to fail there.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether the cluster may still take a failing child off its member. It ran on `home` before.
+/// Returns the child's member, if it is known to run there.
+pub(super) fn home_of(child: &ChildInfo) -> Option<MemberName> {
+    child.member.clone().filter(|_| is_ready(child) && !child.failed_recently)
+}
+
+/// Returns how long a change of the child should wait for the outcome of a move, if it [may move back](may_move_back).
+pub(super) fn change_delay(child: &ChildInfo, home: Option<&MemberName>) -> Duration {
+    let has_failed = child.failed_recently || matches!(child.status, Status::Backoff { .. });
+    let has_moved = home.is_some() && child.member.as_ref() != home;
+    match (is_ready(child), home) {
+        (true, _) if has_moved && has_failed => MOVE_BACK_TIMEOUT,
+        (false, _) if has_moved || is_moving(child) || (home.is_none() && has_failed) => {
+            MOVE_BACK_TIMEOUT
+        }
+        (false, None) => ARRIVAL_TIMEOUT,
+        _ => Duration::ZERO,
+    }
+}
+
+const fn is_moving(child: &ChildInfo) -> bool {
+    matches!(child.status, Status::Moving { .. })
+}
+
+/// Returns whether the cluster may still take a child off its member. It ran on `home` before, if that is known.
 pub(super) async fn may_move_back(
     cluster: &Cluster<'_>,
     child: &ChildInfo,
@@ -26,6 +55,9 @@ pub(super) async fn may_move_back(
     };
     let has_attempts_left =
         child.restarts <= ATTEMPTS && !matches!(child.status, Status::Quarantined { .. });
-    let has_moved = home.is_some_and(|home| home != member && explanation.order.contains(home));
-    (has_moved && has_attempts_left) || explanation.rejected.iter().any(|(name, _)| name == member)
+    let can_return =
+        explanation.order.iter().any(|it| it != member && home.is_none_or(|home| home == it));
+    is_moving(child)
+        || (can_return && has_attempts_left)
+        || explanation.rejected.iter().any(|(name, _)| name == member)
 }

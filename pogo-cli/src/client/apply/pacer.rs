@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroUsize,
-    time::Duration,
 };
 
 use pogo::{ChildId, MemberName};
@@ -13,15 +12,12 @@ use super::{
     Children,
     budget::{Groups, Limits, Obstacle, is_disrupted, is_ready},
     conflicts::Conflicts,
-    failed_moves::may_move_back,
+    failed_moves::{change_delay, may_move_back},
     note,
     requests::Cluster,
     watch::{Times, is_suspended, pause_after},
 };
 use crate::client::ClientError;
-
-/// How long the cluster gets to undo a failed move.
-const MOVE_BACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of waiting for a batch.
 pub(super) enum Turn {
@@ -37,8 +33,10 @@ pub(super) enum Turn {
 pub(super) struct Pacer {
     limits: Limits,
     times: Times,
-    /// The member of each child before the deploy or restart.
+    /// The member on which each child ran before the deploy or restart.
     pub(super) homes: BTreeMap<ChildId, MemberName>,
+    /// Since when each child has been suspected of a failing move.
+    unsettled: BTreeMap<ChildId, Instant>,
     /// Children that count as down, even between two crashes, and since when each has been ready again.
     failing: BTreeMap<ChildId, Option<(Instant, u32)>>,
     /// The failing children that were ready until this operation changed them.
@@ -53,6 +51,7 @@ impl Pacer {
             limits: Limits { size: size.get(), takes_all_down: false, interrupts_runs: false },
             times,
             homes: BTreeMap::new(),
+            unsettled: BTreeMap::new(),
             failing: BTreeMap::new(),
             broken: BTreeSet::new(),
             overdue: BTreeSet::new(),
@@ -88,13 +87,14 @@ impl Pacer {
                 return Ok(Turn::Superseded(superseded));
             }
             let is_late = polled - began >= self.times.timeout;
-            let mut candidates = remaining.clone();
-            if !is_late && polled - began < MOVE_BACK_TIMEOUT {
-                candidates = self.without_failed_moves(cluster, candidates, &listed).await;
+            if !is_late && self.awaits_move(cluster, remaining, &listed, polled).await {
+                pause_after(polled).await;
+                continue;
             }
             let children = self.discount(listed.clone(), polled, is_late);
             let limits = Limits { interrupts_runs: is_late, ..self.limits };
-            let (batch, waiting) = groups.next_batch(candidates, &children, &self.broken, limits);
+            let (batch, waiting) =
+                groups.next_batch(remaining.clone(), &children, &self.broken, limits);
             if !batch.is_empty() {
                 let taken: BTreeSet<_> = batch.iter().collect();
                 remaining.retain(|id| !taken.contains(id));
@@ -118,23 +118,25 @@ impl Pacer {
         }
     }
 
-    /// Leaves out the children whose move may be undone. A change would restart them where they cannot run.
-    async fn without_failed_moves(
-        &self,
+    /// Returns whether a move of one of `ids` may still be undone. A change would restart it where it cannot run.
+    async fn awaits_move(
+        &mut self,
         cluster: &Cluster<'_>,
-        ids: Vec<ChildId>,
+        ids: &[ChildId],
         children: &Children,
-    ) -> Vec<ChildId> {
-        let mut kept = Vec::new();
-        for id in ids {
-            let home = self.homes.get(&id);
-            let moved = children.get(&id).filter(|it| home.is_some() && it.member.as_ref() != home);
-            match moved.filter(|it| !is_ready(it) || it.failed_recently) {
-                Some(child) if may_move_back(cluster, child, home).await => {}
-                Some(_) | None => kept.push(id),
+        now: Instant,
+    ) -> bool {
+        let mut awaits = false;
+        for child in ids.iter().filter_map(|id| children.get(id)) {
+            let home = self.homes.get(&child.id);
+            let delay = change_delay(child, home);
+            if !delay.is_zero()
+                && now - *self.unsettled.entry(child.id.clone()).or_insert(now) < delay
+            {
+                awaits = awaits || may_move_back(cluster, child, home).await;
             }
         }
-        kept
+        awaits
     }
 
     /// Removes the failing and the overdue children, which then count as broken.

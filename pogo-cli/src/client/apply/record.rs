@@ -7,7 +7,9 @@ use pogo::{ChildId, ChildSpec, MemberName};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Children, DeployArgs, note,
+    Children, DeployArgs,
+    failed_moves::home_of,
+    note,
     requests::{Cluster, Report},
 };
 use crate::{
@@ -46,7 +48,7 @@ pub(super) struct Change {
     pub(super) previous: Option<ChildSpec>,
     /// `None` if the deploy stopped the child.
     pub(super) applied: Option<ChildSpec>,
-    /// The child's member before the deploy.
+    /// The member on which the child ran before the deploy.
     pub(super) member: Option<MemberName>,
 }
 
@@ -87,7 +89,7 @@ impl Record {
         }
         for id in report.created.iter().chain(&report.changed) {
             let [previous, applied] = [&previous, specs].map(|it| it.get(id).copied().cloned());
-            let member = before.get(id).and_then(|child| child.member.clone());
+            let member = before.get(id).and_then(home_of);
             self.changes.insert(id.clone(), Change { previous, applied, member });
         }
     }

@@ -5,6 +5,7 @@ use pogo::{ChildId, ChildSpec, Restart};
 use super::{
     Children, WAIT_HEALTHY_FOR,
     conflicts::Conflicts,
+    failed_moves::home_of,
     pacer::{Pacer, Turn},
     requests::Cluster,
     rolling::default_healthy_for,
@@ -54,7 +55,7 @@ impl<'a> Verifier<'a> {
         let mut pacer = options.rolling.map(|size| Pacer::new(size, times));
         if let Some(pacer) = &mut pacer {
             let children = cluster.children().await?.into_values();
-            pacer.homes = children.filter_map(|it| Some((it.id, it.member?))).collect();
+            pacer.homes = children.filter_map(|it| Some((it.id.clone(), home_of(&it)?))).collect();
         }
         Ok(Some(Self {
             cluster,

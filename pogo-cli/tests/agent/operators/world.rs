@@ -7,7 +7,7 @@ use std::{
 };
 
 use pogo::{
-    ChildContext, ChildInfo, Exit, Listing, Status, StopReason, Supervisor, http::Server,
+    Child, ChildContext, ChildInfo, Exit, Listing, Status, StopReason, Supervisor, http::Server,
     memory::MemoryBackend,
 };
 use tokio::{
@@ -70,7 +70,7 @@ impl Probe {
         self.facts.lock().unwrap()
     }
 
-    async fn service(self, version: u32, cx: ChildContext<()>) -> Exit {
+    async fn serve(&self, version: u32, cx: ChildContext) -> Exit {
         let (id, mut gate) = (cx.id().as_str(), self.gate.subscribe());
         let holds = |gate: &Gate| gate.is_some_and(|it| it.0 == version && id.starts_with(it.1));
         self.facts().is_holding |= holds(&gate.borrow());
@@ -123,6 +123,16 @@ impl Probe {
     }
 }
 
+impl Child for Probe {
+    const KIND: &'static str = "service";
+    type Args = u32;
+    type State = ();
+
+    async fn run(&self, version: u32, cx: ChildContext) -> Exit {
+        self.serve(version, cx).await
+    }
+}
+
 /// The members `m0`, `m1` and so on. Commands go to `m0`.
 pub(super) struct World {
     backend: Arc<MemoryBackend>,
@@ -148,12 +158,12 @@ impl World {
     }
 
     pub(super) async fn add_member(&mut self) {
-        let (services, jobs) = (self.probe.clone(), self.probe.clone());
+        let jobs = self.probe.clone();
         let member = Supervisor::builder("model")
             .membership(Arc::<MemoryBackend>::clone(&self.backend))
             .name(format!("m{}", self.members.len()))
             .view_settle(Duration::from_millis(50))
-            .kind_fn("service", move |version, cx| services.clone().service(version, cx))
+            .kind(self.probe.clone())
             .kind_fn("migration", move |release, _: ChildContext<()>| {
                 jobs.migrate(release);
                 std::future::ready(Ok(()))
