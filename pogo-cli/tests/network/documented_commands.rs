@@ -132,7 +132,8 @@ fn workers_are_deployed_and_rolled_back_by_the_commands_of_the_manual() {
         "~ args.env.VERSION",
         "4 changed",
         "| cannot start",
-        "2 rolled back",
+        "worker-3 would be changed",
+        "1 rolled back",
         "exit code 1",
         "password has 7 characters",
     ] {
