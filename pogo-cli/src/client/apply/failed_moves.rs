@@ -40,7 +40,7 @@ const fn is_moving(child: &ChildInfo) -> bool {
     matches!(child.status, Status::Moving { .. })
 }
 
-/// Returns whether the cluster may still take a child off its member. It ran on `home` before, if that is known.
+/// Returns whether the cluster may still take a child off its member, or has just done so. It ran on `home` before, if that is known.
 pub(super) async fn may_move_back(
     cluster: &Cluster<'_>,
     child: &ChildInfo,
@@ -57,7 +57,10 @@ pub(super) async fn may_move_back(
         child.restarts <= ATTEMPTS && !matches!(child.status, Status::Quarantined { .. });
     let can_return =
         explanation.order.iter().any(|it| it != member && home.is_none_or(|home| home == it));
+    // The move and its return may both lie between two polls.
+    let has_returned = !explanation.rejected.is_empty()
+        && matches!(child.status, Status::Starting | Status::Running);
     is_moving(child)
-        || (can_return && has_attempts_left)
+        || ((can_return || has_returned) && has_attempts_left)
         || explanation.rejected.iter().any(|(name, _)| name == member)
 }
