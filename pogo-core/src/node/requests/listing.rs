@@ -97,6 +97,12 @@ impl<'a> Inspect<'a> {
         })
     }
 
+    /// Returns whether no live member is known to lack a feature.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn all_support(self, feature: crate::node::Feature) -> bool {
+        self.0.members.all_support(feature)
+    }
+
     /// Returns the number of known ids, including terminated children.
     #[cfg(feature = "runtime")]
     pub(crate) fn known(self) -> usize {
