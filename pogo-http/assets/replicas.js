@@ -1,4 +1,5 @@
 // @ts-check
+/// <reference lib="dom" />
 // Arranges the list of children: problems first, and one expandable row for each group of replicas.
 
 import { read } from "./actions.js";
