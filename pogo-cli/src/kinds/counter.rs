@@ -39,8 +39,8 @@ impl Child for Counter {
     type Args = Option<usize>;
     type State = State;
 
-    async fn run(&self, bytes: Option<usize>, cx: ChildContext<State>) -> Exit {
-        let bytes = bytes.unwrap_or_default().min(STATE_BYTES);
+    async fn run(&self, args: Option<usize>, cx: ChildContext<State>) -> Exit {
+        let bytes = args.unwrap_or_default().min(STATE_BYTES);
         let empty = || State { calls: 0, runs: 0, padding: padding(bytes) };
         let mut state = cx.inherited()?.unwrap_or_else(empty);
         state.runs += 1;

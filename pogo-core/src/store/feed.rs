@@ -35,7 +35,7 @@ pub enum FeedItem {
 /// The sending half of the event channel, used by the watch task.
 #[derive(Debug, Clone)]
 pub struct Sender {
-    sender: mpsc::UnboundedSender<FeedItem>,
+    items: mpsc::UnboundedSender<FeedItem>,
     unread: Arc<Unread>,
     sizes: Arc<ValueSizes>,
 }
@@ -53,7 +53,7 @@ impl Sender {
             self.sizes.observe(event);
         }
         self.unread.count.fetch_add(1, Ordering::AcqRel);
-        if self.sender.send(item).is_err() {
+        if self.items.send(item).is_err() {
             tracing::debug!(target: LOG, "discarding an event: the session's event stream was dropped");
         }
     }
@@ -83,7 +83,7 @@ pub fn channel() -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let unread = Arc::<Unread>::default();
     (
-        Sender { sender, unread: Arc::clone(&unread), sizes: Arc::default() },
+        Sender { items: sender, unread: Arc::clone(&unread), sizes: Arc::default() },
         Receiver { receiver, unread },
     )
 }

@@ -75,7 +75,7 @@ async fn try_store(supervisor: &Supervisor<()>, deploy: Deploy) -> Result<Option
         let stored = stamps.get(slot).copied().flatten();
         let result = supervisor.replace_deploy_record(slot, stored, value).await;
         // The first write is the deploy's own. The next request repeats a cleanup that fails.
-        if index == 0 && !result.map_err(write_error)? {
+        if index == 0 && !result.map_err(|it| write_error(&it))? {
             return Ok(None);
         }
     }
@@ -96,7 +96,7 @@ async fn read(supervisor: &Supervisor<()>) -> Result<(Vec<Option<Stamp>>, Vec<Sl
     Ok((stamps, slots.or(Err(Stopped))?))
 }
 
-fn write_error(error: SnapshotError) -> ApiError {
+fn write_error(error: &SnapshotError) -> ApiError {
     if matches!(error, SnapshotError::Backend(MembershipError::TooLarge { .. })) {
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error.to_string())
     } else {

@@ -81,14 +81,7 @@ impl World {
             return self.plan_step(process, &start.child, start.run, self.options.latency, step);
         }
         self.write_later(process.clone(), &start.child, start.run);
-        let step = match plan.start {
-            Start::Ready(mean) => Some((mean, ChildStep::Ready)),
-            Start::Fails(mean) => Some((mean, ChildStep::Fails)),
-            Start::Panics(mean) => Some((mean, ChildStep::Panics)),
-            Start::Kills(mean) => Some((mean, ChildStep::Kills)),
-            Start::Hangs => None,
-        };
-        if let Some((mean, step)) = step {
+        if let Some((mean, step)) = first_step(plan.start) {
             self.plan_step(process, &start.child, start.run, mean, step);
         }
     }
@@ -316,6 +309,17 @@ impl World {
         let mut state = vec![0; size.max(number.len())];
         state.splice(..number.len(), number);
         state.into()
+    }
+}
+
+/// Returns the step that ends an instance's start, and its mean delay.
+const fn first_step(start: Start) -> Option<(Duration, ChildStep)> {
+    match start {
+        Start::Ready(mean) => Some((mean, ChildStep::Ready)),
+        Start::Fails(mean) => Some((mean, ChildStep::Fails)),
+        Start::Panics(mean) => Some((mean, ChildStep::Panics)),
+        Start::Kills(mean) => Some((mean, ChildStep::Kills)),
+        Start::Hangs => None,
     }
 }
 

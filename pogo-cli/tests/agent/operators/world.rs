@@ -128,8 +128,8 @@ impl Child for Probe {
     type Args = u32;
     type State = ();
 
-    async fn run(&self, version: u32, cx: ChildContext) -> Exit {
-        self.serve(version, cx).await
+    async fn run(&self, args: u32, cx: ChildContext) -> Exit {
+        self.serve(args, cx).await
     }
 }
 

@@ -32,7 +32,6 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         request_timeout: millis("request", &[1_000, 5_000, 20_000]),
         sync_interval: millis("sync", &[500, 5_000, 30_000]),
         max_moves: count(pick("moves", &[1, 4, 256])),
-        check_moves: true,
         max_load: small("load", &[0, 0, 0, 0, 1_000, 1_250]).try_into().ok(),
         rebalance_delay: millis("rebalance", &[0, 5_000]),
         groups: draws.chance("cluster option", "groups", 0, 300),
@@ -77,7 +76,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
             }
         }
     }
-    Options { settle: settle(&options), ..options }
+    Options { settle: settle(&options), check_moves: true, ..options }
 }
 
 /// Returns a convergence deadline that allows for several rounds of every timeout.
