@@ -27,7 +27,7 @@ pub(super) struct SafeStops {
     has_seen_fault: bool,
     /// The runs whose caller is waiting.
     serving: BTreeSet<(BootId, RunId)>,
-    /// The children that have failed or have missed a deadline of their own.
+    /// The children that have failed, have missed a deadline of their own, or were stopped by a client.
     failed: BTreeSet<ChildId>,
     /// The children that were ready until a move stopped them, and whose successor is not ready yet.
     moving: BTreeSet<ChildId>,
@@ -155,13 +155,21 @@ impl Law for SafeStops {
                     return self.on_move(child, stopped, picture);
                 }
             }
+            // S7 allows a duplicate only after a partition or an expired wait for agreement.
+            Fact::Started(it) if !it.plan.start_first && !picture.of(&it.child).is_empty() => {
+                self.on_failure(&it.child);
+            }
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
             // "other" is the stop of an instance that missed its start timeout.
             Fact::Exited { child, exported: None, .. }
             | Fact::StopAsked { child, reason: "other", .. } => self.on_failure(child),
             Fact::Asked { changes, .. } => {
-                for (child, _) in changes {
+                for (child, plan) in changes {
                     self.moving.remove(child);
+                    // A client's stop deletes the state.
+                    if plan.is_none() {
+                        self.failed.insert(child.clone());
+                    }
                 }
             }
             Fact::HandoverLost { host, child }

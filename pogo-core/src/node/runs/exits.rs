@@ -94,9 +94,11 @@ impl Node {
             return self.pass_on(id, end.state);
         }
         self.check_state_at_exit(id, asked.as_ref(), &end);
+        let moves =
+            asked.is_none() && self.is_leaving() && !self.stays_after_exit(id, end.state.as_ref());
         match asked {
             Some(cause) => self.after_stop(id, &cause, end),
-            None if self.is_leaving() => self.pass_on(id, end.state),
+            None if moves => self.pass_on(id, end.state),
             None => self.after_failure(id, &end.reason),
         }
     }

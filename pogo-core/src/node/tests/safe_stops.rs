@@ -82,6 +82,19 @@ fn child_with_oversized_state_does_not_go_idle() {
 }
 
 #[test]
+fn run_that_fails_after_an_undone_stop_restarts_with_backoff_and_its_state() {
+    let (mut solo, child) = requested(&Config::default());
+    solo.drain_me();
+    let state = Some(bytes::Bytes::from(vec![7; limits::STATE_BYTES + 1]));
+    let end = RunEnd { reason: ExitReason::Normal, finished: false, state: state.clone() };
+    solo.input(Input::ChildExited { child: id(&child), run: solo.run_of(&child), end });
+    solo.exit(&child, ExitReason::Failed("no".to_owned()));
+    assert_eq!(solo.started.len(), 2);
+    solo.advance(Duration::from_secs(1));
+    assert_eq!(solo.started[2].inherited, state);
+}
+
+#[test]
 fn replacement_inherits_oversized_state() {
     let mut solo = TestNode::new();
     solo.running("x");

@@ -12,7 +12,7 @@ use crate::{
         Event, Node,
         cluster::Child,
         decision::Leaving,
-        runs::{AfterExport, Needs, Phase},
+        runs::{AfterExport, Local, Needs, Phase},
     },
     spec::Restart,
 };
@@ -65,6 +65,11 @@ impl Node {
         self.retain_state(id, state, error);
         self.emit_event(Event::StopUndone { id: id.clone(), reason: error.to_owned() });
         let Some(child) = self.children.get(id) else { return };
+        let waits =
+            |it: &Local| matches!(it.phase, Phase::Backoff { .. } | Phase::Quarantined { .. });
+        if child.local().is_some_and(waits) {
+            return self.children.revisit(id);
+        }
         let is_strict = child.local().is_some_and(|it| self.is_strict(&it.spec));
         // The backend may not accept a report either, and the child has just run here.
         let needs = Needs::only_claim(is_strict && !child.detail().claim.is_confirmed());
@@ -72,6 +77,21 @@ impl Node {
         if needs.claim {
             self.acquire_claim(id);
         }
+    }
+
+    /// Returns whether a run that exited by itself during a drain must restart with backoff. That is so after an undone
+    /// stop, because a handover could be undone again immediately. The next attempt then inherits `state`.
+    pub(in crate::node) fn stays_after_exit(
+        &mut self,
+        id: &ChildId,
+        state: Option<&Bytes>,
+    ) -> bool {
+        let may_stay = self.may_undo_stop(id, AfterExport::Drop);
+        let local = self.children.get_mut(id).and_then(Child::local_mut).filter(|_| may_stay);
+        let progress = local.and_then(|it| it.state.progress_if_any());
+        let Some(progress) = progress.filter(|it| it.unstored.is_some()) else { return false };
+        progress.retained = state.cloned().or_else(|| progress.retained.take());
+        true
     }
 
     /// Keeps state in memory for the next attempt of the local instance.
