@@ -93,11 +93,13 @@ impl Fixture {
     async fn new(test: &str) -> Self {
         let cluster = Cluster::new(test);
         let gate = Gate::default();
+        // A panic can take longer than the short timeout to print its backtrace.
+        let start_timeout = if test == "panics" { WITHIN } else { Duration::from_millis(500) };
         let members = join_all(NAMES.map(|name| {
             let faulty = Faulty { ledger: cluster.ledger.clone(), gate: gate.clone() };
             let builder = cluster.builder(name).kind(faulty);
             let builder = builder.restart_intensity(2, Duration::from_secs(60));
-            started(builder.start_timeout(Duration::from_millis(500)))
+            started(builder.start_timeout(start_timeout))
         }));
         let members: [Supervisor; 3] = members.await.try_into().expect("expected three members");
         wait_for_members(&members).await;
