@@ -91,7 +91,7 @@ fn documented_schedule_is_applied_from_a_file() {
 #[test]
 fn documented_job_is_triggered_and_shows_its_history() {
     let dir = tempfile::tempdir().expect("failed to create directory");
-    let (page, section) = ("docs/schedules.md", "## Programs on a schedule");
+    let (page, section) = ("docs/children/schedules.md", "## Programs on a schedule");
     fs::write(dir.path().join("job.json"), code(page, section, "json").concat())
         .expect("failed to write file");
     fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n")
