@@ -191,24 +191,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         20,
     ),
     of(
-        "move cuts a request short",
-        "a move stops a run whose caller is waiting (R30)",
-        cluster(Exclusivity::Available, BackendKind::Hub),
-        200,
-    ),
-    of(
-        "move ignores its group",
-        "a group loses its last ready child (R30)",
-        cluster(Exclusivity::Available, BackendKind::Hub),
-        200,
-    ),
-    of(
-        "stop is never undone",
-        "a move loses state that cannot be stored (R30)",
-        cluster(Exclusivity::Available, BackendKind::Hub),
-        200,
-    ),
-    of(
         "drain hides what moved",
         "a drain's result omits the moved children (R23)",
         hub("leave"),

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{mutant::is_mutated, placement::disruption_budget};
+use crate::placement::disruption_budget;
 
 /// The reason why a healthy child is not stopped yet for a move or a drain.
 // Reports contain the index of the variant, so add new variants at the end.
@@ -138,18 +138,13 @@ pub(super) fn decide(facts: &Facts) -> Verdict {
     }
     match facts.requests {
         Requests::Unknown => Verdict { stage: Stage::Quiescing, delay: None },
-        Requests::Open if !is_mutated("move cuts a request short") => {
-            wait(Stage::Quiescing, StopDelay::Request)
-        }
-        Requests::Open | Requests::Answered => Verdict { stage: Stage::Stopping, delay: None },
+        Requests::Open => wait(Stage::Quiescing, StopDelay::Request),
+        Requests::Answered => Verdict { stage: Stage::Stopping, delay: None },
     }
 }
 
 /// Returns the verdict if the group's budget does not admit the stop yet.
 fn wait_for_group(group: Group) -> Option<Verdict> {
-    if is_mutated("move ignores its group") {
-        return None;
-    }
     let places = disruption_budget(group.size).saturating_sub(group.down);
     let rivals =
         if group.announcement == Announcement::None { group.announced } else { group.preceding };

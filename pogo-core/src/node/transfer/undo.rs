@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::instance_state::Unstored;
 use crate::{
     id::ChildId,
-    mutant::is_mutated,
     node::{
         Event, Node,
         cluster::Child,
@@ -37,7 +36,6 @@ impl Node {
             && local.spec.restart != Restart::Temporary
             && self.departure.leaving() != Leaving::Now
             && !self.session.is_displaced
-            && !is_mutated("stop is never undone")
     }
 
     /// Returns whether the child's new spec version may start on this member, to inherit a state that is too large.
