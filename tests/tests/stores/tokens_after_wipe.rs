@@ -32,7 +32,7 @@ async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
 async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     let server = EtcdServer::start().await;
     let (cluster, table) = ("wiped", Table::default());
-    begin_yesterday(&server, cluster).await;
+    Box::pin(begin_yesterday(&server, cluster)).await;
     let route = server.route().await;
     let ash = started(writing(&route.endpoints(), cluster, "ash", &table)).await;
     let [child] = owned_by("ash", &NAMES);

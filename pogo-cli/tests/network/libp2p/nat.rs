@@ -66,7 +66,8 @@ impl Home {
             "route add default via 192.168.1.1".to_owned(),
         ]);
         router.inside(|| {
-            fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("failed to enable IP forwarding")
+            fs::write("/proc/sys/net/ipv4/ip_forward", "1")
+                .expect("failed to enable IP forwarding");
         });
         let rules = vec![
             router.firewall(&format!("POSTROUTING -t nat -o wan -j MASQUERADE {masquerade}")),
