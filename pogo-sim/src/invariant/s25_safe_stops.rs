@@ -162,6 +162,7 @@ impl Law for SafeStops {
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
             // "other" is the stop of an instance that missed its start timeout.
             Fact::Exited { child, exported: None, .. }
+            | Fact::Stuck { child, .. }
             | Fact::StopAsked { child, reason: "other", .. } => self.on_failure(child),
             Fact::Asked { changes, .. } => {
                 for (child, plan) in changes {
