@@ -44,6 +44,7 @@ mod jobs;
 mod limits;
 mod logs;
 mod member_logs;
+mod member_stream;
 mod members;
 mod metrics;
 mod mixed_groups;

@@ -32,7 +32,9 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, limits, logs, output_handover, preflight, server::closed};
+use super::{
+    Interface, limits, logs, member_stream::Service, output_handover, preflight, server::closed,
+};
 
 /// Timeout for connecting to a member and receiving the status.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -81,7 +83,8 @@ async fn send(
     let closed = |_error: io::Error| {
         io::Error::other("it closed the stream, so it may run version 0.1.0 or have no HTTP API")
     };
-    write(&mut stream, &[length.to_be_bytes().as_slice(), &json].concat()).await.map_err(closed)?;
+    Service::Logs { length }.write(&mut stream).await.map_err(closed)?;
+    write(&mut stream, &json).await.map_err(closed)?;
     let status = stream.read_u16().await.map_err(closed)?;
     Ok((StatusCode::from_u16(status).map_err(io::Error::other)?, stream))
 }
@@ -116,13 +119,11 @@ pub(super) async fn serve(
 }
 
 async fn respond(api: Interface, mut stream: Stream) -> io::Result<()> {
-    let length = timeout(IDLE_TIMEOUT, stream.read_u16()).await??;
-    if length == preflight::MARKER {
-        return preflight::respond(&api, stream).await;
-    }
-    if length == output_handover::MARKER {
-        return output_handover::accept(api.output(), stream).await;
-    }
+    let length = match timeout(IDLE_TIMEOUT, Service::read(&mut stream)).await?? {
+        Service::Preflight => return preflight::respond(&api, stream).await,
+        Service::OutputHandover => return output_handover::accept(api.output(), stream).await,
+        Service::Logs { length } => length,
+    };
     let mut json = vec![0; usize::from(length)];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut json)).await??;
     let request: LogRequest = serde_json::from_slice(&json)?;

@@ -8,7 +8,7 @@
 //! receiver   null
 //! ```
 //!
-//! After the marker, each message is JSON with a length prefix (u32).
+//! After the selector, each message is JSON with a length prefix (u32).
 
 use std::{cmp::Reverse, io, sync::Arc, time::Duration};
 
@@ -21,12 +21,11 @@ use tokio::{io::AsyncWriteExt, sync::watch, time::timeout};
 
 use super::{
     LOG, Line, Output,
+    member_stream::Service,
     preflight::{receive, send},
     server::closed,
 };
 
-/// Begins a transfer, in place of the length of a log request.
-pub(super) const MARKER: u16 = 1;
 /// Maximum size of the copied output. It bounds how much of the receiver's own output is evicted.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// How long the receiver waits for each message.
@@ -71,7 +70,7 @@ async fn copy_to(
     buffers: &[(ChildId, Vec<Arc<Line>>)],
 ) -> io::Result<()> {
     let mut stream = supervisor.open_raw_stream(peer).await?;
-    stream.write_u16(MARKER).await?;
+    Service::OutputHandover.write(&mut stream).await?;
     stream.flush().await?;
     receive::<()>(&mut stream).await?;
     for buffer in buffers {
@@ -81,7 +80,7 @@ async fn copy_to(
     receive(&mut stream).await
 }
 
-/// Receives a transfer whose [`MARKER`] has been read. Keeps what arrived if it is interrupted.
+/// Receives a transfer whose [`Service`] has been read. Keeps what arrived if it is interrupted.
 pub(super) async fn accept(output: &Output, mut stream: Stream) -> io::Result<()> {
     send_null(&mut stream).await?;
     loop {

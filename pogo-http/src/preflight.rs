@@ -25,10 +25,10 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, batch, error::ApiError, extract::read_body, limits};
+use super::{
+    Interface, batch, error::ApiError, extract::read_body, limits, member_stream::Service,
+};
 
-/// Begins a query, in place of the length of a log request.
-pub(super) const MARKER: u16 = 0;
 /// Timeout for one member's response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a message. Specs grow when their defaults are filled in.
@@ -112,12 +112,12 @@ async fn query(
         return check_locally(supervisor.clone(), specs).await;
     }
     let mut stream = supervisor.open_raw_stream(&member.id.name).await?;
-    stream.write_u16(MARKER).await?;
+    Service::Preflight.write(&mut stream).await?;
     send(&mut stream, serde_json::to_vec(&specs)?).await?;
     receive(&mut stream).await
 }
 
-/// Answers a query whose [`MARKER`] has been read.
+/// Answers a query whose [`Service`] has been read.
 pub(super) async fn respond(api: &Interface, mut stream: Stream) -> io::Result<()> {
     let supervisor = api.supervisor().map_err(|it| io::Error::other(it.error))?;
     let exchange = async {

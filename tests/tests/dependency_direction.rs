@@ -144,7 +144,7 @@ fn every_crate_keeps_the_workspace_lints() {
 }
 
 /// The modules of the node that hold data or pure rules, and must not know the node itself.
-const BELOW_THE_NODE: [&str; 4] = ["cluster", "history", "register", "wire"];
+const BELOW_THE_NODE: [&str; 6] = ["balance", "cluster", "history", "register", "sets", "wire"];
 
 #[test]
 fn data_and_pure_rules_have_no_access_to_the_node() {

@@ -165,7 +165,7 @@ impl Node {
     }
 
     fn is_over(&self, child: &Child) -> bool {
-        child.wanted().is_none() || self.has_ended(child)
+        child.live_spec().is_none() || child.has_ended(&self.members)
     }
 
     /// Returns the age of a record, which is at least the time for which this member has known it.
@@ -232,7 +232,7 @@ impl Node {
             self.pin_if_declared(&id);
         }
         let is_garbage = |(child, stamp): &(&Child, Stamp)| {
-            child.wanted().is_none()
+            child.live_spec().is_none()
                 && self.age_of(stamp.version.written_at(), None) >= self.config.retention
         };
         match self.child_record(&key).filter(|it| !is_garbage(it)) {

@@ -46,7 +46,7 @@ impl Node {
             {
                 return violation(format!("{id}: its deadline is missing from the timer queue"));
             }
-            if child.wanted().is_some() != child.pool.is_some() {
+            if child.live_spec().is_some() != child.pool.is_some() {
                 return violation(format!(
                     "{id}: a child must have a pool exactly if it has a spec"
                 ));
@@ -56,7 +56,8 @@ impl Node {
             {
                 return violation(format!("{id}: its owner is not eligible"));
             }
-            let best = self.sticky_owner(child).or_else(|| self.children.hash_owner(id, child));
+            let best =
+                self.balance().sticky_owner(child).or_else(|| self.children.hash_owner(id, child));
             if child.pool.is_some() && best != child.owner() {
                 return violation(format!(
                     "{id}: its owner is not the member that placement selects"

@@ -19,6 +19,7 @@
 //! | `updates` | Applies backend events to that copy |
 //! | `decision` | Reconciliation |
 //! | `balance` | Load bound, groups and preferences |
+//! | `balancing` | Executes the decisions of `balance` |
 //! | `runs` | Life cycle of local instances |
 //! | `disruption` | When a healthy child may be stopped |
 //! | `claim` | Locks for strict children |
@@ -41,6 +42,7 @@ pub mod output;
 pub mod request;
 
 mod balance;
+mod balancing;
 mod claim;
 mod cluster;
 mod decision;

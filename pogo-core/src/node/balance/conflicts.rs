@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::loads::GroupKey;
+use super::{Balance, loads::GroupKey};
 use crate::{
     id::ChildId,
-    node::{Feature, Node, StartChildError, StartMode},
+    node::{Feature, StartChildError, StartMode},
     spec::{ChildSpec, SpecError},
 };
 
@@ -14,7 +14,7 @@ type GroupConflicts = BTreeMap<ChildId, StartChildError>;
 
 /// The settings of each group so far, with a child that has them.
 struct Check<'a> {
-    node: &'a Node,
+    balance: Balance<'a>,
     /// The current specs of these children are ignored, so that one request can change a group.
     requested: BTreeSet<&'a ChildId>,
     spread_by: BTreeMap<&'a str, (Option<&'a str>, &'a ChildId)>,
@@ -22,10 +22,10 @@ struct Check<'a> {
     required: BTreeMap<(&'a str, &'a str), (&'a str, &'a ChildId)>,
 }
 
-impl Node {
+impl Balance<'_> {
     /// Checks the soft placement rules of a request against each other and the known children.
     pub(in crate::node) fn group_conflicts(
-        &self,
+        self,
         specs: &[ChildSpec],
         mode: StartMode,
     ) -> GroupConflicts {
@@ -34,9 +34,9 @@ impl Node {
         {
             return GroupConflicts::new();
         }
-        let outdated = self.members.lacking(Feature::Balancing).next();
+        let outdated = self.cluster.members.lacking(Feature::Balancing).next();
         let mut check = Check {
-            node: self,
+            balance: self,
             requested: specs.iter().map(|spec| &spec.id).collect(),
             spread_by: BTreeMap::new(),
             required: BTreeMap::new(),
@@ -63,9 +63,9 @@ impl Node {
 impl<'a> Check<'a> {
     fn spread(&mut self, spec: &'a ChildSpec) -> Option<String> {
         let (group, label) = (spec.placement.spread()?, spec.placement.spread_by());
-        let node = self.node;
+        let loads = self.balance.loads;
         let (theirs, other) = *self.spread_by.entry(group).or_insert_with(|| {
-            let existing = node.balancer.loads.spread_groups(group).find_map(|(label, group)| {
+            let existing = loads.spread_groups(group).find_map(|(label, group)| {
                 Some((label, group.children.iter().find(|id| !self.requested.contains(id))?))
             });
             existing.unwrap_or((label, &spec.id))
@@ -83,13 +83,13 @@ impl<'a> Check<'a> {
     }
 
     fn colocate(&mut self, spec: &'a ChildSpec) -> Option<String> {
-        let (group, node) = (spec.placement.colocate()?, self.node);
-        let siblings = node.balancer.loads.group(&GroupKey::Colocate(group.to_owned()));
+        let (group, balance) = (spec.placement.colocate()?, self.balance);
+        let siblings = balance.loads.group(&GroupKey::Colocate(group.to_owned()));
         for (label, value) in &spec.placement.require {
             let (theirs, other) = *self.required.entry((group, label)).or_insert_with(|| {
                 let siblings = siblings.into_iter().flat_map(|group| &group.children);
                 let existing = siblings.filter(|id| !self.requested.contains(id)).find_map(|id| {
-                    let (spec, _) = node.children.get(id)?.wanted()?;
+                    let (spec, _) = balance.cluster.children.get(id)?.live_spec()?;
                     Some((spec.placement.require.get(label)?.as_str(), id))
                 });
                 existing.unwrap_or((value, &spec.id))

@@ -8,10 +8,11 @@
 //!
 //! All members run the same planner on their own copy of the reports, and execute only their own
 //! part of the plan. If the copies differ, the result is at worst an extra move.
+//!
+//! This module takes the cluster state as an argument and returns decisions. `balancing` executes them.
 
 mod conflicts;
 mod loads;
-mod orphans;
 mod ownership;
 mod planner;
 mod policy;
@@ -19,8 +20,37 @@ mod reasons;
 mod rebalance;
 mod schedule;
 
-use self::{loads::Loads, policy::Policy, schedule::Schedule};
-use crate::id::ChildId;
+use self::{loads::Loads, planner::Planner, policy::Policy, schedule::Schedule};
+pub(super) use self::{ownership::OfferChange, schedule::Readiness};
+use super::cluster::{Children, Members};
+use crate::{
+    id::{BootId, ChildId},
+    spec::Exclusivity,
+};
+
+/// The part of a node's state that balancing reads.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub(super) me: BootId,
+    /// The exclusivity of the specs that set none.
+    pub(super) exclusivity: Exclusivity,
+    pub(super) children: &'a Children,
+    pub(super) members: &'a Members,
+}
+
+impl<'a> Cluster<'a> {
+    const fn planner(self, policy: &'a Policy) -> Planner<'a> {
+        Planner { children: self.children, members: self.members, policy }
+    }
+}
+
+/// Answers questions about balanced children.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Balance<'a> {
+    cluster: Cluster<'a>,
+    planner: Planner<'a>,
+    loads: &'a Loads,
+}
 
 /// A node's balancing state. It holds nothing for children that are not balanced.
 #[derive(Debug, Clone, Default)]
@@ -33,5 +63,11 @@ pub(super) struct Balancer {
     arrivals: Vec<ChildId>,
     schedule: Schedule,
     /// Whether the start of a quorum orphan is waiting for views to agree.
-    awaits_views: bool,
+    pub(super) awaits_views: bool,
+}
+
+impl Balancer {
+    pub(super) const fn over<'a>(&'a self, cluster: Cluster<'a>) -> Balance<'a> {
+        Balance { cluster, planner: cluster.planner(&self.policy), loads: &self.loads }
+    }
 }

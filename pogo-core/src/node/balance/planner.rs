@@ -8,10 +8,7 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId},
-    node::{
-        Node,
-        cluster::{Child, Children, Members},
-    },
+    node::cluster::{Child, Children, Members},
     placement::{Candidate, ChildKey, precedes},
 };
 
@@ -102,7 +99,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn missing_preferences(self, member: BootId, child: &Child) -> usize {
-        let preferred = child.wanted().into_iter().flat_map(|(spec, _)| spec.placement.prefer());
+        let preferred = child.live_spec().into_iter().flat_map(|(spec, _)| spec.placement.prefer());
         preferred.filter(|(label, value)| self.label(member, label) != Some(value.as_str())).count()
     }
 
@@ -201,11 +198,5 @@ impl<'a> Planner<'a> {
             }
         }
         best.map(|(_, member, _)| member)
-    }
-}
-
-impl Node {
-    pub(super) const fn planner(&self) -> Planner<'_> {
-        Planner { children: &self.children, members: &self.members, policy: &self.balancer.policy }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Balancer, loads::GroupKey};
+use super::{Balancer, Cluster, loads::GroupKey};
 use crate::{
     id::{BootId, ChildId},
     node::{
-        Feature, Node,
+        Feature,
         cluster::{Child, Member, Members},
     },
     placement::MaxLoad,
@@ -48,7 +48,7 @@ impl Policy {
 
     /// Returns whether the child is balanced whenever it is neither idle nor paused.
     pub(super) fn applies_to(&self, child: &Child) -> bool {
-        !self.is_suspended && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
+        !self.is_suspended && child.live_spec().is_some_and(|(spec, _)| self.covers(spec))
     }
 }
 
@@ -61,6 +61,11 @@ impl Member {
 impl Balancer {
     pub(in crate::node) fn balances(&self, child: &Child) -> bool {
         self.policy.balances(child)
+    }
+
+    /// Returns whether the child is balanced whenever it is neither idle nor paused.
+    pub(in crate::node) fn applies_to(&self, child: &Child) -> bool {
+        self.policy.applies_to(child)
     }
 
     /// Returns the name of the `spread` group of a balanced child.
@@ -81,19 +86,18 @@ impl Balancer {
         self.policy.weights.remove(&boot);
         self.member_changed();
     }
-}
 
-impl Node {
-    /// Recomputes the policy after a member has changed, and queues the affected children.
-    pub(in crate::node) fn refresh_balancing_policy(&mut self) {
-        if !std::mem::take(&mut self.balancer.is_policy_stale) {
-            return;
-        }
-        self.wake_quorum_orphans();
-        let old = std::mem::replace(&mut self.balancer.policy, Policy::of(&self.members));
-        let Balancer { policy: new, loads, .. } = &mut self.balancer;
+    /// Returns whether a member has changed since the last call.
+    pub(in crate::node) fn take_member_change(&mut self) -> bool {
+        std::mem::take(&mut self.is_policy_stale)
+    }
+
+    /// Recomputes the policy. If it has changed, returns the affected children, sorted by id.
+    pub(in crate::node) fn refresh_policy(&mut self, cluster: Cluster<'_>) -> Option<Vec<ChildId>> {
+        let old = std::mem::replace(&mut self.policy, Policy::of(cluster.members));
+        let Self { policy: new, loads, .. } = self;
         if *new == old {
-            return;
+            return None;
         }
         // The expected destination of every orphan is chosen again.
         for id in loads.orphans() {
@@ -102,7 +106,8 @@ impl Node {
         loads.mark_all_groups();
         let has_new_member = new.weights.keys().any(|it| !old.weights.contains_key(it));
         let mut affected = if (old.max_load, old.is_suspended) != (new.max_load, new.is_suspended) {
-            let all = self.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
+            let all =
+                cluster.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
             all.map(|(id, _)| id.clone()).collect()
         } else if has_new_member {
             loads.iter().map(|(id, _)| id.clone()).collect()
@@ -110,12 +115,6 @@ impl Node {
             loads.unheld()
         };
         affected.sort();
-        for id in affected {
-            self.recheck_balance(&id);
-            self.children.revisit(&id);
-        }
-        if !self.balancer.loads.is_empty() {
-            self.schedule_rebalance();
-        }
+        Some(affected)
     }
 }

@@ -3,23 +3,24 @@
 use std::collections::BTreeMap;
 
 use super::{
+    Balance,
     loads::GroupKey,
     planner::{Limits, Occasion, Planner},
 };
 use crate::{
     id::{BootId, ChildId, MemberName},
-    node::{Feature, Node, cluster::Child},
+    node::{Feature, cluster::Child},
 };
 
-impl Node {
+impl Balance<'_> {
     /// Describes how the load bound, the child's group and its preferences apply to it.
-    pub(in crate::node) fn placement_reasons(&self, id: &ChildId, child: &Child) -> Vec<String> {
-        let policy = &self.balancer.policy;
-        let Some((spec, _)) = child.wanted().filter(|(spec, _)| policy.covers(spec)) else {
+    pub(in crate::node) fn placement_reasons(self, id: &ChildId, child: &Child) -> Vec<String> {
+        let policy = self.planner.policy;
+        let Some((spec, _)) = child.live_spec().filter(|(spec, _)| policy.covers(spec)) else {
             return Vec::new();
         };
         if policy.is_suspended {
-            let outdated = self.members.lacking(Feature::Balancing);
+            let outdated = self.cluster.members.lacking(Feature::Balancing);
             let names: Vec<_> = outdated.map(MemberName::as_str).collect();
             return vec![format!(
                 "max_load, spread, colocate and prefer are ignored until these members are \
@@ -27,7 +28,7 @@ impl Node {
                 names.join(", ")
             )];
         }
-        let Some(member) = self.balancer.loads.location(id) else { return Vec::new() };
+        let Some(member) = self.loads.location(id) else { return Vec::new() };
         let name = self.display_name(member);
         let mut reasons = vec![match self.holder(child) {
             Some((_, Some(offer))) => format!("{}; it goes to {name}", offer.reason.description()),
@@ -37,7 +38,7 @@ impl Node {
         reasons.extend(self.group_reason(id, member));
         reasons.extend(self.load_reason(member));
         for (label, value) in spec.placement.prefer() {
-            let planner = self.planner();
+            let planner = self.planner;
             let has_label = |member| planner.label(member, label) == Some(value.as_str());
             let is_alternative = |it: &BootId| has_label(*it) && planner.can_receive(*it, child);
             let outcome = if has_label(member) {
@@ -52,18 +53,18 @@ impl Node {
         reasons
     }
 
-    fn display_name(&self, member: BootId) -> String {
-        self.members.name(member).map_or_else(|| member.to_string(), ToString::to_string)
+    fn display_name(self, member: BootId) -> String {
+        self.cluster.members.name(member).map_or_else(|| member.to_string(), ToString::to_string)
     }
 
-    fn group_reason(&self, id: &ChildId, member: BootId) -> Option<String> {
-        let (key, group) = self.balancer.loads.group_of(id)?;
+    fn group_reason(self, id: &ChildId, member: BootId) -> Option<String> {
+        let (key, group) = self.loads.group_of(id)?;
         let (place, count) = if let GroupKey::Spread { label: Some(label), .. } = key {
-            let place = self.planner().label(member, label).map_or_else(
+            let place = self.planner.label(member, label).map_or_else(
                 || format!("members without the label {label}"),
                 |value| format!("members with {label}={value}"),
             );
-            (place, self.planner().crowding(&self.balancer.loads, id)(member).0 + 1)
+            (place, self.planner.crowding(self.loads, id)(member).0 + 1)
         } else {
             (self.display_name(member), group.counts.on(member))
         };
@@ -74,13 +75,13 @@ impl Node {
         Some(format!("{rule} {name:?}: {count} of {} children on {place}", group.children.len()))
     }
 
-    fn load_reason(&self, member: BootId) -> Option<String> {
-        let (policy, loads) = (&self.balancer.policy, &self.balancer.loads);
+    fn load_reason(self, member: BootId) -> Option<String> {
+        let (policy, loads) = (self.planner.policy, self.loads);
         let bound = policy.max_load.filter(|_| policy.weights.contains_key(&member))?;
-        let source = if self.members.active().all(|it| it.max_load() == Some(bound)) {
+        let source = if self.cluster.members.active().all(|it| it.max_load() == Some(bound)) {
             String::new()
         } else {
-            let lowest = self.members.iter().find(|it| it.max_load() == Some(bound))?;
+            let lowest = self.cluster.members.iter().find(|it| it.max_load() == Some(bound))?;
             format!(" (settings differ, and {} has the lowest)", lowest.info.id.name)
         };
         let limits = Limits::new(policy, loads, 0);
@@ -94,11 +95,11 @@ impl Node {
     }
 
     /// Returns where a member's balanced children would go if it were drained.
-    pub(in crate::node) fn preview_drain(&self, member: BootId) -> BTreeMap<ChildId, BootId> {
-        let (mut policy, mut loads) = (self.balancer.policy.clone(), self.balancer.loads.clone());
+    pub(in crate::node) fn preview_drain(self, member: BootId) -> BTreeMap<ChildId, BootId> {
+        let (mut policy, mut loads) = (self.planner.policy.clone(), self.loads.clone());
         policy.weights.remove(&member);
-        let planner = Planner { policy: &policy, ..self.planner() };
-        let moves = self.children.owned_by(member).filter_map(|id| {
+        let planner = Planner { policy: &policy, ..self.planner };
+        let moves = self.cluster.children.owned_by(member).filter_map(|id| {
             loads.get(&id)?;
             let to = planner.destination(&loads, &id, Occasion::Move)?;
             loads.relocate(&id, Some(to));

@@ -96,7 +96,7 @@ impl Pass<'_> {
         children.sort_by_cached_key(|id| {
             let child = self.planner.children.get(id);
             let matched = child.zip(self.loads.location(id)).map(|(child, member)| {
-                let all = child.wanted().map_or(0, |(spec, _)| spec.placement.prefer().len());
+                let all = child.live_spec().map_or(0, |(spec, _)| spec.placement.prefer().len());
                 all - self.planner.missing_preferences(member, child)
             });
             let is_replica = matches!(self.loads.group_of(id), Some((GroupKey::Spread { .. }, _)));

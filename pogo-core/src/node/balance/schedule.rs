@@ -1,14 +1,14 @@
-//! Decides when to rebalance, and executes this member's part of the plan.
+//! Decides when to rebalance, and returns this member's part of the plan.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    Balancer,
-    planner::Planner,
+    Balancer, Cluster,
     rebalance::{Move, plan},
 };
 use crate::{
-    node::{Inspect, Node, cluster::Child, timers::Timer},
+    id::ChildId,
+    node::{cluster::Child, wire::Offer},
     time::Timestamp,
 };
 
@@ -32,82 +32,94 @@ pub(super) struct Schedule {
     is_armed: bool,
 }
 
-impl Inspect<'_> {
-    /// Returns whether this member has yet to check that the groups and the load bound hold.
-    pub fn is_rebalancing(&self) -> bool {
-        self.node().balancer.schedule.is_armed
-    }
+/// Whether a member knows the cluster well enough to plan moves.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) enum Readiness {
+    Disconnected,
+    Settling,
+    Ready,
 }
 
-impl Node {
-    /// Restarts the rebalance delay, because a member has left or failed.
-    pub(in crate::node) fn delay_filling(&mut self) {
-        self.balancer.schedule.fill_from = self.now.mono + self.config.rebalance_delay;
-        self.balancer.member_changed();
+/// The result of a rebalancing pass.
+#[derive(Debug, Default)]
+pub(in crate::node) struct PassResult {
+    /// The time of the next pass.
+    pub(in crate::node) next: Option<Timestamp>,
+    /// The offers that this member makes for its own children.
+    pub(in crate::node) offers: BTreeMap<ChildId, Offer>,
+}
+
+impl Balancer {
+    /// Returns whether a pass is scheduled.
+    pub(in crate::node) const fn is_scheduled(&self) -> bool {
+        self.schedule.is_armed
     }
 
-    /// Schedules a pass after a change to the loads or the policy.
-    pub(super) fn schedule_rebalance(&mut self) {
-        let (now, schedule) = (self.now.mono, &mut self.balancer.schedule);
-        schedule.last_change = now;
-        if schedule.first_change.is_none() {
-            schedule.first_change = Some(now);
-            self.rebalance_at(now + self.quiet_period());
+    /// Keeps underloaded members from being filled before `until`.
+    pub(in crate::node) const fn delay_filling(&mut self, until: Timestamp) {
+        self.schedule.fill_from = until;
+        self.member_changed();
+    }
+
+    /// Records a change to the loads or the policy. Returns the time of the next pass, if that has changed.
+    pub(in crate::node) fn note_change(&mut self, now: Timestamp) -> Option<Timestamp> {
+        self.schedule.last_change = now;
+        if self.schedule.first_change.is_some() {
+            return None;
         }
-    }
-
-    fn rebalance_at(&mut self, at: Timestamp) {
-        self.balancer.schedule.is_armed = true;
-        self.timers.arm(Timer::Rebalance, at);
+        self.schedule.first_change = Some(now);
+        self.schedule.is_armed = true;
+        Some(now + self.quiet_period())
     }
 
     fn quiet_period(&self) -> Duration {
-        QUIET + QUIET_PER_CHILD * u32::try_from(self.balancer.loads.len()).unwrap_or(u32::MAX)
+        QUIET + QUIET_PER_CHILD * u32::try_from(self.loads.len()).unwrap_or(u32::MAX)
     }
 
-    pub(in crate::node) fn on_rebalance_due(&mut self) {
-        let (now, quiet) = (self.now.mono, self.quiet_period());
-        let Schedule { first_change, last_change, fill_from, .. } = self.balancer.schedule;
+    /// Runs a pass, or postpones it.
+    pub(in crate::node) fn pass(
+        &mut self,
+        cluster: Cluster<'_>,
+        now: Timestamp,
+        readiness: Readiness,
+    ) -> PassResult {
+        let quiet = self.quiet_period();
+        let Schedule { first_change, last_change, fill_from, .. } = self.schedule;
         let longest = quiet * MAX_QUIET_PERIODS;
         let due = first_change.map_or(now, |first| (last_change + quiet).min(first + longest));
-        if due > now {
-            return self.rebalance_at(due);
-        }
-        self.balancer.schedule.first_change = None;
-        self.balancer.schedule.is_armed = false;
-        if !self.session.is_live() || self.session.mass_loss {
-            return self.rebalance_at(now + longest);
-        }
-        if self.members.is_settling() {
-            return self.rebalance_at(now + quiet);
-        }
-        let Balancer { policy, loads, .. } = &mut self.balancer;
-        let planner = Planner { children: &self.children, members: &self.members, policy };
-        let moves = plan(planner, loads, fill_from <= now);
-        if !moves.is_empty() {
-            // Other members may have planned differently, so check the result.
-            self.rebalance_at(now + longest);
-            self.offer_own_children(moves);
-        } else if fill_from > now && self.balancer.policy.max_load.is_some() {
-            self.rebalance_at(fill_from);
-        }
+        let mut result = PassResult::default();
+        self.schedule.first_change.take_if(|_| due <= now);
+        result.next = match readiness {
+            _ if due > now => Some(due),
+            Readiness::Disconnected => Some(now + longest),
+            Readiness::Settling => Some(now + quiet),
+            Readiness::Ready => {
+                let moves = plan(cluster.planner(&self.policy), &mut self.loads, fill_from <= now);
+                if moves.is_empty() {
+                    (fill_from > now && self.policy.max_load.is_some()).then_some(fill_from)
+                } else {
+                    result.offers = own_offers(cluster, moves);
+                    // Other members may have planned differently, so check the result.
+                    Some(now + longest)
+                }
+            }
+        };
+        self.schedule.is_armed = result.next.is_some();
+        result
     }
+}
 
-    fn offer_own_children(&mut self, moves: Vec<Move>) {
-        // If the plan moves a child twice, only the last destination counts.
-        let mut offers = BTreeMap::new();
-        for Move { children, offer, .. } in moves {
-            // A busy child would stay behind, so its colocate group waits for it.
-            let all = || children.iter().filter_map(|id| self.children.get(id));
-            let is_ready = children.len() == 1 || !all().any(Child::is_busy_here);
-            if is_ready && all().all(Child::may_be_offered) {
-                offers.extend(children.into_iter().map(|id| (id, offer)));
-            }
-        }
-        for (id, offer) in offers {
-            if offer.to != self.boot {
-                self.set_offer(&id, Some(offer));
-            }
+fn own_offers(cluster: Cluster<'_>, moves: Vec<Move>) -> BTreeMap<ChildId, Offer> {
+    // If the plan moves a child twice, only the last destination counts.
+    let mut offers = BTreeMap::new();
+    for Move { children, offer, .. } in moves {
+        // A busy child would stay behind, so its colocate group waits for it.
+        let all = || children.iter().filter_map(|id| cluster.children.get(id));
+        let is_ready = children.len() == 1 || !all().any(Child::is_busy_here);
+        if is_ready && all().all(Child::may_be_offered) {
+            offers.extend(children.into_iter().map(|id| (id, offer)));
         }
     }
+    offers.retain(|_, offer| offer.to != cluster.me);
+    offers
 }

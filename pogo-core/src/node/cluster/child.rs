@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     desired::Desired,
     eligible_members::PoolId,
+    members::Members,
     optional_child_fields::{Detail, Rare},
     reports::CompactReport,
 };
@@ -130,9 +131,20 @@ impl Child {
     }
 
     /// Returns the spec and version of a child that has not ended. It should run unless it is suspended.
-    pub(in crate::node) fn wanted(&self) -> Option<(&Arc<ChildSpec>, Version)> {
+    pub(in crate::node) fn live_spec(&self) -> Option<(&Arc<ChildSpec>, Version)> {
         let desired = self.desired()?;
         desired.spec().map(|spec| (spec, desired.version))
+    }
+
+    /// Like [`Child::live_spec`], but a temporary child has ended as soon as its single run has.
+    pub(in crate::node) fn present(&self, members: &Members) -> Option<&Arc<ChildSpec>> {
+        self.desired()?.spec().filter(|_| !self.has_ended(members))
+    }
+
+    /// Returns whether a temporary child's single run has ended (R5).
+    pub(in crate::node) fn has_ended(&self, members: &Members) -> bool {
+        let spent_by = self.desired().and_then(Desired::spent_by);
+        spent_by.is_some_and(|boot| !self.has_instance() && !members.is_live(boot))
     }
 
     pub(in crate::node) fn activation(&self) -> Activation {
@@ -149,12 +161,12 @@ impl Child {
         let is_here = self.local().is_some_and(Local::is_instance);
         !is_here
             && !self.is_held_elsewhere()
-            && self.wanted().is_some()
+            && self.live_spec().is_some()
             && self.suspension().is_none()
     }
 
     pub(in crate::node) fn is_temporary(&self) -> bool {
-        self.wanted().is_some_and(|(spec, _)| spec.restart == Restart::Temporary)
+        self.live_spec().is_some_and(|(spec, _)| spec.restart == Restart::Temporary)
     }
 
     /// Returns whether the entry holds no information and can be removed.

@@ -219,7 +219,7 @@ impl Children {
         child.set_desired(desired);
         // A claim denied under the old spec must not block the new one.
         child.forget_claim_denial();
-        let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
+        let spec = child.live_spec().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
         if let Some(child) = self.get_mut(id) {
             child.pool = pool;
@@ -275,7 +275,7 @@ impl Children {
     fn regroup(&mut self, kinds: &BTreeSet<Kind>, members: &Members) {
         let mut moved = Vec::new();
         for (id, child) in &mut self.table.rows {
-            let Some(spec) = child.wanted().map(|(spec, _)| spec) else { continue };
+            let Some(spec) = child.live_spec().map(|(spec, _)| spec) else { continue };
             if !kinds.contains(&spec.kind) {
                 continue;
             }

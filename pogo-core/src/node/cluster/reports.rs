@@ -179,7 +179,7 @@ impl Child {
     /// Records that a member withdrew its report without crashing, and so may have stored state.
     pub(in crate::node) fn note_report_withdrawn(&mut self, by: BootId) {
         // Another spec version may have been terminated, which deletes its state.
-        let wanted = self.wanted().map(|(_, version)| version);
+        let wanted = self.live_spec().map(|(_, version)| version);
         let held_it = |seen: Cow<'_, RemoteReport>| {
             let is_unheard = |to| self.report_by(to).is_none();
             (seen.is_holder() || seen.report.released_to().is_some_and(is_unheard))

@@ -65,7 +65,7 @@ impl PlanContext<'_> {
 
     /// Returns whether a member meets the requirements of the child's spec, ignoring cordons.
     pub(super) fn can_run(&self, boot: BootId, child: &Child) -> bool {
-        let Some((spec, _)) = child.wanted() else { return false };
+        let Some((spec, _)) = child.live_spec() else { return false };
         self.members.get(boot).is_none_or(|member| member.mismatch(spec).is_none())
     }
 

@@ -93,7 +93,7 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
             .local()
             .map_or(Step::Nothing, |local| plan_suspended(child, local, suspension, context));
     }
-    match (child.wanted(), child.local()) {
+    match (child.live_spec(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
         // The feed has skipped a stop.
@@ -114,7 +114,7 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
     let has_alternative = child.is_held_elsewhere()
         || child.owner().is_some_and(|owner| context.members.reads_rejections(owner));
     let runs_here = child.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }));
-    child.wanted().is_none() || runs_here || !has_alternative
+    child.live_spec().is_none() || runs_here || !has_alternative
 }
 
 /// Plans for a local instance of an idle or paused child. Unlike a termination, this keeps its state (R32).
@@ -160,7 +160,7 @@ fn plan_unwanted(local: &Local, context: &PlanContext<'_>) -> Step {
 fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     match &local.phase {
         Phase::Starting { .. } | Phase::Running { .. } => {
-            let same_spec = child.wanted().is_some_and(|(spec, _)| **spec == *local.spec);
+            let same_spec = child.live_spec().is_some_and(|(spec, _)| **spec == *local.spec);
             Step::Stop(if same_spec { StopCause::RestartAsked } else { StopCause::Replaced })
         }
         Phase::Ended { .. } => Step::Conclude,
@@ -190,7 +190,7 @@ fn may_run_alike(child: &Child, local: &Local) -> bool {
     let alike = |spec: &ChildSpec| {
         spec.kind == local.spec.kind && spec.placement.require == local.spec.placement.require
     };
-    child.wanted().is_some_and(|(spec, _)| alike(spec))
+    child.live_spec().is_some_and(|(spec, _)| alike(spec))
 }
 
 /// Plans for a local instance of the desired spec version.

@@ -95,7 +95,7 @@ impl Node {
             return;
         }
         let Some(child) = self.children.get(id) else { return };
-        let Some((spec, version)) = child.wanted() else { return };
+        let Some((spec, version)) = child.live_spec() else { return };
         let has_started =
             child.local().is_some_and(|local| local.version == version && local.run.is_some())
                 || child.reports().any(|seen| seen.report.version == version && seen.is_running());

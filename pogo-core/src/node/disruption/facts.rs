@@ -127,7 +127,7 @@ impl Node {
         if child.owner() == Some(holder) || self.keeps(holder) || child.is_temporary() {
             return None;
         }
-        let (owner, id) = (child.owner(), &child.wanted()?.0.id);
+        let (owner, id) = (child.owner(), &child.live_spec()?.0.id);
         let is_requested = |owner| self.moves.wants(id) || self.members.wants(owner, id);
         let is_awaited = report.phase == ReportPhase::Running
             && !child.has_successor(holder, self.boot)

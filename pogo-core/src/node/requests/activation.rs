@@ -28,7 +28,8 @@ impl Node {
         id: ChildId,
         spec: Option<Arc<ChildSpec>>,
     ) {
-        let exists = self.children.get(&id).and_then(|child| self.present(child)).is_some();
+        let exists =
+            self.children.get(&id).and_then(|child| child.present(&self.members)).is_some();
         if self.first_change(&id).is_some() {
             // Concurrent callers share one write. Each asks again if the child's status stays the same.
             self.emit(Output::Reply(request, Reply::Restarted(Ok(exists))));

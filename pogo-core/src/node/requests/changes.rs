@@ -96,7 +96,7 @@ impl Node {
     fn emit_initial_differs(&mut self, id: &ChildId) {
         let Some(open) = self.first_change(id) else { return };
         let Change::Start { spec, mode: StartMode::Initial } = &open.change else { return };
-        let present = self.children.get(id).and_then(|child| self.present(child));
+        let present = self.children.get(id).and_then(|child| child.present(&self.members));
         if present.is_some_and(|present| present != spec) {
             self.emit_event(Event::InitialDiffers { id: id.clone() });
         }
@@ -142,7 +142,7 @@ impl Node {
     fn next_step(&self, open: &OpenChange) -> Next {
         let child = self.children.get(&open.id.child);
         let must_read = self.session.has_compare_and_set() && open.found.is_none();
-        let present = child.and_then(|child| self.present(child));
+        let present = child.and_then(|child| child.present(&self.members));
         // A list never runs or forgets its finished job, so a client must be able to.
         let declared = || child?.desired().filter(|it| it.declaration().is_some())?.written_spec();
         let is_manual = matches!(open.change, Change::Terminate | Change::Restart);
@@ -233,22 +233,6 @@ impl Node {
         }
     }
 
-    /// Returns the spec of an existing child. A temporary child that has ended does not count (R5).
-    pub(in crate::node) fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
-        let desired = child.desired()?;
-        let spec = desired.spec()?;
-        if self.has_ended(child) {
-            return None;
-        }
-        Some(spec)
-    }
-
-    /// Returns whether a temporary child's single run has ended (R5).
-    pub(in crate::node) fn has_ended(&self, child: &Child) -> bool {
-        let spent_by = child.desired().and_then(Desired::spent_by);
-        spent_by.is_some_and(|boot| !child.has_instance() && !self.members.is_live(boot))
-    }
-
     /// Queues the write of a spec or tombstone. Returns an error reply if the spec cannot be
     /// encoded.
     fn write_spec(&mut self, id: &ChangeId, spec: Option<&Arc<ChildSpec>>) -> Option<Reply> {
@@ -304,7 +288,7 @@ impl Node {
     /// Returns the end of the life before the one that a new spec record of `child` belongs to (R9).
     fn previous_end(&self, child: &Child) -> Option<SpecPosition> {
         let life = child.life();
-        if self.has_ended(child) { Some(life.at) } else { life.after }
+        if child.has_ended(&self.members) { Some(life.at) } else { life.after }
     }
 
     /// Returns the value of this member's pending write of `version`, to avoid decoding it again.

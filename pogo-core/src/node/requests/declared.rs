@@ -9,7 +9,11 @@ use super::{
 };
 use crate::{
     id::{ChildId, RequestId},
-    node::{Node, Output, Reply, Started, Terminated, sets::Action, wire::Declaration},
+    node::{
+        Node, Output, Reply, Started, Terminated,
+        sets::{Action, Stored},
+        wire::Declaration,
+    },
     record::{Key, Record, Stamp},
     spec::ChildSpec,
 };
@@ -27,6 +31,10 @@ pub enum ListRequest {
 }
 
 impl Node {
+    pub(super) const fn stored(&self) -> Stored<'_> {
+        Stored { sets: &self.sets, children: &self.children, members: &self.members }
+    }
+
     pub(super) fn on_list_request(&mut self, request: RequestId, body: ListRequest) {
         let (ids, changes, reply_kind): (Vec<_>, Vec<_>, _) = match body {
             ListRequest::Merge(records) => {
@@ -54,8 +62,10 @@ impl Node {
     }
 
     pub(super) fn next_declare_step(&self, spec: &Arc<ChildSpec>, list: &Declaration) -> Next {
-        match self.action_for(spec, list) {
-            Ok(action) if action != Action::Keep && !self.is_list_superseded(&spec.id, list) => {
+        match self.stored().action_for(spec, list) {
+            Ok(action)
+                if action != Action::Keep && !self.stored().is_list_superseded(&spec.id, list) =>
+            {
                 Next::Write(Some(Arc::clone(spec)))
             }
             result => Next::Finish(Reply::Started(vec![result.map(|_| Started::NotWanted)])),
@@ -63,8 +73,9 @@ impl Node {
     }
 
     pub(super) fn next_prune_step(&self, id: &ChildId, list: &Declaration) -> Next {
-        let is_prunable = self.children.get(id).is_some_and(|it| self.is_prunable(it, list));
-        if is_prunable && !self.is_list_superseded(id, list) {
+        let is_prunable =
+            self.children.get(id).is_some_and(|it| self.stored().is_prunable(it, list));
+        if is_prunable && !self.stored().is_list_superseded(id, list) {
             Next::Write(None)
         } else {
             Next::Finish(Reply::Terminated(Ok(Terminated::NotFound)))
@@ -76,7 +87,7 @@ impl Node {
     pub(super) fn has_lost_to_older_list(&self, id: &ChangeId, written: Stamp) -> bool {
         let change = self.first_change(&id.child).map(|it| &it.change);
         let Some(Change::Declare { list, .. } | Change::Prune(list)) = change else { return false };
-        let known = list.set.as_ref().and_then(|set| self.known_revision(&id.child, set));
+        let known = list.set.as_ref().and_then(|set| self.stored().known_revision(&id.child, set));
         known.is_some() && known < list.revision && self.known_stamp(&id.child) > Some(written)
     }
 }

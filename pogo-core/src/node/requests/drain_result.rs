@@ -104,7 +104,7 @@ impl Node {
     /// Ends a drain's wait for a successor that is ready, or is no longer expected to run.
     pub(in crate::node) fn track_successor(&mut self, id: &ChildId) {
         let is_expected = |child: &Child| {
-            child.wanted().is_some()
+            child.live_spec().is_some()
                 && child.suspension().is_none()
                 && child.owner().is_some()
                 && !child.is_ready()

@@ -45,7 +45,7 @@ impl Node {
     fn explain(&self, id: &ChildId) -> Option<Explanation> {
         let child = self.children.get(id)?;
         let info = self.child_info(id)?;
-        let spec = child.wanted().map(|(spec, _)| spec);
+        let spec = child.live_spec().map(|(spec, _)| spec);
         let candidates: Vec<_> = child
             .pool
             .into_iter()
@@ -84,7 +84,7 @@ impl Node {
             failed_members: failed.cloned().collect(),
             child: info,
             owner: chosen.cloned(),
-            placement: self.placement_reasons(id, child),
+            placement: self.balance().placement_reasons(id, child),
             order: order.into_iter().map(|candidate| candidate.name().clone()).collect(),
             excluded: excluded.collect(),
             rejected: self.rejecting_members(child),
@@ -104,7 +104,7 @@ impl Node {
         let boot = self.members.by_name(name)?.info.id.boot;
         let mut plan =
             LeavePlan { member: name.clone(), moves: Vec::new(), unplaceable: Vec::new() };
-        let balanced = self.preview_drain(boot);
+        let balanced = self.balance().preview_drain(boot);
         for id in self.children.owned_by(boot) {
             if let Some(next) = balanced.get(&id).and_then(|next| self.members.name(*next)) {
                 plan.moves.push((id, next.clone()));

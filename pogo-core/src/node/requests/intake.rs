@@ -82,7 +82,7 @@ impl Node {
     ) {
         let ids: Vec<_> = specs.iter().map(|spec| spec.id.clone()).collect();
         let mut seen = FxHashSet::with_capacity_and_hasher(ids.len(), FxBuildHasher);
-        let conflicts = self.group_conflicts(&specs, mode);
+        let conflicts = self.balance().group_conflicts(&specs, mode);
         let checked: Vec<_> = specs
             .into_iter()
             .zip(&ids)

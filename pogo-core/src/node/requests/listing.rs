@@ -201,14 +201,14 @@ impl<'a> Inspect<'a> {
         self.0.outbox.stuck_writes()
     }
 
-    /// Returns a child's spec if the child should be running.
+    /// Returns a child's spec unless the child has ended. The child may be idle or paused.
     pub fn wanted(&self, id: &ChildId) -> Option<Arc<ChildSpec>> {
-        self.0.children.get(id)?.wanted().map(|(spec, _)| Arc::clone(spec))
+        self.0.children.get(id)?.live_spec().map(|(spec, _)| Arc::clone(spec))
     }
 
-    /// Returns the specs of all children that should be running, sorted by id.
+    /// Returns the specs of all children that have not ended, sorted by id.
     pub fn specs(&self) -> Vec<Arc<ChildSpec>> {
-        let wanted = self.0.children.sorted().filter_map(|(_, child)| child.wanted());
+        let wanted = self.0.children.sorted().filter_map(|(_, child)| child.live_spec());
         wanted.map(|(spec, _)| Arc::clone(spec)).collect()
     }
 
@@ -240,8 +240,8 @@ impl Node {
     /// Returns whether a child appears in listings: it should be running, or an instance has not
     /// ended yet.
     fn is_listed(&self, child: &Child) -> bool {
-        if child.wanted().is_some() {
-            return !self.has_ended(child);
+        if child.live_spec().is_some() {
+            return !child.has_ended(&self.members);
         }
         let local = child.local().is_some_and(|it| it.run.is_some());
         let known = child.desired().and_then(Desired::written_spec).is_some();
@@ -294,7 +294,7 @@ impl Node {
             failed_recently: report.is_some_and(|it| it.failures > 0),
             generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
             outdated: report
-                .zip(child.wanted())
+                .zip(child.live_spec())
                 .is_some_and(|(it, (_, version))| it.version < version),
             labels: spec.labels.clone(),
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
@@ -334,7 +334,7 @@ impl Node {
             return gate;
         }
         let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
-        let owner = self.expected_starter(&spec.id).unwrap_or(owner);
+        let owner = self.balance().expected_starter(&spec.id).unwrap_or(owner);
         if owner == self.boot {
             if let Some(gate) = context.validity_gate(spec).or_else(|| context.quorum_gate(spec)) {
                 return gate;

@@ -9,6 +9,8 @@ mod explain;
 mod in_flight;
 mod intake;
 mod leaving;
+#[cfg(feature = "runtime")]
+mod list_plans;
 mod listing;
 mod member_changes;
 mod outcome;

@@ -111,7 +111,7 @@ impl Node {
         };
         let Phase::Ended { run, state, .. } = &local.phase else { return };
         let (run, state, ran) = (*run, state.clone(), local.version);
-        let wanted = self.children.get(id).and_then(|child| child.wanted());
+        let wanted = self.children.get(id).and_then(|child| child.live_spec());
         let completed = !self.is_leaving() && wanted.is_some_and(|(_, version)| version == ran);
         let reason = ExitReason::Normal;
         self.emit_event(Event::RunExited { id: id.clone(), run, reason, completed });
@@ -187,7 +187,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = child.local() else { return };
         let start_first = local.spec.handover == Handover::StartFirst;
-        let same_kind = child.wanted().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
+        let same_kind = child.live_spec().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
         let has_owner = child.owner().is_some();
 
         match *cause {
@@ -206,7 +206,7 @@ impl Node {
             StopCause::Suspended(Suspension::Idle) => self.export(id, end.state, AfterExport::Idle),
             StopCause::RestartAsked => self.export(id, end.state, AfterExport::Restart),
             StopCause::Replaced if !same_kind => self.drop_local(id, "replaced"),
-            StopCause::Replaced if self.is_replaced_in_place(child) => {
+            StopCause::Replaced if self.balance().is_replaced_in_place(child) => {
                 self.export(id, end.state, AfterExport::Restart);
             }
             // A member may have become eligible while the child was stopping.

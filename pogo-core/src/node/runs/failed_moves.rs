@@ -71,7 +71,7 @@ impl Node {
     /// Asks the driver whether this member can run the child.
     pub(in crate::node) fn begin_check(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
-        let Some(spec) = child.wanted().map(|(spec, _)| Arc::clone(spec)) else { return };
+        let Some(spec) = child.live_spec().map(|(spec, _)| Arc::clone(spec)) else { return };
         child.detail_mut().check = Check::Pending;
         self.emit(Output::CheckChild(spec));
     }
@@ -80,7 +80,7 @@ impl Node {
         let id = &spec.id;
         let Some(child) = self.children.get_mut(id) else { return };
         let is_current =
-            child.wanted().is_some_and(|(it, _)| it.kind == spec.kind && it.args == spec.args);
+            child.live_spec().is_some_and(|(it, _)| it.kind == spec.kind && it.args == spec.args);
         if !is_current || child.detail().check != Check::Pending {
             return;
         }
@@ -155,7 +155,7 @@ impl Node {
             .filter(|boot| *boot != self.boot && !child.is_rejected_by(*boot))
             .peekable();
         child.owner() == Some(self.boot)
-            && child.local().map(|it| it.version) == child.wanted().map(|(_, version)| version)
+            && child.local().map(|it| it.version) == child.live_spec().map(|(_, version)| version)
             && others.peek().is_some()
             && others.all(|boot| self.members.reads_rejections(boot))
     }

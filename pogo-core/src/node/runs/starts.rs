@@ -38,7 +38,7 @@ impl Node {
         let former =
             self.children.get_mut(id).and_then(|child| child.change_rare(|it| it.former.take()));
         let Some(child) = self.children.get(id) else { return };
-        let Some((spec, version)) = child.wanted() else { return };
+        let Some((spec, version)) = child.live_spec() else { return };
         let released = last_release(child, version, self.boot);
         let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
         local.returns = self.validity.returns();
@@ -123,7 +123,7 @@ impl Node {
         let wanted = self
             .children
             .get(id)
-            .is_some_and(|child| child.wanted().is_some() && child.suspension().is_none());
+            .is_some_and(|child| child.live_spec().is_some() && child.suspension().is_none());
         if wanted {
             self.prepare(id);
         } else {
@@ -179,7 +179,7 @@ impl Node {
     /// the same spec (R3), or only labels changed (R30).
     pub(in crate::node) fn adopt_desired_version(&mut self, id: &ChildId, former: Stamp) {
         let Some(child) = self.children.edit(id) else { return };
-        let Some((spec, version)) = child.wanted() else { return };
+        let Some((spec, version)) = child.live_spec() else { return };
         let spec = Arc::clone(spec);
         // A set may copy this member's start marker before its write is acknowledged (R33).
         let has_marker = child.desired().is_some_and(|it| it.spent_by() == Some(self.boot));

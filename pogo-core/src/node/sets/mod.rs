@@ -1,6 +1,7 @@
 //! Declared sets: lists of specs that the cluster's children are made equal to (R33, R34).
 //!
-//! `runtime::apply` sequences the steps of a list, and `requests::declared` writes its children.
+//! `runtime::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
+//! only compares lists with the cluster state that it is given.
 
 mod manifest;
 #[cfg(feature = "runtime")]
@@ -10,9 +11,9 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::manifest::Manifest;
 use super::{
-    Feature, Node, StartChildError,
-    cluster::{Child, Desired},
-    wire::{Declaration, RecordError, from_packed, set_key},
+    Feature, StartChildError,
+    cluster::{Child, Children, Desired, Members},
+    wire::{Declaration, RecordError, from_packed},
 };
 use crate::{
     id::{ChildId, SetName},
@@ -33,40 +34,46 @@ pub(crate) enum Action {
     Keep,
 }
 
-impl Node {
-    pub(super) fn merge_set(&mut self, set: SetName, record: Record) -> Result<(), RecordError> {
-        if self.sets.get(&set).is_none_or(|(_, known)| record.supersedes(known)) {
-            let manifest = from_packed(record.value.as_deref().unwrap_or_default())?;
-            self.sets.insert(set, (manifest, record));
-        }
-        Ok(())
+/// Stores the manifest in `record` if it is newer than the known one.
+pub(super) fn merge(sets: &mut Sets, set: SetName, record: Record) -> Result<(), RecordError> {
+    if sets.get(&set).is_none_or(|(_, known)| record.supersedes(known)) {
+        let manifest = from_packed(record.value.as_deref().unwrap_or_default())?;
+        sets.insert(set, (manifest, record));
     }
+    Ok(())
+}
 
-    /// Writes back the manifests after a store lost data (R15).
-    pub(super) fn restore_sets(&mut self) {
-        for (set, (_, record)) in &self.sets {
-            self.outbox.put_in_background(set_key(set), record.clone());
-        }
-    }
+/// The state with which a list is compared.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub(super) sets: &'a Sets,
+    pub(super) children: &'a Children,
+    pub(super) members: &'a Members,
+}
 
-    fn manifest(&self, set: &SetName) -> Option<&Manifest> {
+impl<'a> Stored<'a> {
+    pub(super) fn manifest(self, set: &SetName) -> Option<&'a Manifest> {
         self.sets.get(set).map(|(manifest, _)| manifest)
     }
 
+    fn is_finished(self, child: &Child) -> bool {
+        child.present(self.members).is_none()
+    }
+
     /// Returns whether the manifest or the child's record comes from a newer list than `list`.
-    pub(super) fn is_list_superseded(&self, id: &ChildId, list: &Declaration) -> bool {
+    pub(super) fn is_list_superseded(self, id: &ChildId, list: &Declaration) -> bool {
         let Some(set) = &list.set else { return false };
         self.manifest(set).map(|it| it.revision).max(self.known_revision(id, set)) > list.revision
     }
 
     /// Returns the revision of `set` that wrote the child's known record, if one did.
-    pub(super) fn known_revision(&self, id: &ChildId, set: &SetName) -> Option<u64> {
+    pub(super) fn known_revision(self, id: &ChildId, set: &SetName) -> Option<u64> {
         self.children.get(id)?.desired()?.revision_in(set)
     }
 
     /// Compares a listed spec with the child's record. A finished job counts as existing.
     pub(super) fn action_for(
-        &self,
+        self,
         spec: &ChildSpec,
         list: &Declaration,
     ) -> Result<Action, StartChildError> {
@@ -85,7 +92,7 @@ impl Node {
                 .relabelled_finished_job(spec)
                 .map_or(Action::Replace, |_| Action::Keep));
         }
-        let is_finished = child.and_then(|child| self.present(child)).is_none();
+        let is_finished = child.is_none_or(|child| self.is_finished(child));
         let needs_declaration = if list.set.is_some() {
             set.is_none()
         } else {
@@ -100,22 +107,18 @@ impl Node {
 
     /// Returns the stored spec of a finished job, if `spec` changes only its labels. The job keeps
     /// that spec, because writing a different one would run it again.
-    fn relabelled_finished_job(&self, spec: &ChildSpec) -> Option<&ChildSpec> {
-        let child = self.children.get(&spec.id).filter(|child| self.present(child).is_none())?;
+    fn relabelled_finished_job(self, spec: &ChildSpec) -> Option<&'a ChildSpec> {
+        let child = self.children.get(&spec.id).filter(|child| self.is_finished(child))?;
         let stored: &ChildSpec = child.desired()?.written_spec()?;
         (stored.labels != spec.labels && stored.eq_ignoring_labels(spec)).then_some(stored)
     }
 
     /// Returns whether `list` removes the child if it does not name it. A list without a set spares
     /// the children of sets and those that calls created, because they have other owners.
-    pub(super) fn is_prunable(&self, child: &Child, list: &Declaration) -> bool {
+    pub(super) fn is_prunable(self, child: &Child, list: &Declaration) -> bool {
         let declaration = child.desired().and_then(Desired::declaration);
         declaration.map_or_else(
-            || {
-                list.set.is_none()
-                    && self.present(child).is_some()
-                    && !child.activation().is_on_demand
-            },
+            || list.set.is_none() && !self.is_finished(child) && !child.activation().is_on_demand,
             |it| it.set == list.set,
         )
     }

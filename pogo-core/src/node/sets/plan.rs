@@ -3,15 +3,15 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    Action, Manifest,
+    Action, Manifest, Stored,
     manifest::{entry, id_digest},
 };
 pub(crate) use crate::node::wire::{set_key, spec_key};
 use crate::{
-    id::{BootId, ChildId, MemberName, SetName},
+    id::{BootId, ChildId, SetName},
     membership::{Expect, Put},
     node::{
-        Declaration, Feature, Inspect, StartChildError, StartMode,
+        Declaration, StartChildError,
         cluster::{Child, Desired},
         wire::to_packed,
     },
@@ -64,63 +64,43 @@ impl Manifest {
     }
 }
 
-impl Inspect<'_> {
-    /// Returns whether the backend has compare-and-set, or `None` while this member has no session.
-    pub(crate) fn has_central_store(self) -> Option<bool> {
-        let session = &self.node().session;
-        session.is_live().then(|| session.has_compare_and_set())
-    }
-
-    pub(crate) fn member_without_sets(self) -> Option<MemberName> {
-        self.node().members.lacking(Feature::Sets).min().cloned()
-    }
-
-    pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {
-        self.node().manifest(set).cloned()
-    }
-
-    /// Returns the manifest records of all sets, sorted by name.
-    pub(crate) fn set_records(self) -> Vec<(SetName, Record)> {
-        self.node().sets.iter().map(|(set, (_, record))| (set.clone(), record.clone())).collect()
-    }
-
-    /// Plans each spec, in order. A spec that is already stored is not validated again.
-    pub(crate) fn plan_list(self, specs: Vec<ChildSpec>, list: &Declaration) -> Vec<Step> {
-        let node = self.node();
-        let mut conflicts = node.group_conflicts(&specs, StartMode::StartOrReplace);
+impl Stored<'_> {
+    /// Plans each spec, in order. A spec that is already stored is not validated again. `validate` receives each
+    /// other spec, and whether it is the first with its id.
+    pub(in crate::node) fn plan_list(
+        self,
+        specs: Vec<ChildSpec>,
+        list: &Declaration,
+        mut validate: impl FnMut(&ChildSpec, bool) -> Option<StartChildError>,
+    ) -> Vec<Step> {
         let mut seen = BTreeSet::new();
         let plan = |spec: ChildSpec| {
             // With its stored spec, the job can still join the set.
-            let spec = node.relabelled_finished_job(&spec).cloned().unwrap_or(spec);
+            let spec = self.relabelled_finished_job(&spec).cloned().unwrap_or(spec);
             let is_first = seen.insert(spec.id.clone());
-            let mut action = node.action_for(&spec, list);
+            let mut action = self.action_for(&spec, list);
             if !is_first || matches!(action, Ok(Action::Create | Action::Replace)) {
-                let refusal = node.check_spec(spec.clone(), is_first).err();
-                action = refusal.or_else(|| conflicts.remove(&spec.id)).map_or(action, Err);
+                action = validate(&spec, is_first).map_or(action, Err);
             }
-            let child = node.children.get(&spec.id);
+            let child = self.children.get(&spec.id);
             let previous = child.and_then(Child::desired).and_then(Desired::written_spec).cloned();
-            let is_finished = previous.is_some() && child.and_then(|it| node.present(it)).is_none();
+            let is_finished = previous.is_some() && child.is_none_or(|it| self.is_finished(it));
             Step { spec: Arc::new(spec), action, previous, is_finished }
         };
         specs.into_iter().map(plan).collect()
     }
 
     /// Returns the children that a list with the ids `listed` removes, sorted by id.
-    pub(crate) fn plan_removals(
+    pub(in crate::node) fn plan_removals(
         self,
         listed: &BTreeSet<ChildId>,
         list: &Declaration,
     ) -> Vec<Removal> {
-        let node = self.node();
-        let mut removals: Vec<_> = node
+        let mut removals: Vec<_> = self
             .children
             .iter()
-            .filter(|(id, child)| node.is_prunable(child, list) && !listed.contains(*id))
-            .map(|(id, child)| Removal {
-                id: id.clone(),
-                is_finished: node.present(child).is_none(),
-            })
+            .filter(|(id, child)| self.is_prunable(child, list) && !listed.contains(*id))
+            .map(|(id, child)| Removal { id: id.clone(), is_finished: self.is_finished(child) })
             .collect();
         removals.sort_unstable();
         removals

@@ -128,7 +128,7 @@ impl Inspect<'_> {
         self.node()
             .children
             .iter()
-            .filter(|(_, it)| it.wanted().is_some() && it.has_instance())
+            .filter(|(_, it)| it.live_spec().is_some() && it.has_instance())
             .count()
     }
 
@@ -139,7 +139,7 @@ impl Inspect<'_> {
 
     /// Returns whether the cluster already has a child with exactly this spec.
     pub(crate) fn has_spec(self, spec: &ChildSpec) -> bool {
-        let wanted = self.node().children.get(&spec.id).and_then(super::cluster::Child::wanted);
+        let wanted = self.node().children.get(&spec.id).and_then(super::cluster::Child::live_spec);
         wanted.is_some_and(|(known, _)| **known == *spec)
     }
 

@@ -95,7 +95,7 @@ impl Inspect<'_> {
         let child = self.node().children.get(id)?;
         Some(StateQuery {
             id: id.clone(),
-            kind: child.wanted()?.0.kind.clone(),
+            kind: child.live_spec()?.0.kind.clone(),
             life: child.life(),
             boot: self.node().boot,
             announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),

@@ -64,7 +64,8 @@ impl Node {
         let stored = local.state.progress().and_then(|it| it.checkpoint.as_ref());
         let state = state.filter(|it| !is_loser || Some(it) != stored);
         // A terminated child has no successor to inherit the state.
-        let Some(state) = state.filter(|_| child.wanted().is_some() && !child.has_outlived(local))
+        let Some(state) =
+            state.filter(|_| child.live_spec().is_some() && !child.has_outlived(local))
         else {
             // Announce the state that no attempt consumed, even if it is missing, so that the
             // successor accepts nothing older.

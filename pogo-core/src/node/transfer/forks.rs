@@ -62,7 +62,7 @@ impl Node {
     /// Returns whether a retained entry has changes of the child's current life that the stored state lacks.
     fn is_unresolved(&self, id: &ChildId, fork: &History) -> bool {
         self.children.get(id).is_some_and(|child| {
-            child.wanted().is_some()
+            child.live_spec().is_some()
                 && !child.life().excludes(fork.life)
                 && child.state_head().is_none_or(|it| {
                     !it.history.descends_from(fork) && !it.history.life.excludes(fork.life)
@@ -180,7 +180,7 @@ impl Node {
 
     /// Passes a fork to the local run, or forwards it if the child has moved.
     fn deliver_fork(&mut self, id: &ChildId, entry: &Entry, delivery: Delivery) {
-        let child = self.children.get(id).filter(|it| it.wanted().is_some());
+        let child = self.children.get(id).filter(|it| it.live_spec().is_some());
         let Some(child) = child.filter(|it| !it.life().excludes(entry.history.life)) else {
             return;
         };

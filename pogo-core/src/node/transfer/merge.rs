@@ -110,7 +110,7 @@ impl Node {
     pub(in crate::node) fn on_state_absent(&mut self, id: &ChildId, is_rolled_back: bool) {
         let Some(child) = self.children.get_mut(id) else { return };
         let (life, exists) = (child.life(), child.desired().is_some());
-        let is_live = child.wanted().is_some();
+        let is_live = child.live_spec().is_some();
         let Some(replica) = child.detail_if_any().and_then(|it| it.state.replica_if_any()) else {
             return;
         };
@@ -149,7 +149,7 @@ impl Node {
     /// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
     pub(super) fn delete_state_if_ended(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        let has_ended = child.wanted().is_none() && child.life().after.is_some();
+        let has_ended = child.live_spec().is_none() && child.life().after.is_some();
         let replica = child.detail().state.replica();
         if let Some(tombstone) = replica.and_then(|it| it.deletion(child.life(), has_ended)) {
             self.outbox.put_in_background(state_key(id), tombstone);

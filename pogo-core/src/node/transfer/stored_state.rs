@@ -108,7 +108,7 @@ impl Child {
 
     pub(super) fn observer(&self) -> Observer {
         let keeps_value = self.local().is_some_and(Local::is_instance);
-        Observer { life: self.life(), is_live: self.wanted().is_some(), keeps_value }
+        Observer { life: self.life(), is_live: self.live_spec().is_some(), keeps_value }
     }
 
     /// Returns the newest known entry of the child's current life.

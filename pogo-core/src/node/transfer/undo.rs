@@ -29,7 +29,7 @@ impl Node {
             return false;
         };
         matches!(then, AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Idle)
-            && child.wanted().is_some_and(|(_, version)| version == local.version)
+            && child.live_spec().is_some_and(|(_, version)| version == local.version)
             && child.suspension().is_none()
             && !child.is_rejected_by(self.boot)
             && !local.state.is_outdated()
@@ -41,7 +41,7 @@ impl Node {
     /// Returns whether the child's new spec version may start on this member, to inherit a state that is too large.
     pub(super) fn may_restart_with_state(&self, id: &ChildId, then: AfterExport) -> bool {
         let Some(child) = self.children.get(id) else { return false };
-        let Some(((spec, version), local)) = child.wanted().zip(child.local()) else {
+        let Some(((spec, version), local)) = child.live_spec().zip(child.local()) else {
             return false;
         };
         let is_replaced = matches!(then, AfterExport::Release { .. } | AfterExport::Drop)
@@ -138,7 +138,7 @@ impl Node {
     /// Reports a loss if the local instance has retained state that no run will inherit.
     pub(in crate::node) fn discard_retained_state(&mut self, id: &ChildId) {
         if self.take_retained_state(id).is_some()
-            && self.children.get(id).is_some_and(|it| it.wanted().is_some())
+            && self.children.get(id).is_some_and(|it| it.live_spec().is_some())
         {
             self.report_state_lost(
                 id,

@@ -10,10 +10,10 @@ use crate::{
     node::{
         Event, Node,
         cluster::{Child, Crashes, Desired},
-        register,
+        register, sets,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, crashes_key,
-            from_json, spec_key, state_key,
+            from_json, set_key, spec_key, state_key,
         },
     },
     record::{Key, Record},
@@ -31,7 +31,7 @@ impl Node {
             Ok(SharedKey::Fork(id, branch)) => self.merge_fork(&id, branch, &record),
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
-            Ok(SharedKey::Set(name)) => self.merge_set(name, record),
+            Ok(SharedKey::Set(name)) => sets::merge(&mut self.sets, name, record),
             Ok(SharedKey::Foreign) => Ok(()),
             Err(garbage) => Err(garbage),
         };
@@ -110,7 +110,7 @@ impl Node {
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
         let life = child.map(Child::life).unwrap_or_default();
         let former = child.filter(|child| ended && child.is_reported());
-        let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
+        let former = former.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
         self.recheck_balance(id);
         if let Some(child) = self.children.get_mut(id) {
@@ -226,7 +226,9 @@ impl Node {
         }
         if gone.rolled_back() {
             self.restore_members();
-            self.restore_sets();
+            for (set, (_, record)) in &self.sets {
+                self.outbox.put_in_background(set_key(set), record.clone());
+            }
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::loads::Attachment;
 use crate::{
     id::{BootId, ChildId},
     node::{
@@ -29,27 +28,25 @@ impl Node {
     }
 
     fn forwarding_target(&self, id: &ChildId, child: &Child) -> Option<BootId> {
-        let entry = self.balancer.loads.get(id)?;
-        // If the recipient does not take the child, it starts here.
-        let is_first = entry.attachment == Attachment::Orphan && !entry.was_forwarded;
+        let to = self.balance().forwarding_target(id)?;
         // The release would not carry earlier failures, or the need to look for unannounced state.
         let has_history = child.releases().next().is_some()
             || child.rare().former.is_some()
             || (self.may_have_state(child) && child.unused_state().is_none());
-        entry.location.filter(|to| is_first && !has_history && *to != self.boot)
+        (!has_history).then_some(to)
     }
 
     /// Releases an orphan to another member without running it (R7).
     fn forward_orphan(&mut self, id: &ChildId, to: BootId) {
         let Some(child) = self.children.edit(id) else { return };
-        let Some((spec, version)) = child.wanted() else { return };
+        let Some((spec, version)) = child.live_spec() else { return };
         let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
         local.extras_mut().offer = Some(Offer { to, reason: MoveReason::Forwarded });
         let state = child.unused_state();
         child.detail_mut().local = Some(Box::new(local));
         child.detail_mut().note(self.now.wall, MoveReason::Forwarded.description());
         self.children.index_local(id);
-        self.balancer.loads.mark_forwarded(id);
+        self.balancer.mark_forwarded(id);
         self.begin_release(id, to, state);
     }
 
@@ -59,7 +56,7 @@ impl Node {
     pub(in crate::node) fn await_late_recipient(&mut self, id: &ChildId) {
         let is_available = |child: &Child| {
             child
-                .wanted()
+                .live_spec()
                 .is_some_and(|(spec, _)| self.exclusivity_of(spec) == Exclusivity::Available)
         };
         let child =
@@ -73,8 +70,8 @@ impl Node {
 
     /// A suspended child counts too, because the recipient of its release may already see it woken (R32).
     fn is_balanced_quorum_child(&self, child: &Child) -> bool {
-        let mode = || child.wanted().map(|(spec, _)| self.exclusivity_of(spec));
-        self.balancer.policy.applies_to(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
+        let mode = || child.live_spec().map(|(spec, _)| self.exclusivity_of(spec));
+        self.balancer.applies_to(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
     }
 
     /// Returns whether a quorum orphan must wait until all views are equal.

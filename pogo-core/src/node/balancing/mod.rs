@@ -1,0 +1,145 @@
+//! Executes the decisions of `balance`: publishes offers, forwards orphans and arms the timer for passes (R21).
+
+mod orphans;
+
+use super::{
+    Inspect, Node,
+    balance::{Balance, Balancer, Cluster, OfferChange, Readiness},
+    timers::Timer,
+    wire::Offer,
+};
+use crate::id::{BootId, ChildId};
+
+impl Inspect<'_> {
+    /// Returns whether this member has yet to check that the groups and the load bound hold.
+    pub fn is_rebalancing(&self) -> bool {
+        self.node().balancer.is_scheduled()
+    }
+
+    /// Returns the process to which this member has released a child. The simulator uses this.
+    #[doc(hidden)]
+    pub fn released_to(&self, id: &ChildId) -> Option<BootId> {
+        self.node().children.get(id)?.local_release()
+    }
+}
+
+impl Node {
+    pub(super) const fn balance(&self) -> Balance<'_> {
+        let Self { boot, config, children, members, balancer, .. } = self;
+        balancer.over(Cluster { me: *boot, exclusivity: config.exclusivity, children, members })
+    }
+
+    const fn balancer_mut(&mut self) -> (&mut Balancer, Cluster<'_>) {
+        let Self { boot, config, children, members, balancer, .. } = self;
+        (balancer, Cluster { me: *boot, exclusivity: config.exclusivity, children, members })
+    }
+
+    /// Recomputes the policy after a member has changed, and queues the affected children.
+    pub(super) fn refresh_balancing_policy(&mut self) {
+        if !self.balancer.take_member_change() {
+            return;
+        }
+        self.wake_quorum_orphans();
+        let (balancer, cluster) = self.balancer_mut();
+        let Some(affected) = balancer.refresh_policy(cluster) else { return };
+        for id in affected {
+            self.recheck_balance(&id);
+            self.children.revisit(&id);
+        }
+        if self.balancer.counts_any() {
+            self.schedule_rebalance();
+        }
+    }
+
+    /// Records that a child's spec or its eligible members have changed.
+    pub(super) fn recheck_balance(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        if balancer.recheck(cluster, id) {
+            self.schedule_rebalance();
+        }
+    }
+
+    /// Updates a child's location, offer and owner. This precedes the planning of its next step.
+    pub(super) fn update_balanced(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        for id in balancer.take_arrivals(cluster) {
+            self.count_balanced(&id);
+        }
+        if !self.balancer.counts(id) {
+            return;
+        }
+        if self.children.get(id).is_some_and(|child| self.balancer.balances(child)) {
+            self.count_balanced(id);
+            self.update_offer(id);
+        } else {
+            self.balancer.forget(id);
+            self.schedule_rebalance();
+            self.set_offer(id, None);
+        }
+        let owner = self.children.get(id).and_then(|child| self.balance().sticky_owner(child));
+        self.children.assign(id, owner);
+    }
+
+    fn count_balanced(&mut self, id: &ChildId) {
+        let (balancer, cluster) = self.balancer_mut();
+        if balancer.count(cluster, id) {
+            self.schedule_rebalance();
+        }
+    }
+
+    fn update_offer(&mut self, id: &ChildId) {
+        match self.balance().offer_change(id, self.session.is_live()) {
+            Some(OfferChange::Withdraw) => {
+                self.set_offer(id, None);
+                self.update_offer(id);
+            }
+            Some(OfferChange::Make(offer)) => self.set_offer(id, Some(offer)),
+            None => {}
+        }
+    }
+
+    /// Publishes or withdraws the offer of the local instance.
+    fn set_offer(&mut self, id: &ChildId, offer: Option<Offer>) {
+        let Some(child) = self.children.get_mut(id) else { return };
+        let Some(local) = child.local_mut().filter(|it| it.extras().offer != offer) else { return };
+        local.extras_mut().offer = offer;
+        let note = offer.map_or("move cancelled", |offer| offer.reason.description());
+        child.detail_mut().note(self.now.wall, note);
+        self.publisher.report_changed(id);
+        self.children.revisit(id);
+        // The next child's destination depends on this one's.
+        if self.balancer.counts(id) {
+            self.count_balanced(id);
+        }
+    }
+
+    /// Restarts the rebalance delay, because a member has left or failed.
+    pub(super) fn delay_filling(&mut self) {
+        self.balancer.delay_filling(self.now.mono + self.config.rebalance_delay);
+    }
+
+    fn schedule_rebalance(&mut self) {
+        if let Some(at) = self.balancer.note_change(self.now.mono) {
+            self.timers.arm(Timer::Rebalance, at);
+        }
+    }
+
+    pub(super) fn on_rebalance_due(&mut self) {
+        let readiness = if !self.session.is_live() || self.session.mass_loss {
+            Readiness::Disconnected
+        } else if self.members.is_settling() {
+            Readiness::Settling
+        } else {
+            Readiness::Ready
+        };
+        let now = self.now.mono;
+        let (balancer, cluster) = self.balancer_mut();
+        let result = balancer.pass(cluster, now, readiness);
+        if let Some(at) = result.next {
+            self.timers.arm(Timer::Rebalance, at);
+        }
+        for (id, offer) in result.offers {
+            self.set_offer(&id, Some(offer));
+        }
+    }
+}

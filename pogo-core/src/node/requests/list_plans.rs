@@ -1,0 +1,55 @@
+//! What `runtime::apply` reads from the node to plan a list (R33).
+
+use std::collections::BTreeSet;
+
+use crate::{
+    id::{ChildId, MemberName, SetName},
+    node::{
+        Declaration, Feature, Inspect, StartMode,
+        sets::{
+            Manifest,
+            plan::{Removal, Step},
+        },
+    },
+    record::Record,
+    spec::ChildSpec,
+};
+
+impl Inspect<'_> {
+    /// Returns whether the backend has compare-and-set, or `None` while this member has no session.
+    pub(crate) fn has_central_store(self) -> Option<bool> {
+        let session = &self.node().session;
+        session.is_live().then(|| session.has_compare_and_set())
+    }
+
+    pub(crate) fn member_without_sets(self) -> Option<MemberName> {
+        self.node().members.lacking(Feature::Sets).min().cloned()
+    }
+
+    pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {
+        self.node().stored().manifest(set).cloned()
+    }
+
+    /// Returns the manifest records of all sets, sorted by name.
+    pub(crate) fn set_records(self) -> Vec<(SetName, Record)> {
+        self.node().sets.iter().map(|(set, (_, record))| (set.clone(), record.clone())).collect()
+    }
+
+    /// Plans each spec, in order.
+    pub(crate) fn plan_list(self, specs: Vec<ChildSpec>, list: &Declaration) -> Vec<Step> {
+        let node = self.node();
+        let mut conflicts = node.balance().group_conflicts(&specs, StartMode::StartOrReplace);
+        node.stored().plan_list(specs, list, |spec, is_first| {
+            node.check_spec(spec.clone(), is_first).err().or_else(|| conflicts.remove(&spec.id))
+        })
+    }
+
+    /// Returns the children that a list with the ids `listed` removes, sorted by id.
+    pub(crate) fn plan_removals(
+        self,
+        listed: &BTreeSet<ChildId>,
+        list: &Declaration,
+    ) -> Vec<Removal> {
+        self.node().stored().plan_removals(listed, list)
+    }
+}

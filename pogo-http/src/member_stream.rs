@@ -1,0 +1,40 @@
+//! The first two bytes of a stream between members, which select the service.
+//!
+//! Version 0.2.0 introduced them as the length of a log request. No log request is shorter than two bytes, so the
+//! values 0 and 1 select other services.
+
+use std::io;
+
+use pogo_core::membership::Stream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// The service that the opener of a stream requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    /// See [`preflight`](super::preflight).
+    Preflight,
+    /// See [`output_handover`](super::output_handover).
+    OutputHandover,
+    /// See [`member_logs`](super::member_logs). A request of `length` bytes follows.
+    Logs { length: u16 },
+}
+
+impl Service {
+    pub(super) async fn read(stream: &mut Stream) -> io::Result<Self> {
+        Ok(match stream.read_u16().await? {
+            0 => Self::Preflight,
+            1 => Self::OutputHandover,
+            length => Self::Logs { length },
+        })
+    }
+
+    /// Writes the selector, without flushing the stream.
+    pub(super) async fn write(self, stream: &mut Stream) -> io::Result<()> {
+        let value = match self {
+            Self::Preflight => 0,
+            Self::OutputHandover => 1,
+            Self::Logs { length } => length,
+        };
+        stream.write_u16(value).await
+    }
+}
