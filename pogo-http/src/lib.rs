@@ -8,6 +8,8 @@
 //! `code`. An id in a path is a single percent-encoded segment. Requests are authorized before they
 //! are processed, and their size and concurrency are limited.
 
+#[doc(hidden)]
+pub mod client;
 pub mod clock;
 pub mod display;
 pub mod redaction;

@@ -14,8 +14,6 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use http_body_util::{BodyExt, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::MemberView,
@@ -26,7 +24,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, text::segment};
+use super::{Interface, client::HttpClient, text::segment};
 
 /// Timeout for receiving the peer's response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -110,18 +108,14 @@ async fn exchange(
     boot: &str,
     request: Request<Body>,
 ) -> Result<Response, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The task ends with the response, which also reports any connection error.
-    tokio::spawn(connection);
+    let mut client = HttpClient::new(stream).await?;
     let host = request.headers().get(HOST).cloned().ok_or("missing Host header")?;
     let identity = Request::get("/v1/boot").header(HOST, host).body(Body::empty())?;
-    let identity =
-        Limited::new(sender.send_request(identity).await?.into_body(), 1024).collect().await?;
+    let identity = Limited::new(client.send(identity).await?.into_body(), 1024).collect().await?;
     if identity.to_bytes() != boot {
         return Err("a different process is listening at this address".into());
     }
-    sender.ready().await?;
-    Ok(sender.send_request(request).await?.map(Body::new).into_response())
+    Ok(client.send_last(request).await?.map(Body::new).into_response())
 }
 
 #[cfg(test)]

@@ -3,15 +3,14 @@
 use std::{io, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::{
     Method, Request, Response, StatusCode,
     body::Incoming,
-    client::conn::http1,
     header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT},
 };
-use hyper_util::rt::TokioIo;
 use pogo::http::Token;
+use pogo_http::client::{Body, HttpClient};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -198,10 +197,7 @@ impl Connection {
     ) -> Result<Response<Incoming>, ClientError> {
         let stream = self.connect().await?;
         let stream = self.encrypt(stream).await?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| self.broken(&error))?;
-        // The task ends with the response, which also reports any connection error.
-        tokio::spawn(connection);
+        let client = HttpClient::new(stream).await.map_err(|error| self.broken(&error))?;
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.prefix))
@@ -215,9 +211,9 @@ impl Connection {
             request = request.header(AUTHORIZATION, token);
         }
         let request = request
-            .body(Full::new(body.unwrap_or_default()))
+            .body(Body::from(body.unwrap_or_default()))
             .map_err(|_error| ClientError::Address { address: self.address.clone() })?;
-        sender.send_request(request).await.map_err(|error| self.broken(&error))
+        client.send_last(request).await.map_err(|error| self.broken(&error))
     }
 
     /// Performs the TLS handshake for HTTPS. Returns the stream unchanged for plain HTTP.

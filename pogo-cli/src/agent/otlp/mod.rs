@@ -8,12 +8,11 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use hyper::{Request, client::conn::http1};
-use hyper_util::rt::TokioIo;
+use hyper::Request;
 use pogo::Supervisor;
+use pogo_http::client::{Body, HttpClient};
 use tokio::{
     net::TcpStream,
-    task::JoinSet,
     time::{MissedTickBehavior, interval, timeout},
 };
 
@@ -58,13 +57,10 @@ async fn run(config: &Config, supervisor: &Supervisor, extra: &AgentMetrics) {
 
 async fn post(config: &Config, body: String) -> Result<(), Box<dyn Error + Send + Sync>> {
     let stream = TcpStream::connect(&config.address).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // Dropping the set closes the connection, also after a timeout.
-    let mut tasks = JoinSet::new();
-    tasks.spawn(connection);
-    let mut request = Request::post(&config.path).body(body)?;
+    let mut client = HttpClient::new(stream).await?;
+    let mut request = Request::post(&config.path).body(Body::from(body))?;
     request.headers_mut().clone_from(&config.headers);
-    let status = sender.send_request(request).await?.status();
+    let status = client.send(request).await?.status();
     if status.is_success() {
         Ok(())
     } else {

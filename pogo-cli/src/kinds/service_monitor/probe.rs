@@ -8,15 +8,12 @@
 
 use std::{io, time::Duration};
 
-use futures_util::future::{FusedFuture as _, FutureExt as _};
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Limited};
 use hyper::{
     Request, StatusCode, Uri,
-    body::Bytes,
-    client::conn::http1,
     header::{HOST, USER_AGENT},
 };
-use hyper_util::rt::TokioIo;
+use pogo_http::client::{Body, HttpClient};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy, sink},
@@ -98,33 +95,21 @@ async fn get(url: &Uri, drain_time: Duration) -> Result<StatusCode, ProbeError> 
     let authority = url.authority().map_or(host, |authority| authority.as_str());
     let address = if url.port().is_some() { authority.to_owned() } else { format!("{host}:80") };
     let stream = TcpStream::connect(address).await.map_err(trouble)?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-    let mut connection = Box::pin(connection.fuse());
+    let mut client = HttpClient::new(stream).await.map_err(broken)?;
     // Unlike `path_and_query`, `path` supplies the slash that `http://host?query` lacks.
     let path =
         url.query().map_or_else(|| url.path().to_owned(), |it| format!("{}?{it}", url.path()));
     let request = Request::get(path)
         .header(HOST, authority)
         .header(USER_AGENT, "pogo")
-        .body(Empty::<Bytes>::new())
+        .body(Body::empty())
         .map_err(broken)?;
-    let mut answer = std::pin::pin!(sender.send_request(request));
-    let answer = tokio::select! {
-        answer = &mut answer => answer,
-        // The connection may have delivered the response just before it closed.
-        _ = &mut connection => answer.await,
-    };
-    let (head, body) = answer.map_err(broken)?.into_parts();
-    if !connection.is_terminated() {
-        tokio::spawn(timeout(drain_time, async move {
-            let mut body = Limited::new(body, DRAIN_BYTES as usize);
-            let drain = async { while let Some(Ok(_)) = body.frame().await {} };
-            tokio::select! {
-                () = drain => {}
-                _ = connection => {}
-            }
-        }));
-    }
+    let (head, body) = client.send(request).await.map_err(broken)?.into_parts();
+    tokio::spawn(timeout(drain_time, async move {
+        let mut body = Limited::new(body, DRAIN_BYTES as usize);
+        while let Some(Ok(_)) = body.frame().await {}
+        drop(client);
+    }));
     Ok(head.status)
 }
 
