@@ -1,9 +1,7 @@
 //! Extractors for paths, queries and bodies that report failures as JSON errors.
 
-use std::time::Duration;
-
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     extract::{FromRequestParts, Path, Query},
     http::{StatusCode, header::CONTENT_TYPE, request::Parts},
 };
@@ -85,7 +83,7 @@ pub(super) async fn read_body(
         let error = "the body must be JSON: send it with `Content-Type: application/json`";
         return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", error));
     }
-    receive(body, max, BODY_TIMEOUT).await
+    receive(body, max).await
 }
 
 /// Checks the media type of a request. This protects against CSRF, because browsers need a
@@ -96,11 +94,7 @@ pub(super) fn has_content_type(headers: &HeaderMap, expected: &str) -> bool {
 }
 
 /// Reads a request body of at most `max` bytes.
-pub(super) async fn receive(
-    mut body: Body,
-    max: usize,
-    within: Duration,
-) -> Result<Vec<u8>, ApiError> {
+async fn receive(mut body: Body, max: usize) -> Result<Vec<u8>, ApiError> {
     let too_large = || {
         let error = format!("the request body exceeds {max} bytes: send smaller requests");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
@@ -112,11 +106,7 @@ pub(super) async fn receive(
     }
     let mut bytes = list_for(announced);
     let arrival = async {
-        while let Some(frame) = body.frame().await {
-            let frame = frame.map_err(|error| {
-                ApiError::bad_request("bad_body", format!("cannot read the request body: {error}"))
-            })?;
-            let data = frame.into_data().unwrap_or_default();
+        while let Some(data) = next_part(&mut body).await? {
             if bytes.len().saturating_add(data.len()) > max {
                 return Err(too_large());
             }
@@ -124,9 +114,17 @@ pub(super) async fn receive(
         }
         Ok(())
     };
-    timeout(within, arrival).await.map_err(|_elapsed| {
-        let error = format!("timed out reading the request body after {within:?}");
+    timeout(BODY_TIMEOUT, arrival).await.map_err(|_elapsed| {
+        let error = format!("timed out reading the request body after {BODY_TIMEOUT:?}");
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "too_slow", error)
     })??;
     Ok(bytes)
+}
+
+/// Returns the next bytes of a request body, or `None` at its end.
+pub(super) async fn next_part(body: &mut Body) -> Result<Option<Bytes>, ApiError> {
+    let frame = body.frame().await.transpose().map_err(|error| {
+        ApiError::bad_request("bad_body", format!("cannot read the request body: {error}"))
+    })?;
+    Ok(frame.map(|it| it.into_data().unwrap_or_default()))
 }

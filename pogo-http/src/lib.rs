@@ -13,6 +13,8 @@ pub mod client;
 pub mod clock;
 pub mod display;
 pub mod redaction;
+#[doc(hidden)]
+pub mod spool;
 pub mod status;
 pub mod text;
 

@@ -16,8 +16,9 @@ pub(super) const SPEC_PUNCTUATION: usize = 80 * 1024;
 /// Timeout for receiving a request body.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum size of a snapshot to restore, and the timeout for receiving it.
-pub(super) const SNAPSHOT_BYTES: usize = 1024 * 1024 * 1024;
+/// Maximum size of a snapshot to restore if no temporary file can be created.
+pub(super) const SNAPSHOT_BYTES_IN_MEMORY: usize = 1024 * 1024 * 1024;
+/// Timeout for receiving the next part of a snapshot.
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Maximum number of snapshots being saved or restored at once.

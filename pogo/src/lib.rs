@@ -37,8 +37,9 @@ pub use pogo_core::{
         ChildError, ChildKinds, ChildRef, ChildState, ChildStateError, ChildWatch, ClusterSnapshot,
         DrainOutcome, EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly,
         Metrics, Naming, Replied, ReplyTo, RestoreOptions, RestoreReport, Snapshot, SnapshotError,
-        SnapshotFormatError, SnapshotSummary, StartError, StateChoice, StateError, StateVersion,
-        StopDeadline, Stopped, Supervisor as SupervisorOver, WaitError,
+        SnapshotFile, SnapshotFormatError, SnapshotStream, SnapshotSummary, StartError,
+        StateChoice, StateError, StateVersion, StopDeadline, Stopped, Supervisor as SupervisorOver,
+        WaitError,
     },
     spec::{
         Args, ChildSpec, Exclusivity, Finding, FindingError, Handover, Labels, PlacementRules,

@@ -1,13 +1,14 @@
 //! HTTP client for the agent API. Each request opens a new connection.
 
-use std::{io, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{
     Method, Request, Response, StatusCode,
     body::Incoming,
-    header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT},
+    header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST, USER_AGENT},
 };
 use pogo::http::Token;
 use pogo_http::client::{Body, HttpClient};
@@ -15,6 +16,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    sync::Notify,
     time::{Instant, sleep, timeout},
 };
 
@@ -39,12 +41,18 @@ pub(crate) struct Connection {
     /// Whether to use HTTPS.
     is_encrypted: bool,
     #[cfg(feature = "tls")]
-    trust: Option<std::sync::Arc<rustls::ClientConfig>>,
+    trust: Option<Arc<rustls::ClientConfig>>,
     token: Option<Token>,
     /// The media type of request bodies.
     content_type: &'static str,
     /// How long to retry if the connection is refused.
     startup_timeout: Duration,
+}
+
+/// A binary request body that is read while it is sent.
+pub(crate) struct Upload {
+    pub(crate) chunks: BoxStream<'static, io::Result<Bytes>>,
+    pub(crate) length: u64,
 }
 
 /// A TCP or TLS stream.
@@ -145,17 +153,26 @@ impl Connection {
         self.open_within(RESPONSE_TIMEOUT, path, None).await
     }
 
-    /// Returns the streaming body of a GET request, or of a POST request if there is a binary `upload`.
+    /// Returns the streaming body of a GET request, or of a POST request if there is an `upload`. The timeout
+    /// restarts whenever a part of the upload has been sent.
     pub(crate) async fn open_within(
         &self,
         within: Duration,
         path: &str,
-        upload: Option<Bytes>,
+        upload: Option<Upload>,
     ) -> Result<Incoming, ClientError> {
         let method = if upload.is_some() { Method::POST } else { Method::GET };
         let binary = Self { content_type: "application/octet-stream", ..self.clone() };
-        let response = timeout(within, binary.send(method, path, upload)).await;
-        let response = response.map_err(|_elapsed| self.timeout_error(within))??;
+        let progress = Arc::new(Notify::new());
+        let body = upload.map(|Upload { chunks, length }| {
+            let progress = Arc::clone(&progress);
+            (Body::from_stream(chunks.inspect(move |_| progress.notify_one())), length)
+        });
+        let stalled = async { while timeout(within, progress.notified()).await.is_ok() {} };
+        let response = tokio::select! {
+            response = binary.send(method, path, body) => response?,
+            () = stalled => return Err(self.timeout_error(within)),
+        };
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -174,7 +191,8 @@ impl Connection {
         let joined_by = Instant::now() + JOIN_TIMEOUT;
         let exchange = async {
             loop {
-                let response = self.send(method.clone(), path, body.clone()).await?;
+                let sized = body.as_ref().map(|it| (Body::from(it.clone()), it.len() as u64));
+                let response = self.send(method.clone(), path, sized).await?;
                 let status = response.status();
                 let body = response.into_body().collect().await;
                 let body = body.map_err(|error| self.broken(&error))?.to_bytes();
@@ -193,7 +211,7 @@ impl Connection {
         &self,
         method: Method,
         path: &str,
-        body: Option<Bytes>,
+        body: Option<(Body, u64)>,
     ) -> Result<Response<Incoming>, ClientError> {
         let stream = self.connect().await?;
         let stream = self.encrypt(stream).await?;
@@ -204,14 +222,15 @@ impl Connection {
             .header(HOST, &self.address)
             .header(USER_AGENT, concat!("pogo/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "*/*");
-        if body.is_some() {
-            request = request.header(CONTENT_TYPE, self.content_type);
+        if let Some((_, length)) = &body {
+            request =
+                request.header(CONTENT_TYPE, self.content_type).header(CONTENT_LENGTH, *length);
         }
         if let Some(token) = self.token.as_ref().and_then(Token::to_header) {
             request = request.header(AUTHORIZATION, token);
         }
         let request = request
-            .body(Body::from(body.unwrap_or_default()))
+            .body(body.map_or_else(Body::empty, |(body, _)| body))
             .map_err(|_error| ClientError::Address { address: self.address.clone() })?;
         client.send_last(request).await.map_err(|error| self.broken(&error))
     }
@@ -234,7 +253,7 @@ impl Connection {
             let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
             let name = rustls::pki_types::ServerName::try_from(host.clone());
             let name = name.map_err(|error| refuse(error.to_string()))?;
-            let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::clone(trust));
+            let connector = tokio_rustls::TlsConnector::from(Arc::clone(trust));
             let stream = connector.connect(name, stream).await;
             Ok(Box::new(stream.map_err(|error| refuse(describe_tls_error(&error, &host)))?))
         }

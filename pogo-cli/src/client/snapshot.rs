@@ -2,25 +2,29 @@
 
 use std::{
     collections::BTreeSet,
-    fs,
-    io::{self, Read, Write},
+    env,
+    fs::{self, File},
+    io::{self, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use clap::Subcommand;
+use futures_util::stream;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use pogo::{ClusterSnapshot, RestoreReport, SnapshotSummary};
+use pogo::{RestoreReport, SnapshotFile, SnapshotSummary};
+use pogo_http::spool::Spool;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::{Answered, Client, ClientError, Target, table::printable};
+use super::{Answered, Client, ClientError, Target, connection::Upload, table::printable};
 use crate::text::{REPLICA_OF, option_name};
 
-/// How long to wait for the next part of a response.
+/// How long a transfer may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Saves or restores children and their state, for a backup or a change of backend
@@ -82,18 +86,12 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
         }
         SnapshotCommand::Restore { file, revive, allow_pending, ids, dry_run, target } => {
             let client = Client::of(&target)?.wait_for_startup();
-            let mut bytes = read(&file).map_err(|error| file_error(&file, &error))?;
-            let snapshot =
-                ClusterSnapshot::from_bytes(&bytes).map_err(|error| file_error(&file, &error))?;
-            if !ids.is_empty() {
-                bytes =
-                    select(snapshot, &ids).map_err(|error| file_error(&file, &error))?.to_bytes();
-            }
+            let upload = prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
             // A 0.2.0 agent refuses this parameter, whatever its value.
             let preview = if dry_run { "&dry_run=true" } else { "" };
             let path =
                 format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}{preview}");
-            let response = open(&client, &path, Some(bytes.into())).await?;
+            let response = open(&client, &path, Some(upload)).await?;
             let report = follow_restore(&client, response, dry_run).await?;
             client.show(&report, |report| describe_restore(report, dry_run))?;
         }
@@ -101,8 +99,31 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
     Ok(Answered::Done)
 }
 
+/// Verifies a snapshot file, and reduces it to the children called `names` if there are any.
+fn prepare_upload(file: &Path, names: &[String]) -> io::Result<Upload> {
+    let mut source = read(file)?;
+    let snapshot = SnapshotFile::open(&mut source)?;
+    if !names.is_empty() {
+        let mut selected = Spool::new(&env::temp_dir());
+        select(snapshot, names).map_err(io::Error::other)?.write_to(&mut selected)?;
+        return upload(selected);
+    }
+    drop(snapshot);
+    upload(source)
+}
+
+fn upload(mut source: Spool) -> io::Result<Upload> {
+    let length = source.seek(SeekFrom::End(0))?;
+    source.rewind()?;
+    let chunks = (0..length.div_ceil(CHUNK_BYTES)).map(move |_| {
+        let mut chunk = Vec::new();
+        Read::take(&mut source, CHUNK_BYTES).read_to_end(&mut chunk).map(|_| Bytes::from(chunk))
+    });
+    Ok(Upload { chunks: Box::pin(stream::iter(chunks)), length })
+}
+
 /// Keeps the children and replica groups called `names`, each of which must be in the snapshot.
-fn select(snapshot: ClusterSnapshot, names: &[String]) -> Result<ClusterSnapshot, String> {
+fn select<R>(snapshot: SnapshotFile<R>, names: &[String]) -> Result<SnapshotFile<R>, String> {
     let names: BTreeSet<_> = names.iter().map(String::as_str).collect();
     let mut missing = names.clone();
     let selected = snapshot.select(|id, spec| {
@@ -118,13 +139,20 @@ fn select(snapshot: ClusterSnapshot, names: &[String]) -> Result<ClusterSnapshot
 }
 
 async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
-    let (mut response, mut bytes) = (open(client, "/v1/snapshot", None).await?, Vec::new());
+    let mut response = open(client, "/v1/snapshot", None).await?;
+    let is_stdout = file == Path::new("-");
+    // The temporary directory may be small, or in memory.
+    let path = resolve(file).ok().filter(|_| !is_stdout && !is_special(file));
+    let directory =
+        path.as_deref().and_then(Path::parent).map_or_else(env::temp_dir, Path::to_owned);
+    let mut spool = Spool::new(&directory);
     while let Some(part) = next_part(client, &mut response).await? {
-        bytes.extend_from_slice(&part);
+        spool.write_all(&part)?;
     }
-    let summary = ClusterSnapshot::from_bytes(&bytes).map_err(io::Error::other)?.summary();
-    if file == Path::new("-") {
-        io::stdout().write_all(&bytes)?;
+    let summary = SnapshotFile::open(&mut spool)?.summary();
+    spool.rewind()?;
+    if is_stdout {
+        io::copy(&mut spool, &mut io::stdout())?;
         return Ok(io::stdout().flush()?);
     }
     if (summary.children == 0 || summary.missing_state > 0)
@@ -141,12 +169,16 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
             "pogo: warning: {loss}, so the earlier backup is kept as {copy}"
         ));
     }
-    replace(file, &bytes).map_err(|error| file_error(file, &error))?;
+    replace(file, &mut spool).map_err(|error| file_error(file, &error))?;
     client.show(&summary, describe_save)
 }
 
 /// Waits until the agent has joined, then sends the request.
-async fn open(client: &Client, path: &str, upload: Option<Bytes>) -> Result<Incoming, ClientError> {
+async fn open(
+    client: &Client,
+    path: &str,
+    upload: Option<Upload>,
+) -> Result<Incoming, ClientError> {
     client.agent.text("/readyz").await?;
     match client.agent.open_within(TIMEOUT, path, upload).await {
         Err(ClientError::Refused { code, .. }) if code == "not_found" => {
@@ -201,13 +233,28 @@ async fn follow_restore(
     Err(ClientError::Ended(format!("the agent closed the connection; {advice}")))
 }
 
-fn read(file: &Path) -> io::Result<Vec<u8>> {
-    if file != Path::new("-") {
-        return fs::read(file);
-    }
-    let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// Opens a file so that it can be read twice. Standard input and pipes are copied to a temporary file.
+fn read(file: &Path) -> io::Result<Spool> {
+    let mut input: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else if is_special(file) {
+        Box::new(File::open(file)?)
+    } else {
+        return File::open(file).map(Spool::from);
+    };
+    let mut spool = Spool::new(&env::temp_dir());
+    io::copy(&mut input, &mut spool)?;
+    Ok(spool)
+}
+
+/// Returns whether `file` exists, but is not a regular file.
+fn is_special(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|it| !it.is_file())
+}
+
+/// Returns the absolute path of a file that may not exist yet, following symbolic links.
+fn resolve(file: &Path) -> io::Result<PathBuf> {
+    fs::canonicalize(file).or_else(|_absent| std::path::absolute(file))
 }
 
 /// Returns whether the snapshot `new` shows a data loss that `earlier` does not.
@@ -222,9 +269,9 @@ fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf
     if !fs::metadata(file).is_ok_and(|it| it.is_file() && it.len() > 0) {
         return Ok(None);
     }
-    let bytes = fs::read(file)?;
+    let mut earlier = File::open(file)?;
     // A file that cannot be decoded may be from a later release.
-    if ClusterSnapshot::from_bytes(&bytes).is_ok_and(|it| !shows_loss(new, &it.summary())) {
+    if SnapshotFile::open(&mut earlier).is_ok_and(|it| !shows_loss(new, &it.summary())) {
         return Ok(None);
     }
     let with_suffix = |suffix: &str| {
@@ -237,25 +284,26 @@ fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf
         number += 1;
         copy = with_suffix(&format!(".previous.{number}"));
     }
-    replace(&copy, &bytes)?;
+    earlier.rewind()?;
+    replace(&copy, &mut earlier)?;
     Ok(Some(copy))
 }
 
 /// Replaces a file atomically, so that a failure keeps the previous backup. Only its owner can read
 /// the new file.
-fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    if fs::metadata(file).is_ok_and(|it| !it.is_file()) {
+fn replace(file: &Path, content: &mut impl Read) -> io::Result<()> {
+    if is_special(file) {
         // A rename would replace a pipe or device instead of writing to it.
-        return fs::write(file, bytes);
+        return io::copy(content, &mut File::create(file)?).map(drop);
     }
-    let file = fs::canonicalize(file).or_else(|_absent| std::path::absolute(file))?;
+    let file = resolve(file)?;
     let directory = file.parent().unwrap_or(&file);
     let mut new = tempfile::NamedTempFile::new_in(directory)?;
-    new.write_all(bytes)?;
+    io::copy(content, &mut new)?;
     new.as_file().sync_all()?;
     new.persist(&file)?;
     #[cfg(unix)]
-    fs::File::open(directory)?.sync_all()?;
+    File::open(directory)?.sync_all()?;
     Ok(())
 }
 

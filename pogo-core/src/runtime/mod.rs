@@ -80,7 +80,9 @@ pub use self::{
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,
     metrics::Metrics,
-    snapshot::{ChildStateError, RestoreOptions, RestoreReport, SnapshotError},
+    snapshot::{
+        ChildStateError, RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, SnapshotStream,
+    },
     stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };

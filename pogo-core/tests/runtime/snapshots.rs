@@ -1,10 +1,10 @@
 //! How a snapshot is merged into a cluster.
 
-use std::sync::Arc;
+use std::{io::Cursor, sync::Arc};
 
 use pogo_core::{
     memory::{HubConfig, MemoryBackend},
-    runtime::{ChildContext, ClusterSnapshot, Exit, RestoreOptions, SnapshotError},
+    runtime::{ChildContext, ClusterSnapshot, Exit, RestoreOptions, SnapshotError, SnapshotFile},
     spec::Exclusivity,
 };
 
@@ -106,4 +106,61 @@ async fn child_that_is_already_pending_does_not_block_a_restore() {
     source.start_child(child("k", "x", &()).require("zone", "none")).await.unwrap();
     let snapshot = source.save_snapshot().await.unwrap();
     assert_eq!(restore(&source, &snapshot, false).await, [0, 1, 0]);
+}
+
+const STATE_BYTES: usize = 40_000;
+
+/// Writes a large checkpoint before it becomes ready.
+async fn keep_much((): (), cx: ChildContext<String>) -> Exit {
+    cx.keep(&"x".repeat(STATE_BYTES)).await?;
+    cx.ready();
+    cx.stopping().await;
+    Ok(())
+}
+
+/// Returns a member with 40 large states, and the chunks of its snapshot.
+async fn large_snapshot() -> (Supervisor, Vec<bytes::Bytes>) {
+    let source = ready(alone().kind_fn("k", keep_much)).await;
+    for number in 0..40 {
+        let name = format!("c{number}");
+        source.start_child(child("k", &name, &())).await.unwrap();
+        source.wait_running(&id(&name), WITHIN).await.unwrap();
+    }
+    let (mut stream, mut chunks) = (source.stream_snapshot().await.unwrap(), Vec::new());
+    while let Some(chunk) = stream.next_chunk().await.unwrap() {
+        chunks.push(chunk);
+    }
+    (source, chunks)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streamed_snapshot_has_the_same_content_and_restores_from_a_file() {
+    let (source, chunks) = large_snapshot().await;
+    assert!(chunks.iter().all(|it| it.len() < 17 * STATE_BYTES));
+    let (bytes, snapshot) = (chunks.concat(), source.save_snapshot().await.unwrap());
+    assert_eq!(ClusterSnapshot::from_bytes(&bytes).as_ref(), Ok(&snapshot));
+    assert_eq!(bytes.len(), snapshot.to_bytes().len());
+
+    let file = SnapshotFile::open(Cursor::new(bytes)).unwrap();
+    assert_eq!((file.summary(), file.summary().with_state), (snapshot.summary(), 40));
+    let target = ready(alone().weight(0).kind_fn("k", keep_much)).await;
+    let report = target.restore_snapshot_file(file, RestoreOptions::default(), |_| ()).await;
+    assert_eq!(report.unwrap().restored, 40);
+    assert_eq!(target.save_snapshot().await.unwrap().summary().with_state, 40);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_that_changes_in_the_file_after_the_check_is_not_restored() {
+    let mut bytes = large_snapshot().await.1.concat();
+    let path = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&path, &bytes).unwrap();
+    let file = SnapshotFile::open(path.reopen().unwrap()).unwrap();
+    bytes[STATE_BYTES / 2] ^= 1;
+    std::fs::write(&path, &bytes).unwrap();
+    assert!(SnapshotFile::open(path.reopen().unwrap()).is_err());
+
+    let target = ready(alone().kind_fn("k", keep_much)).await;
+    let result = target.restore_snapshot_file(file, RestoreOptions::default(), |_| ()).await;
+    assert!(matches!(result, Err(SnapshotError::File { .. })), "{result:?}");
+    assert_eq!(target.save_snapshot().await.unwrap().summary().children, 0);
 }

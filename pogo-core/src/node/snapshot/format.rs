@@ -17,8 +17,8 @@ use crate::{
     store::encode,
 };
 
-const MAGIC: &[u8] = b"pogo snapshot ";
-const VERSION: &[u8] = b"1\n";
+pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
+pub(crate) const VERSION: &[u8] = b"1\n";
 
 /// A backend-independent copy of one scope: specs, child state, marks of stopped and finished
 /// children, declared sets, cordons and the fencing epoch.
@@ -135,7 +135,7 @@ impl ClusterSnapshot {
     }
 }
 
-fn is_readable(child: &SavedChild) -> bool {
+pub(crate) fn is_readable(child: &SavedChild) -> bool {
     let (spec, state) =
         (child.spec.value.as_ref(), child.state.as_ref().and_then(|it| it.value.as_ref()));
     spec.is_none_or(|it| SpecRecord::read(it).is_ok_and(|it| it.spec.id == child.id))

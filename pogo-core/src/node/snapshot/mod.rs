@@ -9,6 +9,7 @@ mod state_choice;
 use serde::{Deserialize, Serialize};
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
+pub(crate) use self::format::{MAGIC, VERSION, is_readable};
 pub(crate) use self::restore_plan::{RestorePlan, Stored};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
@@ -67,7 +68,7 @@ impl SavedChild {
     }
 }
 
-fn is_runnable(spec: &Record) -> bool {
+pub(crate) fn is_runnable(spec: &Record) -> bool {
     spec.value.is_some() && spec.stamp.stage == Stage::Live
 }
 

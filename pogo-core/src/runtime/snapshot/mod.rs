@@ -1,18 +1,23 @@
 //! Saving and restoring snapshots, and the backend access that both need.
 
+mod codec;
 mod direct_requests;
+mod file;
 mod restore;
 mod revival;
 mod save;
 mod selection;
 mod state;
+mod stream;
 
 use std::time::Duration;
 
 pub(super) use self::direct_requests::DirectRequests;
 pub use self::{
+    file::SnapshotFile,
     restore::{RestoreOptions, RestoreReport},
     state::ChildStateError,
+    stream::SnapshotStream,
 };
 use super::{Stopped, Supervisor, SystemClock, driver::Command};
 use crate::{
@@ -55,6 +60,13 @@ pub enum SnapshotError {
     /// The supervisor has stopped. A restore may be incomplete; repeat it on another member.
     #[error(transparent)]
     Stopped(#[from] Stopped),
+    /// A [`SnapshotFile`] cannot be read, or has changed since it was opened. The restore is incomplete.
+    #[error("cannot read the snapshot file: {reason}")]
+    #[non_exhaustive]
+    File {
+        /// The I/O error.
+        reason: String,
+    },
 }
 
 pub(super) fn unavailable(reason: &str) -> MembershipError {

@@ -1,8 +1,13 @@
 //! Checks a snapshot against the cluster, then writes its epoch, cordons, sets and children.
 
-use serde::{Deserialize, Serialize};
+use std::io::{self, Read, Seek};
 
-use super::{BATCH, SnapshotError, batches, revival::without_outdated_schedule, unavailable};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use super::{
+    BATCH, SnapshotError, SnapshotFile, batches, revival::without_outdated_schedule, unavailable,
+};
 use crate::{
     id::ChildId,
     membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
@@ -83,9 +88,61 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
+        let children: Vec<_> =
+            snapshot.children.iter().map(|it| (it, it.largest_value())).collect();
+        let mut report = self.begin_restore(snapshot, &children, options, &mut progress).await?;
+        for batch in batches(&snapshot.children, |it| it.state.is_some()) {
+            self.restore_batch(batch, options, &mut report).await?;
+            progress(&report);
+        }
+        Ok(report)
+    }
+
+    /// Like [`restore_snapshot`](Self::restore_snapshot), but holds only one batch of states in memory. It reads the
+    /// file on tokio's blocking threads.
+    ///
+    /// # Errors
+    /// As for `restore_snapshot`. Returns [`SnapshotError::File`] if a read fails or a state has changed in the file.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves the restore incomplete. No child starts without its state.
+    pub async fn restore_snapshot_file<R: Read + Seek + Send + 'static>(
+        &self,
+        file: SnapshotFile<R>,
+        options: RestoreOptions,
+        mut progress: impl FnMut(&RestoreReport),
+    ) -> Result<RestoreReport, SnapshotError> {
+        let SnapshotFile { mut source, outline, children } = file;
+        let sized: Vec<_> = children.iter().map(|it| (&it.stateless, it.largest_value)).collect();
+        let mut report = self.begin_restore(&outline, &sized, options, &mut progress).await?;
+        for batch in batches(&children, |it| it.extent.is_some()) {
+            let batch = batch.to_vec();
+            let load = move || {
+                let loaded: io::Result<Vec<_>> =
+                    batch.iter().map(|it| it.load(&mut source)).collect();
+                loaded.map(|it| (source, it))
+            };
+            let result = spawn_blocking(load).await.unwrap_or_else(|error| Err(error.into()));
+            let (returned, loaded) =
+                result.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
+            source = returned;
+            self.restore_batch(&loaded, options, &mut report).await?;
+            progress(&report);
+        }
+        Ok(report)
+    }
+
+    /// Checks `children`, which come with the size of their largest record. Then writes the rest of `snapshot`.
+    async fn begin_restore(
+        &self,
+        snapshot: &ClusterSnapshot,
+        children: &[(&SavedChild, usize)],
+        options: RestoreOptions,
+        progress: &mut impl FnMut(&RestoreReport),
+    ) -> Result<RestoreReport, SnapshotError> {
         let capabilities = self.retrying(|| self.check_synced()).await?;
-        self.check_runnable(snapshot, &capabilities, options).await?;
-        let mut report = RestoreReport { total: snapshot.children.len(), ..Default::default() };
+        self.check_runnable(children, &capabilities, options).await?;
+        let report = RestoreReport { total: children.len(), ..Default::default() };
         progress(&report);
         if !options.dry_run {
             if let Some(epoch) = snapshot.epoch {
@@ -98,30 +155,36 @@ impl<B> Supervisor<B> {
                 self.retrying(|| self.put_records(&puts)).await?;
             }
         }
-        for batch in batches(&snapshot.children, |it| it.state.is_some()) {
-            let mut open: Vec<_> = batch.iter().collect();
-            for _ in 0..ATTEMPTS {
-                if !open.is_empty() {
-                    open = self.restore_children(open, options, &mut report).await?;
-                }
-            }
-            report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
-            progress(&report);
-        }
         Ok(report)
+    }
+
+    async fn restore_batch(
+        &self,
+        batch: &[SavedChild],
+        options: RestoreOptions,
+        report: &mut RestoreReport,
+    ) -> Result<(), SnapshotError> {
+        let mut open: Vec<_> = batch.iter().collect();
+        for _ in 0..ATTEMPTS {
+            if !open.is_empty() {
+                open = self.restore_children(open, options, report).await?;
+            }
+        }
+        report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
+        Ok(())
     }
 
     async fn check_runnable(
         &self,
-        snapshot: &ClusterSnapshot,
+        children: &[(&SavedChild, usize)],
         capabilities: &Capabilities,
         options: RestoreOptions,
     ) -> Result<(), SnapshotError> {
         let mut refusals = Vec::new();
-        for batch in snapshot.children.chunks(BATCH) {
+        for batch in children.chunks(BATCH) {
             let mut specs = Vec::new();
-            for child in batch {
-                let (len, max) = (child.largest_value(), capabilities.max_value_bytes);
+            for &(child, len) in batch {
+                let max = capabilities.max_value_bytes;
                 if len > max {
                     refusals.push((
                         child.id.clone(),

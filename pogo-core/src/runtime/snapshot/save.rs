@@ -32,13 +32,31 @@ impl<B> Supervisor<B> {
     /// To include the state that children hand over when they stop, shut down all other members
     /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
     ///
+    /// The result holds all states in memory. For a large cluster, use [`stream_snapshot`](Self::stream_snapshot).
+    ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
-        let capabilities = self.retrying(|| self.check_synced()).await?;
+        let claims = self.retrying(|| self.check_synced()).await?.claims;
+        let (mut snapshot, listed) = self.read_outline().await?;
+        for batch in batches(&listed, |(_, has_state)| *has_state) {
+            let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
+            let stored = self.retrying(|| self.get_children(&ids)).await?;
+            let children = ids.into_iter().zip(stored);
+            snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
+        }
+        snapshot.epoch = self.read_epoch(claims).await?;
+        Ok(snapshot)
+    }
+
+    /// Returns a snapshot without children and epoch, and the sorted ids of the children. The flag is `true` if the
+    /// child has stored state.
+    pub(super) async fn read_outline(
+        &self,
+    ) -> Result<(ClusterSnapshot, Vec<(ChildId, bool)>), SnapshotError> {
         #[expect(
             clippy::redundant_closure_for_method_calls,
             reason = "a path is not generic over the lifetime"
@@ -48,23 +66,25 @@ impl<B> Supervisor<B> {
             .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))
             .await?;
         listed.sort_unstable();
-        let mut children = Vec::with_capacity(listed.len());
-        for batch in batches(&listed, |(_, has_state)| *has_state) {
-            let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
-            let stored = self.retrying(|| self.get_children(&ids)).await?;
-            children
-                .extend(ids.into_iter().zip(stored).filter_map(|(id, it)| SavedChild::new(id, it)));
-        }
-        let keys: Vec<_> = names.iter().map(cordon_key).chain([epoch_key()]).collect();
-        let mut records = self.retrying(|| self.get_records(keys.clone())).await?;
-        let carried = records.pop().flatten();
-        let epoch = if capabilities.claims == Guarantee::None {
-            carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None })
+        let keys: Vec<_> = names.iter().map(cordon_key).collect();
+        let records = if keys.is_empty() {
+            Vec::new()
         } else {
-            self.retrying(|| self.token_epoch(0)).await?
+            self.retrying(|| self.get_records(keys.clone())).await?
         };
         let cordons =
             names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        Ok(ClusterSnapshot { epoch, running, cordons, children, sets })
+        Ok((ClusterSnapshot { epoch: None, running, cordons, children: Vec::new(), sets }, listed))
+    }
+
+    pub(super) async fn read_epoch(
+        &self,
+        claims: Guarantee,
+    ) -> Result<Option<TokenEpoch>, SnapshotError> {
+        if claims != Guarantee::None {
+            return self.retrying(|| self.token_epoch(0)).await;
+        }
+        let carried = self.retrying(|| self.get_records(vec![epoch_key()])).await?.pop().flatten();
+        Ok(carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None }))
     }
 }

@@ -1,5 +1,6 @@
 //! Reduces a snapshot to some of its children.
 
+use super::SnapshotFile;
 use crate::{id::ChildId, node::snapshot::ClusterSnapshot, spec::ChildSpec};
 
 impl ClusterSnapshot {
@@ -10,9 +11,23 @@ impl ClusterSnapshot {
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|child| select(&child.id, child.runnable_spec().as_ref()));
-        self.running = self.running.min(self.children.len());
+        self.keep_only_the_epoch(self.children.len());
+        self
+    }
+
+    fn keep_only_the_epoch(&mut self, selected: usize) {
+        self.running = self.running.min(selected);
         self.cordons.clear();
         self.sets.clear();
+    }
+}
+
+impl<R> SnapshotFile<R> {
+    /// Keeps only some children, like [`ClusterSnapshot::select`]. The underlying file is not changed.
+    #[must_use]
+    pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
+        self.children.retain(|it| select(&it.stateless.id, it.stateless.runnable_spec().as_ref()));
+        self.outline.keep_only_the_epoch(self.children.len());
         self
     }
 }

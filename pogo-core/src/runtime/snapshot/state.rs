@@ -1,6 +1,6 @@
 //! Shows a child's stored states, and lets an operator choose between them (R9).
 
-use super::SnapshotError;
+use super::{SnapshotError, unavailable};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError},
@@ -120,6 +120,7 @@ fn convert(error: SnapshotError) -> ChildStateError {
     match error {
         SnapshotError::Backend(error) => ChildStateError::Backend(error),
         SnapshotError::Stopped(stopped) => stopped.into(),
+        SnapshotError::File { reason } => ChildStateError::Backend(unavailable(&reason)),
         SnapshotError::CannotRun { id, reason, .. } => ChildStateError::Refused { id, reason },
     }
 }

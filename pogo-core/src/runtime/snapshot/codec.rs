@@ -1,0 +1,184 @@
+//! Encodes and decodes the snapshot format one item at a time.
+
+use std::io::{self, Read, Seek, SeekFrom};
+
+use serde::{Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
+
+use crate::{
+    node::snapshot::{
+        ClusterSnapshot, MAGIC,
+        SnapshotFormatError::{self, Damaged, NotASnapshot, UnknownVersion},
+        VERSION,
+    },
+    store::encode,
+};
+
+const HEADER_BYTES: usize = MAGIC.len() + VERSION.len();
+const CHECKSUM_BYTES: usize = size_of::<u64>();
+/// The minimum size of a read.
+const READ_BYTES: usize = 256 * 1024;
+/// Bounds the memory that a damaged length can claim. Records are far smaller.
+const MAX_ITEM_BYTES: usize = 64 * 1024 * 1024;
+
+impl ClusterSnapshot {
+    /// Checks the first bytes of a file, however few, so that a wrong file is refused before it is transferred.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotFormatError`] if no snapshot that this release can read begins with `start`.
+    pub fn check_header(start: &[u8]) -> Result<(), SnapshotFormatError> {
+        let mut pairs = MAGIC.iter().chain(VERSION).zip(start);
+        match pairs.position(|(expected, found)| expected != found) {
+            None => Ok(()),
+            Some(at) if at < MAGIC.len() => Err(NotASnapshot),
+            Some(_) => Err(UnknownVersion),
+        }
+    }
+}
+
+pub(super) fn invalid(error: SnapshotFormatError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// Produces the parts of a file: the head, one item per child, and the tail.
+pub(super) struct Encoder(Xxh3Default);
+
+impl Encoder {
+    /// Returns the head of a file with `count` children. The children in `outline` are ignored.
+    pub(super) fn begin(outline: &ClusterSnapshot, count: usize) -> (Self, Vec<u8>) {
+        let fields = encode(&(&outline.epoch, outline.running, &outline.cordons, count));
+        let head = [MAGIC, VERSION, fields.as_slice()].concat();
+        let mut checksum = Xxh3Default::new();
+        checksum.update(&head);
+        (Self(checksum), head)
+    }
+
+    pub(super) fn item(&mut self, item: &impl Serialize) -> Vec<u8> {
+        let bytes = encode(item);
+        self.0.update(&bytes);
+        bytes
+    }
+
+    /// Returns the sets and the checksum.
+    pub(super) fn finish(mut self, outline: &ClusterSnapshot) -> Vec<u8> {
+        let mut tail = if outline.sets.is_empty() { Vec::new() } else { self.item(&outline.sets) };
+        tail.extend(self.0.digest().to_le_bytes());
+        tail
+    }
+}
+
+/// The position of an item in a file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Extent {
+    offset: u64,
+    len: usize,
+    hash: u64,
+}
+
+impl Extent {
+    /// Reads the item again. Fails if its bytes have changed.
+    pub(super) fn read<T: DeserializeOwned>(
+        self,
+        source: &mut (impl Read + Seek),
+    ) -> io::Result<T> {
+        let mut bytes = vec![0; self.len];
+        source.seek(SeekFrom::Start(self.offset))?;
+        source.read_exact(&mut bytes)?;
+        if xxh3_64(&bytes) != self.hash {
+            return Err(invalid(Damaged));
+        }
+        postcard::from_bytes(&bytes).map_err(|_error| invalid(Damaged))
+    }
+}
+
+/// Reads the items of a file in order. They are unverified until [`finish`](Self::finish) succeeds.
+pub(super) struct Decoder<'a, R> {
+    source: &'a mut R,
+    buffer: Vec<u8>,
+    /// The number of bytes in the buffer that have been decoded.
+    used: usize,
+    /// The position of the next item in the file.
+    offset: u64,
+    /// The number of bytes between the buffer and the checksum.
+    unread: u64,
+    checksum: Xxh3Default,
+}
+
+impl<'a, R: Read + Seek> Decoder<'a, R> {
+    /// Reads and checks the header.
+    pub(super) fn begin(source: &'a mut R) -> io::Result<Self> {
+        let len = source.seek(SeekFrom::End(0))?;
+        source.rewind()?;
+        let (mut header, offset) = (Vec::new(), HEADER_BYTES as u64);
+        Read::take(&mut *source, offset).read_to_end(&mut header)?;
+        ClusterSnapshot::check_header(&header).map_err(invalid)?;
+        if header.len() < MAGIC.len() {
+            return Err(invalid(NotASnapshot));
+        }
+        let unread =
+            len.checked_sub(offset + CHECKSUM_BYTES as u64).ok_or_else(|| invalid(Damaged))?;
+        let mut checksum = Xxh3Default::new();
+        checksum.update(&header);
+        Ok(Self { source, buffer: Vec::new(), used: 0, offset, unread, checksum })
+    }
+
+    pub(super) fn item<T: DeserializeOwned>(&mut self) -> io::Result<(T, Extent)> {
+        loop {
+            let (_, bytes) = self.buffer.split_at(self.used);
+            match postcard::take_from_bytes::<T>(bytes) {
+                Ok((item, rest)) => {
+                    let len = bytes.len() - rest.len();
+                    let hash = xxh3_64(bytes.split_at(len).0);
+                    let extent = Extent { offset: self.offset, len, hash };
+                    self.used += len;
+                    self.offset += len as u64;
+                    return Ok((item, extent));
+                }
+                Err(postcard::Error::DeserializeUnexpectedEnd) => self.read_more()?,
+                Err(_) => return Err(invalid(Damaged)),
+            }
+        }
+    }
+
+    pub(super) fn list<T: DeserializeOwned>(&mut self) -> io::Result<Vec<T>> {
+        let (count, _) = self.item::<usize>()?;
+        (0..count).map(|_| self.item::<T>().map(|(item, _)| item)).collect()
+    }
+
+    /// Returns whether only the checksum is left.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.unread == 0 && self.used == self.buffer.len()
+    }
+
+    /// Skips what later releases may append, and verifies the checksum.
+    pub(super) fn finish(mut self) -> io::Result<()> {
+        while self.unread > 0 {
+            self.used = self.buffer.len();
+            self.read_more()?;
+        }
+        let mut expected = [0; CHECKSUM_BYTES];
+        self.source.read_exact(&mut expected)?;
+        if self.checksum.digest() == u64::from_le_bytes(expected) {
+            Ok(())
+        } else {
+            Err(invalid(Damaged))
+        }
+    }
+
+    /// Doubles the undecoded part of the buffer, so that retrying a large item takes linear time.
+    fn read_more(&mut self) -> io::Result<()> {
+        self.buffer.drain(..std::mem::take(&mut self.used));
+        let known = self.buffer.len();
+        if known >= MAX_ITEM_BYTES {
+            return Err(invalid(Damaged));
+        }
+        let wanted = self.unread.min(known.max(READ_BYTES) as u64);
+        let read = Read::take(&mut *self.source, wanted).read_to_end(&mut self.buffer)?;
+        if read == 0 {
+            return Err(invalid(Damaged));
+        }
+        self.checksum.update(self.buffer.split_at(known).1);
+        self.unread -= read as u64;
+        Ok(())
+    }
+}

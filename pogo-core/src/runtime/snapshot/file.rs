@@ -1,0 +1,115 @@
+//! A verified snapshot whose child states stay in its file.
+
+use std::{
+    fmt,
+    io::{self, Read, Seek, Write},
+};
+
+use super::codec::{Decoder, Encoder, Extent, invalid};
+use crate::node::snapshot::{
+    ClusterSnapshot, SavedChild, SnapshotFormatError, SnapshotSummary, is_readable, is_runnable,
+};
+
+/// A verified snapshot file. Unlike a [`ClusterSnapshot`], it reads each child's state only when that is needed.
+///
+/// Pass it to [`Supervisor::restore_snapshot_file`](crate::runtime::Supervisor::restore_snapshot_file).
+pub struct SnapshotFile<R> {
+    pub(super) source: R,
+    /// Everything except the children.
+    pub(super) outline: ClusterSnapshot,
+    pub(super) children: Vec<IndexedChild>,
+}
+
+/// A child without its state.
+#[derive(Clone)]
+pub(super) struct IndexedChild {
+    pub(super) stateless: SavedChild,
+    /// The size of the larger record in bytes.
+    pub(super) largest_value: usize,
+    /// The position of the whole child, if it has a state record.
+    pub(super) extent: Option<Extent>,
+    is_state_missing: bool,
+}
+
+impl IndexedChild {
+    fn new(child: SavedChild, extent: Extent) -> Self {
+        Self {
+            largest_value: child.largest_value(),
+            extent: child.state.is_some().then_some(extent),
+            is_state_missing: child.is_state_missing(),
+            stateless: SavedChild { state: None, ..child },
+        }
+    }
+
+    pub(super) fn load(&self, source: &mut (impl Read + Seek)) -> io::Result<SavedChild> {
+        self.extent.map_or_else(|| Ok(self.stateless.clone()), |it| it.read(source))
+    }
+}
+
+impl<R: Read + Seek> SnapshotFile<R> {
+    /// Reads and verifies the whole file, with blocking I/O. A wrong file is refused at its header.
+    ///
+    /// # Errors
+    /// Returns the error of a failed read. If the file is damaged or has another format, the error has the kind
+    /// [`InvalidData`](io::ErrorKind::InvalidData) and contains a [`SnapshotFormatError`].
+    pub fn open(mut source: R) -> io::Result<Self> {
+        let mut decoder = Decoder::begin(&mut source)?;
+        let ((epoch, running), _) = decoder.item()?;
+        let cordons = decoder.list()?;
+        let (count, _) = decoder.item::<usize>()?;
+        let (mut children, mut unreadable) = (Vec::new(), None);
+        for _ in 0..count {
+            let (child, extent) = decoder.item::<SavedChild>()?;
+            if unreadable.is_none() && !is_readable(&child) {
+                unreadable = Some(child.id.clone());
+            }
+            children.push(IndexedChild::new(child, extent));
+        }
+        let sets = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
+        // Damage is reported first, because it also makes records unreadable.
+        decoder.finish()?;
+        if let Some(id) = unreadable {
+            return Err(invalid(SnapshotFormatError::Unreadable { id }));
+        }
+        let outline = ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets };
+        Ok(Self { source, outline, children })
+    }
+
+    /// Writes the snapshot, or the [selected](Self::select) part of it, with blocking I/O.
+    ///
+    /// # Errors
+    /// Returns an error if a read or write fails, or if the file has changed since it was opened.
+    pub fn write_to(&mut self, target: impl Write) -> io::Result<()> {
+        let mut target = io::BufWriter::new(target);
+        let (mut encoder, head) = Encoder::begin(&self.outline, self.children.len());
+        target.write_all(&head)?;
+        for child in &self.children {
+            target.write_all(&encoder.item(&child.load(&mut self.source)?))?;
+        }
+        target.write_all(&encoder.finish(&self.outline))?;
+        target.flush()
+    }
+}
+
+impl<R> SnapshotFile<R> {
+    /// Counts the snapshot's content.
+    pub fn summary(&self) -> SnapshotSummary {
+        let children = self.children.iter().filter(|it| is_runnable(&it.stateless.spec)).count();
+        let missing_state = self.children.iter().filter(|it| it.is_state_missing).count();
+        let with_record = self.children.iter().filter(|it| it.extent.is_some()).count();
+        SnapshotSummary {
+            children,
+            with_state: with_record - missing_state,
+            missing_state,
+            ended: self.children.len() - children,
+            ..self.outline.summary()
+        }
+    }
+}
+
+/// Prints only the summary, because the records may contain secrets.
+impl<R> fmt::Debug for SnapshotFile<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("SnapshotFile").field(&self.summary()).finish()
+    }
+}
