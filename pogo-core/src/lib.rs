@@ -5,6 +5,9 @@ pub mod backend;
 #[doc(hidden)]
 pub mod capacity;
 pub mod codec;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod fuzz;
 pub mod id;
 mod id_string;
 pub mod membership;

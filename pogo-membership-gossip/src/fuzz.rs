@@ -5,8 +5,10 @@
 
 use std::fmt::Debug;
 
+pub use pogo_core::fuzz::{key_ring, node_record, snapshot};
 use pogo_core::{id::ClusterName, runtime::BackendUrl};
 use pogo_gossip::{codec, data};
+pub use pogo_net::wire::noise_fuzz::frames as noise;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -178,7 +180,7 @@ mod tests {
     };
 
     type Property = fn(&[u8]);
-    const PROPERTIES: [(&str, Property); 7] = [
+    const PROPERTIES: [(&str, Property); 11] = [
         ("datagram", datagram),
         ("handshake", handshake),
         ("frame", frame),
@@ -186,6 +188,10 @@ mod tests {
         ("records", records),
         ("key_file", key_file),
         ("url", url),
+        ("snapshot", snapshot),
+        ("key_ring", key_ring),
+        ("noise", noise),
+        ("node_record", node_record),
     ];
 
     fn packet(body: Body) -> Packet {
@@ -269,6 +275,8 @@ mod tests {
         let cuts: Vec<_> = seeds.iter().map(cut).collect();
         seeds.extend(cuts);
         seeds.extend(pogo_core::runtime::laws::samples().into_iter().map(|it| ("calls", it)));
+        seeds.extend(pogo_core::fuzz::samples());
+        seeds.extend(pogo_net::wire::noise_fuzz::samples().into_iter().map(|it| ("noise", it)));
         seeds
     }
 

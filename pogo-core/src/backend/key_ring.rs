@@ -207,7 +207,7 @@ fn poll_until_dropped(file: &Weak<KeyFile>, stopped: &mpsc::Receiver<()>) {
 
 /// Parses one key per line and drops repeated keys. A key may continue on the following lines,
 /// because hex dump tools wrap their output.
-fn parse(text: &str) -> Result<Vec<Key>, KeyError> {
+pub(crate) fn parse(text: &str) -> Result<Vec<Key>, KeyError> {
     if let Ok(key) = Key::from_text(text) {
         return Ok(vec![key]);
     }

@@ -6,7 +6,7 @@
 
 mod host;
 pub mod key;
-mod key_ring;
+pub(crate) mod key_ring;
 mod reloading;
 mod secrets;
 mod url;

@@ -34,6 +34,7 @@ pub use self::{
         ANSWER_BYTES, Dialling, HEAD_BYTES, HELLO_BYTES, Refused, Reject, Welcome,
         check_answer_head, check_hello_head, is_for_calls,
     },
+    noise::fuzz as noise_fuzz,
 };
 
 /// The wire format version. Peers with different versions cannot communicate.

@@ -8,6 +8,8 @@ mod activation;
 mod declaration;
 mod drain_record;
 mod failures_record;
+#[cfg(feature = "runtime")]
+pub(crate) mod fuzz;
 mod metadata_record;
 mod offer;
 mod spec_record;

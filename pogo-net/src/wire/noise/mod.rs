@@ -13,6 +13,7 @@
 //! The acceptor is the Noise initiator, which saves a round trip. The hello is in the prologue, and
 //! the random part of its salt prevents a replay of the first Noise message.
 
+pub mod fuzz;
 mod resolver;
 #[cfg(test)]
 mod tests;

@@ -85,6 +85,11 @@ impl Encryptor {
     /// Replaces the header placeholder at `start` and the message after it by an encrypted frame.
     pub(in crate::wire) fn seal(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
         self.append_proofs(out);
+        self.encrypt(out, start)
+    }
+
+    /// Like [`seal`](Self::seal), for a plaintext that already ends with its key proofs.
+    pub(super) fn encrypt(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
         let plaintext = out.split_off(start + FRAME_HEADER);
         let length = encrypted_length(plaintext.len());
         let header = encode_header(length)?;
