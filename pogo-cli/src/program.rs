@@ -14,7 +14,7 @@ use std::{
 
 use crate::{
     agent::{self, AgentArgs, AgentError, Departure},
-    bench::{self, BenchArgs, StateOptions},
+    bench::{self, BenchCommand},
     client::{self, Answered, ClientCommand, ClientError, WaitOptions},
     completions::{self, CompletionsArgs},
     demo::{self, DemoArgs},
@@ -40,12 +40,7 @@ struct Pogo {
 enum Command {
     Agent(AgentArgs),
     Demo(DemoArgs),
-    Bench {
-        #[command(flatten)]
-        state: StateOptions,
-        #[command(flatten)]
-        args: BenchArgs,
-    },
+    Bench(BenchCommand),
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
@@ -89,7 +84,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Bench { args, state } => match run(bench::run_with(args, state)) {
+        Command::Bench(command) => match run(bench::run_with(command)) {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },

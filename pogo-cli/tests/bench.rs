@@ -73,6 +73,26 @@ fn rolling_restart_loses_no_state_and_fails_no_call() {
 }
 
 #[test]
+fn entities_wake_with_their_state_and_every_cost_is_reported() {
+    let _alone = one_cluster();
+    let size = ["--nodes=2", "--children=20", "--state-bytes=300", "--for=1s", "--trials=1"];
+    let backend = "--backend=gossip://127.0.0.1:0?preset=lan";
+    let output = bench(&[&size[..], &["--scenario=entities", backend, "--json"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    let trial: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(trial["scenario"], "entities");
+    assert_eq!((&trial["lost"], &trial["state_lost"]), (&0.into(), &0.into()), "{trial}");
+    for name in ["creations_per_s", "wakes_per_s", "checkpoints_per_s", "join_ms"] {
+        assert!(figure(&trial, name) > 0.0, "{trial}");
+    }
+    // Gossip replicates every state, and compression removes at most a quarter of it.
+    assert!(figure(&trial, "join_bytes") > 10_000.0, "{trial}");
+    assert!(figure(&trial, "bytes_per_checkpoint") > 7_000.0, "{trial}");
+    assert_eq!(trial.get("rss_mb_per_node").is_some(), cfg!(target_os = "linux"), "{trial}");
+    assert_eq!(trial.get("checkpoint_ratio"), None, "gossip has no store");
+}
+
+#[test]
 fn load_bound_gives_a_new_agent_exactly_its_share() {
     let trial = &trials(&["--scenario=join", "--children=6", "--trials=1", "--max-load=1"])[0];
     assert_eq!((&trial["moved"], &trial["moved_minimum"]), (&2.into(), &2.into()), "{trial}");

@@ -46,6 +46,8 @@ use crate::{
     kinds::{
         command::{Command, SharedPolicy},
         counter::Counter,
+        entity::Entity,
+        entity_load::EntityLoad,
         idle::Idle,
         service_monitor::{Board, ServiceMonitor},
     },
@@ -343,7 +345,7 @@ fn builder(
         .kind(Recorded::new(monitor, spans.clone()))
         .kind(Recorded::new(Idle, spans.clone()));
     if args.counters {
-        builder = builder.kind(Recorded::new(Counter, spans.clone()));
+        builder = builder.kind(Recorded::new(Counter, spans.clone())).kind(Entity).kind(EntityLoad);
     }
     // The kind is registered even if no program is allowed, because a reload may allow one.
     builder = builder.kind(Recorded::new(programs, spans));

@@ -94,7 +94,7 @@ pub struct AgentArgs {
     /// Append the start and end time of each run to this file
     #[arg(long, value_name = "FILE", hide = true)]
     pub spans: Option<PathBuf>,
-    /// Offer the `counter` kind, which the rolling benchmark uses
+    /// Offer the `counter`, `entity` and `entity_load` kinds, which the benchmarks use
     #[arg(long, hide = true)]
     pub counters: bool,
 }

@@ -1,6 +1,9 @@
 //! `pogo bench`: benchmarks a cluster of local processes and checks for lost or duplicate children.
 
+mod entities;
 mod options;
+#[cfg(any(feature = "etcd", feature = "redis"))]
+mod plain_writes;
 mod report;
 mod rolling;
 mod traffic;
@@ -14,9 +17,10 @@ use std::{
 use pogo::{AllBackends, BackendError, Backends, IdError, SpecError, placement::MaxLoad};
 use pogo_core::membership::MembershipError;
 
-pub(crate) use self::options::StateOptions;
+pub(crate) use self::options::BenchCommand;
 pub use self::options::{BenchArgs, Scenario};
 use self::{
+    options::{ENTITIES, StateOptions},
     report::{Printer, Row},
     traffic::Meter,
     trial::Plan,
@@ -62,7 +66,7 @@ pub enum BenchError {
         scenario: Scenario,
     },
     /// The children of the scenario have no state.
-    #[error("--state-bytes needs --scenario rolling")]
+    #[error("--state-bytes needs --scenario rolling or entities")]
     Stateless,
     /// The `--for` duration is too short to measure.
     #[error("--for must be at least 1s")]
@@ -100,6 +104,14 @@ pub enum BenchError {
     NotBalanced {
         /// The lower limit of each agent's load.
         least: usize,
+    },
+    /// A phase of the `entities` scenario failed.
+    #[error("the {name} phase failed: {reason}")]
+    Workload {
+        /// The name of the phase.
+        name: String,
+        /// A description of the failure.
+        reason: String,
     },
     /// No agent is running.
     #[error("no agent is running")]
@@ -151,12 +163,13 @@ impl BenchError {
 /// # Errors
 /// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
 pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
-    run_with(args, StateOptions::default()).await
+    run_with(BenchCommand { args, state: StateOptions::default(), is_entities: false }).await
 }
 
 /// Like [`run`], with all flags of the command line.
-pub(crate) async fn run_with(args: BenchArgs, state: StateOptions) -> Result<Verdict, BenchError> {
-    let plan = plan(&args, state)?;
+pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchError> {
+    let plan = plan(&command)?;
+    let BenchCommand { args, state, is_entities } = command;
     let mut interrupts = Interrupts::listen()?;
     let mut printer = Printer::new(args.json);
     let mut verdict = Verdict::Kept;
@@ -169,7 +182,7 @@ pub(crate) async fn run_with(args: BenchArgs, state: StateOptions) -> Result<Ver
             verdict = Verdict::Broken;
         }
         printer.add(Row {
-            scenario: args.scenario.to_string(),
+            scenario: if is_entities { ENTITIES.to_owned() } else { args.scenario.to_string() },
             backend: plan.template.scheme().to_owned(),
             nodes: args.nodes,
             children: args.children,
@@ -183,7 +196,8 @@ pub(crate) async fn run_with(args: BenchArgs, state: StateOptions) -> Result<Ver
     Ok(verdict)
 }
 
-fn plan(args: &BenchArgs, state: StateOptions) -> Result<Plan, BenchError> {
+fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
+    let (args, state, is_entities) = (&command.args, command.state, command.is_entities);
     let scenario = args.scenario;
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
@@ -192,18 +206,20 @@ fn plan(args: &BenchArgs, state: StateOptions) -> Result<Plan, BenchError> {
     if args.nodes < least {
         return Err(BenchError::Nodes { scenario, least });
     }
-    if args.children == 0 && scenario != Scenario::Idle {
+    if args.children == 0 && scenario != Scenario::Idle && !is_entities {
         return Err(BenchError::Children { scenario });
     }
-    if state.state_bytes.is_some() && scenario != Scenario::Rolling {
+    if state.state_bytes.is_some() && scenario != Scenario::Rolling && !is_entities {
         return Err(BenchError::Stateless);
     }
     if args.looks < Duration::from_secs(1) {
         return Err(BenchError::Looks);
     }
-    let template = Template::new(&args.backend)?;
-    AllBackends::open(&args.backend)?;
-    let meter = Meter::of(&args.backend)?;
+    let backend =
+        if is_entities { entities::with_calls(&args.backend) } else { args.backend.clone() };
+    let template = Template::new(&backend)?;
+    AllBackends::open(&backend)?;
+    let meter = Meter::of(&backend)?;
     if scenario == Scenario::Idle && meter.is_none() {
         return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
     }
@@ -213,6 +229,9 @@ fn plan(args: &BenchArgs, state: StateOptions) -> Result<Plan, BenchError> {
     Ok(Plan {
         program,
         scenario,
+        is_entities,
+        #[cfg(any(feature = "etcd", feature = "redis"))]
+        backend,
         template,
         nodes,
         children,

@@ -2,7 +2,11 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use clap::{Args, ValueEnum, value_parser};
+use clap::{
+    ArgMatches, Args, Command, FromArgMatches, ValueEnum,
+    builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
+    value_parser,
+};
 use pogo::placement::MaxLoad;
 
 use crate::text::{backend, duration, parsed};
@@ -31,6 +35,10 @@ use crate::text::{backend, duration, parsed};
 ///   stateful counters. Reports `state_lost`, `calls_failed` and `moves_per_child`. With --max-load,
 ///   a trial waits 30 s more, until the last agent is filled. With etcd or Redis, add
 ///   `calls=127.0.0.1:0` to the URL.
+/// - entities: creates idle on-demand children with state. Measures wakes by 50 callers, checkpoints
+///   of 100 B by 50 writers beside the store's own write rate, and the bytes that a 10 kB checkpoint
+///   moves. Then measures the join and the memory of an additional agent with weight 0. Traffic is
+///   counted as in `idle`.
 ///
 /// With etcd or Redis, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
@@ -51,7 +59,7 @@ pub struct BenchArgs {
     /// Number of agents, including the one added by the `join` scenario
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=100))]
     pub nodes: u16,
-    /// Number of children; may be 0 for the `idle` scenario
+    /// Number of children; may be 0 for the `idle` and `entities` scenarios
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = value_parser!(u32).range(0..=1_000_000))]
     pub children: u32,
     /// Load bound of the agents, e.g. 1.25 [default: no bound]
@@ -60,7 +68,7 @@ pub struct BenchArgs {
     /// Number of trials
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     pub trials: u32,
-    /// Measurement time of the `idle` scenario, at least 1s
+    /// Measurement time of the `idle` scenario, at least 1s; also of each phase of `entities`, up to 3s
     #[arg(long = "for", value_name = "DURATION", default_value = "20s", value_parser = duration)]
     pub looks: Duration,
     /// Run the agents with another pogo binary, to compare builds
@@ -74,9 +82,60 @@ pub struct BenchArgs {
 /// The flags that [`BenchArgs`] cannot gain without breaking its users.
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct StateOptions {
-    /// Size of each child's state in the `rolling` scenario, up to 1000000 [default: a few bytes]
+    /// Size of each child's state in the `rolling` and `entities` scenarios, up to 1000000
+    /// [default: a few bytes in `rolling`, 100 in `entities`]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub(super) state_bytes: Option<u32>,
+}
+
+/// The name of the scenario that [`Scenario`] cannot gain without breaking its users.
+pub(super) const ENTITIES: &str = "entities";
+
+/// The complete command line of `pogo bench`.
+#[derive(Debug, Clone)]
+pub(crate) struct BenchCommand {
+    pub(super) args: BenchArgs,
+    pub(super) state: StateOptions,
+    /// Whether the scenario is `entities`. If so, `args.scenario` is `Start`, which also needs only
+    /// one agent.
+    pub(super) is_entities: bool,
+}
+
+impl BenchCommand {
+    fn accept_entities(command: Command) -> Command {
+        let entities = PossibleValue::new(ENTITIES)
+            .help("Measure wakes, checkpoints and a join with many idle children");
+        let others = Scenario::value_variants().iter().filter_map(ValueEnum::to_possible_value);
+        let parser = PossibleValuesParser::new(others.chain([entities]))
+            .map(|name: String| Scenario::from_str(&name, true).unwrap_or(Scenario::Start));
+        command.mut_arg("scenario", |arg| arg.value_parser(parser))
+    }
+}
+
+impl Args for BenchCommand {
+    fn augment_args(cmd: Command) -> Command {
+        Self::accept_entities(BenchArgs::augment_args(StateOptions::augment_args(cmd)))
+    }
+
+    fn augment_args_for_update(cmd: Command) -> Command {
+        Self::augment_args(cmd)
+    }
+}
+
+impl FromArgMatches for BenchCommand {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let scenario = matches.get_raw("scenario").and_then(|mut values| values.next());
+        Ok(Self {
+            args: BenchArgs::from_arg_matches(matches)?,
+            state: StateOptions::from_arg_matches(matches)?,
+            is_entities: scenario.is_some_and(|name| name.eq_ignore_ascii_case(ENTITIES)),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
 }
 
 /// A benchmark scenario.

@@ -50,6 +50,30 @@ pub(super) struct Measurements {
     /// Number of children that placement assigns to the new agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moved_minimum: Option<usize>,
+    /// Idle children created per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) creations_per_s: Option<f64>,
+    /// Calls to idle children per second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) wakes_per_s: Option<f64>,
+    /// Checkpoints of 100 B per second, over all writers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) checkpoints_per_s: Option<f64>,
+    /// Plain writes of 100 B per second that the store accepts without Pogo.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) store_writes_per_s: Option<f64>,
+    /// `checkpoints_per_s` divided by `store_writes_per_s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) checkpoint_ratio: Option<f64>,
+    /// Bytes that one checkpoint of 10 kB moves, over all agents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bytes_per_checkpoint: Option<f64>,
+    /// Time from spawning an agent with weight 0 until it is ready and all agents list it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) join_ms: Option<f64>,
+    /// Bytes received during that join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) join_bytes: Option<f64>,
     /// Mean number of moves per child in a rolling restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moves_per_child: Option<f64>,
@@ -62,7 +86,7 @@ pub(super) struct Measurements {
     /// Number of those calls that got no reply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) calls_failed: Option<usize>,
-    /// Number of children not running at the end of the trial.
+    /// Number of children not running at the end of the trial; in `entities`, not listed as idle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<usize>,
     /// Number of runs that started while another run of the same child was active.
@@ -110,6 +134,14 @@ impl Measurements {
             ("healed_ms", self.healed_ms),
             ("moved", self.moved.map(count)),
             ("moved_minimum", self.moved_minimum.map(count)),
+            ("creations_per_s", self.creations_per_s),
+            ("wakes_per_s", self.wakes_per_s),
+            ("checkpoints_per_s", self.checkpoints_per_s),
+            ("store_writes_per_s", self.store_writes_per_s),
+            ("checkpoint_ratio", self.checkpoint_ratio),
+            ("bytes_per_checkpoint", self.bytes_per_checkpoint),
+            ("join_ms", self.join_ms),
+            ("join_bytes", self.join_bytes),
             ("moves_per_child", self.moves_per_child),
             ("state_lost", self.state_lost.map(count)),
             ("calls", self.calls.map(count)),
@@ -193,6 +225,7 @@ impl Printer {
         out.flush()
     }
 
+    /// Returns the values of a column, sorted from best to worst.
     fn column(&self, name: &str) -> Vec<f64> {
         let number = |trial: &Row| {
             let results = trial.results.all();
@@ -200,6 +233,9 @@ impl Printer {
         };
         let mut numbers: Vec<_> = self.trials.iter().filter_map(number).collect();
         numbers.sort_unstable_by(f64::total_cmp);
+        if name.ends_with("_per_s") || name.ends_with("_ratio") {
+            numbers.reverse();
+        }
         numbers
     }
 }
@@ -209,7 +245,7 @@ fn line(head: &str, cells: impl Iterator<Item = (usize, String)>) -> String {
     format!("{head:>6}{}", cells.collect::<String>())
 }
 
-/// Returns the median of sorted numbers, or the lower median for an even count.
+/// Returns the median of sorted numbers, or the first of the middle two for an even count.
 fn median(numbers: &[f64]) -> Option<f64> {
     numbers.get(numbers.len().saturating_sub(1) / 2).copied()
 }

@@ -57,6 +57,12 @@ impl Meter {
         Ok(None)
     }
 
+    /// Returns the bytes that crossed the network, counting each byte once. Between agents, every
+    /// byte is both sent and received.
+    pub(super) fn moved(&self, traffic: Traffic) -> f64 {
+        if matches!(self, Self::Agents(_)) { traffic.sent } else { traffic.sent + traffic.received }
+    }
+
     /// Reads the current counters, summed over all agents.
     pub(super) async fn read(&self, agents: &[Member]) -> Result<Traffic, BenchError> {
         let mut pages = Vec::new();
@@ -124,7 +130,7 @@ impl Traffic {
 }
 
 /// Sums a counter over all its labels in Prometheus text.
-fn sum_of(counter: &str, metrics: &str) -> Option<f64> {
+pub(super) fn sum_of(counter: &str, metrics: &str) -> Option<f64> {
     let value = |line: &str| {
         let rest = line.strip_prefix(counter)?;
         let is_whole_name = rest.starts_with(['{', ' ']);

@@ -30,14 +30,19 @@ pub(super) struct Plan {
     /// The pogo binary that runs the agents.
     pub(super) program: PathBuf,
     pub(super) scenario: Scenario,
+    /// Whether to run the `entities` scenario instead of `scenario`.
+    pub(super) is_entities: bool,
+    /// The backend URL, for direct writes to the store.
+    #[cfg(any(feature = "etcd", feature = "redis"))]
+    pub(super) backend: String,
     pub(super) template: Template,
     pub(super) nodes: u16,
     pub(super) children: u32,
-    /// The size of each child's state in the `rolling` scenario.
+    /// The size of each child's state in the `rolling` and `entities` scenarios.
     pub(super) state_bytes: Option<u32>,
     pub(super) looks: Duration,
     pub(super) max_load: Option<MaxLoad>,
-    /// The source of traffic counters for the `idle` scenario.
+    /// The source of traffic counters for the `idle` and `entities` scenarios.
     pub(super) meter: Option<Meter>,
     /// A timestamp that makes cluster names unique across benchmark runs.
     pub(super) run_id: u128,
@@ -70,13 +75,18 @@ impl Plan {
         let ledger = Ledger::default();
         let template = self.template.apart(&format!("{}-{number}", self.run_id));
         let mut fleet = Fleet::of(self.program.clone(), template, ledger.clone())?;
-        let is_stateful = self.scenario == Scenario::Rolling;
+        let is_stateful = self.scenario == Scenario::Rolling || self.is_entities;
         fleet.flags.extend(is_stateful.then(|| "--counters".to_owned()));
         fleet.flags.extend(self.max_load.map(|bound| format!("--max-load={bound}")));
+        let names: Vec<_> = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
+        if self.is_entities {
+            let results = Box::pin(self.entities(&mut fleet, &names)).await?;
+            fleet.kill_all().await?;
+            return Ok(results);
+        }
         let kind = if is_stateful { "counter" } else { "idle" };
         let specs = specs(kind, self.children, self.state_bytes)?;
         let children = specs.iter().map(|spec| spec.id.to_string()).collect();
-        let names = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
         let mut trial = Trial { names, fleet, ledger, specs, max_load: self.max_load, children };
         let results = match self.scenario {
             Scenario::Start => trial.start().await,
@@ -397,7 +407,7 @@ fn placed_on(
 }
 
 #[expect(clippy::cast_precision_loss, reason = "no machine has so much memory")]
-const fn float(bytes: u64) -> f64 {
+pub(super) const fn float(bytes: u64) -> f64 {
     bytes as f64
 }
 

@@ -26,8 +26,8 @@ pub(crate) struct State {
 }
 
 /// Returns random printable characters, which compression shrinks by only a quarter.
-fn padding(bytes: usize) -> String {
-    let mut rng = Rng::new(0);
+pub(super) fn padding(bytes: usize, seed: u64) -> String {
+    let mut rng = Rng::new(seed);
     let random = std::iter::repeat_with(|| rng.next_u64().to_le_bytes()).flatten();
     // JSON escapes none of these 64 characters.
     let letter = |bits: u8| char::from(if bits & 32 == 0 { b'<' } else { b'^' } + (bits & 31));
@@ -41,7 +41,7 @@ impl Child for Counter {
 
     async fn run(&self, args: Option<usize>, cx: ChildContext<State>) -> Exit {
         let bytes = args.unwrap_or_default().min(STATE_BYTES);
-        let empty = || State { calls: 0, runs: 0, padding: padding(bytes) };
+        let empty = || State { calls: 0, runs: 0, padding: padding(bytes, 0) };
         let mut state = cx.inherited()?.unwrap_or_else(empty);
         state.runs += 1;
         cx.ready();
@@ -66,7 +66,7 @@ mod tests {
     fn padding_adds_its_size_to_the_encoded_state() {
         let encoded =
             |padding| serde_json::to_string(&State { calls: 1, runs: 2, padding }).unwrap();
-        assert_eq!(encoded(padding(0)), r#"{"calls":1,"runs":2}"#);
-        assert_eq!(encoded(padding(200_001)).len() - encoded(padding(1)).len(), 200_000);
+        assert_eq!(encoded(padding(0, 0)), r#"{"calls":1,"runs":2}"#);
+        assert_eq!(encoded(padding(200_001, 0)).len() - encoded(padding(1, 0)).len(), 200_000);
     }
 }

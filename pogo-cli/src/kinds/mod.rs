@@ -2,5 +2,7 @@
 
 pub mod command;
 pub(crate) mod counter;
+pub(crate) mod entity;
+pub(crate) mod entity_load;
 pub mod idle;
 pub mod service_monitor;

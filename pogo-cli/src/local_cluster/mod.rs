@@ -82,6 +82,8 @@ pub struct Fleet {
     template: Template,
     /// Additional command-line arguments for every agent.
     pub(crate) flags: Vec<String>,
+    /// The time that an agent may take to join.
+    pub(crate) ready_timeout: Duration,
     ledger: Ledger,
     reader: Arc<Mutex<SpanReader>>,
     watch: JoinHandle<()>,
@@ -106,6 +108,7 @@ pub struct Member {
 /// Interval for reading the span files. It does not affect the recorded times.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -129,6 +132,7 @@ impl Fleet {
             program,
             template,
             flags: Vec::new(),
+            ready_timeout: READY_TIMEOUT,
             ledger,
             reader,
             watch,
@@ -179,10 +183,20 @@ impl Fleet {
             let file = |what: &str| self.dir.path().join(format!("{number}.{what}"));
             let (spans, log) = (file("spans"), file("log"));
             let (program, flags) = (self.program.as_path(), self.flags.as_slice());
+            let timeout = self.ready_timeout;
             started.push(async move {
-                Process::start(Launch { program, name, url: &url, flags, http, spans, log })
-                    .await
-                    .map(|process| (number, process))
+                Process::start(Launch {
+                    program,
+                    name,
+                    url: &url,
+                    flags,
+                    http,
+                    spans,
+                    log,
+                    timeout,
+                })
+                .await
+                .map(|process| (number, process))
             });
         }
         for (number, process) in try_join_all(started).await? {

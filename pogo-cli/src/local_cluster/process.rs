@@ -29,6 +29,7 @@ pub(super) struct Launch<'a> {
     pub(super) http: SocketAddr,
     pub(super) spans: PathBuf,
     pub(super) log: PathBuf,
+    pub(super) timeout: Duration,
 }
 
 /// A running agent process, killed on drop.
@@ -59,7 +60,6 @@ struct Ready {
     http: SocketAddr,
 }
 
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of log lines to include in an error.
 const TAIL: usize = 20;
 
@@ -84,13 +84,13 @@ impl Process {
                 None => None,
             }
         };
-        match timeout(READY_TIMEOUT, heard).await {
+        match timeout(launch.timeout, heard).await {
             Ok(Some(http)) => {
                 process.http = http;
                 Ok(process)
             }
             Ok(None) => Err(process.failure("exited before it was ready")),
-            Err(_) => Err(process.failure("was not ready within 30 s")),
+            Err(_) => Err(process.failure("timed out before it was ready")),
         }
     }
 
