@@ -1,16 +1,13 @@
 //! Tests access control and the rejection of invalid connections.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, net::TcpListener, path::Path, time::Duration};
 
 use pogo_core::{id::MemberName, membership::MembershipError};
 use pogo_membership_libp2p::{AllowList, Identity, Libp2pConfig, key};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    time::timeout,
-};
+use pogo_test_support::proxy::Proxy;
+use tokio::{io::AsyncWriteExt, net::TcpStream, runtime::Handle, time::timeout};
 
-use super::members::{Member, WITHIN, assert_works, eventually, loopback, pair};
+use super::members::{Member, assert_works, eventually, loopback, pair};
 
 /// Creates a key file per name and returns each member's settings and identity.
 fn keys(dir: &Path, names: &[&str]) -> Vec<(Libp2pConfig, Identity)> {
@@ -106,36 +103,19 @@ async fn member_using_another_peers_reserved_name_is_ignored() {
     one.sees_up(&two.session.me).await;
 }
 
-/// Starts a proxy that records the traffic to a member.
-async fn record(to: String) -> (String, tokio::task::JoinHandle<Vec<u8>>) {
-    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = proxy.local_addr().unwrap();
-    let recording = tokio::spawn(async move {
-        let (dialler, _) = proxy.accept().await.unwrap();
-        let (mut from, mut back) = dialler.into_split();
-        let (mut read, mut write) = TcpStream::connect(to).await.unwrap().into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut read, &mut back).await });
-        let (mut kept, mut buffer) = (Vec::new(), [0; 4096]);
-        while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            kept.extend_from_slice(&buffer[..length]);
-            if write.write_all(&buffer[..length]).await.is_err() {
-                break;
-            }
-        }
-        kept
-    });
-    (format!("/ip4/127.0.0.1/tcp/{}", addr.port()), recording)
-}
-
 #[tokio::test]
 async fn replayed_connection_is_rejected_and_other_members_are_unaffected() {
     let (one, two) = pair(loopback()).await;
-    let (proxy, recording) = record(socket(&one)).await;
-    let config = loopback().bootstrap([proxy]).unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = Proxy::recording(listener, socket(&one).parse().unwrap(), &Handle::current());
+    let address = format!("/ip4/127.0.0.1/tcp/{}", proxy.address().port());
+    let config = loopback().bootstrap([address]).unwrap();
     let three = Member::join(config, "three").await;
     assert_works(&one, &three).await;
     drop(three);
-    let said = timeout(WITHIN, recording).await.unwrap().unwrap();
+    eventually("the connection ends", || proxy.recorded().first().is_some_and(|it| it.is_closed))
+        .await;
+    let said = proxy.recorded().remove(0).bytes;
     assert!(said.len() > 1_000, "{} bytes", said.len());
 
     let before = one.traffic().refused_streams.total();

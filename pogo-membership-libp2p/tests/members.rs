@@ -21,6 +21,7 @@ use pogo_core::{
     time::Clock,
 };
 use pogo_membership_libp2p::{Endpoint, Form, Libp2pConfig, Libp2pMembership, Traffic};
+use pogo_test_support::wait::yield_until;
 use tokio::time::{Instant, timeout};
 
 /// A generous timeout that expires only if something is broken.
@@ -170,10 +171,6 @@ pub(crate) async fn pair(config: Libp2pConfig) -> (Member, Member) {
 }
 
 /// Waits until the condition is true.
-pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < WITHIN, "timed out waiting until: {what}");
-        tokio::task::yield_now().await;
-    }
+pub(crate) async fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    yield_until(what, WITHIN, holds).await;
 }

@@ -34,8 +34,8 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-membership-libp2p", &[GOSSIP, CORE]),
     ("pogo-gossip", &[CORE]),
     ("pogo-net", &[CORE]),
+    ("pogo-test-support", &[CORE]),
     ("pogo-core", &[]),
-    ("pogo-test-support", &[]),
 ];
 
 /// Test support crates that any crate may use as dev-dependencies.

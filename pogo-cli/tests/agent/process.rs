@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_test_support::wait::blocking::eventually_with;
 use serde_json::Value;
 
 /// The timeout for all waits in these tests.
@@ -205,12 +206,5 @@ impl Answer {
 
 /// Polls `look` until it returns a value. Panics on timeout.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let since = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(since.elapsed() < WITHIN, "timed out after {WITHIN:?} waiting for: {what}");
-        std::thread::yield_now();
-    }
+    eventually_with(std::thread::yield_now, what, WITHIN, || look().ok_or(()))
 }

@@ -44,5 +44,6 @@ mod refused_connections;
 mod run_intervals;
 #[cfg(test)]
 mod schedules;
+
 #[cfg(test)]
-mod wait;
+use pogo_test_support::wait::blocking as wait;

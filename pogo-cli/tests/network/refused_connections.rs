@@ -4,18 +4,14 @@
 use std::{
     collections::BTreeSet,
     ffi::OsStr,
-    fs, io,
-    net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    thread,
+    fs,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     time::Duration,
 };
 
-use pogo_test_support::{by_tier, record_latency};
+use pogo_test_support::{by_tier, proxy::Proxy, record_latency};
 use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     agent::{Agent, ask},
@@ -269,56 +265,13 @@ fn redials_of_a_stopped_member_send_no_udp_probes() {
     });
 }
 
-/// A proxy in front of an agent that forwards TCP but not UDP.
-struct Proxy {
-    at: SocketAddr,
-    closes: Arc<AtomicBool>,
-    streams: Arc<Mutex<Vec<TcpStream>>>,
-    accept_thread: thread::JoinHandle<()>,
-}
-
-impl Proxy {
-    /// Starts forwarding from `at` to `to`. Call this inside the machine's namespace.
-    fn open(at: SocketAddr, to: SocketAddr) -> Self {
-        let listener = TcpListener::bind(at).expect("a free port");
-        let (closes, streams) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::default()));
-        let (ends, passing) = (Arc::clone(&closes), Arc::clone(&streams));
-        let accept_thread = thread::spawn(move || {
-            for from in listener.incoming() {
-                if ends.load(Ordering::SeqCst) {
-                    return;
-                }
-                // The agent may not listen yet.
-                drop(from.and_then(|from| forward(&from, &TcpStream::connect(to)?, &passing)));
-            }
-        });
-        Self { at, closes, streams, accept_thread }
-    }
-
-    /// Closes the listener and all connections. Call this inside the machine's namespace.
-    fn close(self) {
-        self.closes.store(true, Ordering::SeqCst);
-        drop(TcpStream::connect(self.at));
-        self.accept_thread.join().expect("accept thread panicked");
-        let streams = self.streams.lock().expect("lock poisoned");
-        assert!(!streams.is_empty(), "no connection used the proxy");
-        for stream in streams.iter() {
-            // The connection may already be closed.
-            drop(stream.shutdown(Shutdown::Both));
-        }
-    }
-}
-
-fn forward(one: &TcpStream, other: &TcpStream, passing: &Mutex<Vec<TcpStream>>) -> io::Result<()> {
-    for (from, to) in [(one, other), (other, one)] {
-        let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
-        passing.lock().expect("lock poisoned").push(from.try_clone()?);
-        thread::spawn(move || {
-            drop(io::copy(&mut from, &mut to));
-            drop(to.shutdown(Shutdown::Both));
-        });
-    }
-    Ok(())
+/// Forwards TCP but not UDP from `at` to `to`, until the result is dropped. Call this inside the
+/// machine's namespace, which the runtime's thread inherits.
+fn open_proxy(at: SocketAddr, to: SocketAddr) -> (Proxy, Runtime) {
+    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    let runtime = runtime.expect("failed to build runtime");
+    let listener = TcpListener::bind(at).expect("a free port");
+    (Proxy::recording(listener, to, runtime.handle()), runtime)
 }
 
 #[test]
@@ -326,18 +279,19 @@ fn member_is_not_declared_failed_during_a_short_proxy_outage() {
     let (front, lan) = (8946, Lan::new(3));
     let at = |port| SocketAddr::from((Lan::address(2), port));
     let (before, behind) = (at(front), at(PORT));
-    let proxy = lan.machine(2).inside(move || Proxy::open(before, behind));
+    let proxy = lan.machine(2).inside(move || open_proxy(before, behind));
     let mut trio = ThreeAgents::new(lan, front, "local");
 
     let began = now();
-    trio.lan.machine(2).inside(move || proxy.close());
+    assert!(!proxy.0.recorded().is_empty(), "no connection used the proxy");
+    drop(proxy);
     throughout("no member is declared failed", Duration::from_secs(2), || {
         trio.spans.read();
         let changes = trio.spans.since(began);
         if changes.is_empty() { trio.all_see_all() } else { Err(format!("{changes:?}")) }
     });
     trio.start("new", 10);
-    let proxy = trio.lan.machine(2).inside(move || Proxy::open(before, behind));
+    let proxy = trio.lan.machine(2).inside(move || open_proxy(before, behind));
     trio.start("newer", 10);
     trio.all_see_all().expect("all members should see each other");
     drop(proxy);

@@ -16,8 +16,9 @@ use pogo_core::{
     runtime::MemoryOnly,
     spec::{Args, ChildSpec},
 };
+use pogo_test_support::wait::eventually_every;
 use serde::Serialize;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::timeout;
 
 pub(crate) type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
 pub(crate) type Builder = pogo_core::runtime::Builder<MemoryOnly>;
@@ -71,21 +72,11 @@ pub(crate) fn child(kind: &str, name: &str, args: &impl Serialize) -> ChildSpec 
 }
 
 /// Polls until the closure returns `Ok`. On timeout, panics with the last error.
-pub(crate) async fn eventually<T, S: Debug, Fut>(what: &str, mut look: impl FnMut() -> Fut) -> T
+pub(crate) async fn eventually<T, S: Debug, Fut>(what: &str, look: impl FnMut() -> Fut) -> T
 where
     Fut: Future<Output = Result<T, S>>,
 {
-    let start = Instant::now();
-    let mut again = interval(Duration::from_millis(5));
-    loop {
-        again.tick().await;
-        match look().await {
-            Ok(found) => return found,
-            Err(seen) => {
-                assert!(start.elapsed() < WITHIN, "timed out: {what}; last seen: {seen:?}");
-            }
-        }
-    }
+    eventually_every(Duration::from_millis(5), what, WITHIN, look).await
 }
 
 /// A counter shared between a test and its children.

@@ -28,6 +28,7 @@ use pogo_core::{
     time::Clock,
 };
 use pogo_membership_gossip::{GossipConfig, GossipMembership, Traffic, engine::Form, key::Key};
+use pogo_test_support::wait::yield_until;
 use tokio::time::{Instant, timeout};
 
 /// A generous timeout that expires only if something is broken.
@@ -187,9 +188,5 @@ async fn pair(config: GossipConfig) -> (Member, Member) {
 
 /// Waits until the condition is true.
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < WITHIN, "timed out waiting until: {what}");
-        tokio::task::yield_now().await;
-    }
+    yield_until(what, WITHIN, holds).await;
 }

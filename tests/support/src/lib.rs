@@ -1,4 +1,18 @@
-//! Lets a test adapt to the way that `scripts/test.sh` runs it.
+//! Fixtures that the tests of all crates share, and settings from `scripts/test.sh`.
+
+#![expect(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::missing_panics_doc,
+    clippy::panic,
+    reason = "a fixture fails its test by panicking"
+)]
+
+#[cfg(feature = "ledger")]
+pub mod ledger;
+pub mod proxy;
+pub mod runtime;
+pub mod wait;
 
 use std::{env, time::Duration};
 

@@ -3,11 +3,10 @@
 mod backend;
 mod crash;
 mod events;
-mod ledger;
-mod wait;
 
 use std::{
     collections::BTreeSet,
+    fmt::Debug,
     ops::Deref,
     sync::{
         Arc,
@@ -25,6 +24,8 @@ use pogo_core::{
     memory::{HubConfig, MemoryBackend},
     placement::{Candidate, ChildKey, owner},
 };
+pub(crate) use pogo_test_support::ledger::{Ledger, Order};
+use pogo_test_support::wait::{retry, timed_out};
 use tokio::{runtime, task::spawn_blocking, time::timeout};
 
 use self::{
@@ -34,12 +35,22 @@ use self::{
 pub(crate) use self::{
     backend::{On, on_every_backend},
     events::{listen, next},
-    ledger::{Ledger, Order},
-    wait::{WITHIN, eventually},
 };
 
 /// The scope of every cluster here.
 const SCOPE: &str = "tests";
+
+/// Timeout for any wait, chosen generously for busy machines.
+pub(crate) const WITHIN: Duration = Duration::from_secs(20);
+
+/// Polls until the closure returns `Ok`. Panics with the last error on timeout.
+pub(crate) async fn eventually<T, S: Debug>(
+    what: &str,
+    poll: impl AsyncFnMut() -> Result<T, S>,
+) -> T {
+    let result = retry(Duration::from_millis(5), WITHIN, poll).await;
+    result.unwrap_or_else(|state| timed_out(what, WITHIN, &state))
+}
 
 /// An isolated cluster for one test, with a record of its children's runs.
 #[derive(Debug, Clone)]

@@ -89,7 +89,7 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
         assert_eq!(stopped_as(&mut events, &child).await, StopReason::OwnershipLost);
         token = runs_above(&[&ash, &birch], &child, token).await;
     }
-    ledger.assert_no_overlap(&child);
+    ledger.assert_no_overlap_where(|id| *id == child);
     let runs = ledger.of(&child);
     assert!(runs.windows(2).all(|pair| pair[0].token < pair[1].token), "{runs:#?}");
     let stop_reason: Vec<_> = runs.iter().filter_map(|run| run.stop_reason.clone()).collect();
@@ -162,7 +162,7 @@ async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_run
         runs_unclaimed(&all, &changing).await;
         claimed(&server, cluster, &[&strict]).await;
     }
-    ledger.assert_no_overlap(&changing);
+    ledger.assert_no_overlap_where(|id| *id == changing);
     let runs = ledger.of(&changing);
     let claimed_runs: Vec<_> = runs.iter().map(|run| run.token.is_some()).collect();
     assert_eq!(claimed_runs, [false, true, false, true, false], "{runs:#?}");
@@ -196,5 +196,5 @@ async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves() {
     changed.expect("replace failed");
     runs_unclaimed(&[&birch], &child).await;
     claimed(&server, cluster, &[]).await;
-    ledger.assert_no_overlap(&child);
+    ledger.assert_no_overlap_where(|id| *id == child);
 }

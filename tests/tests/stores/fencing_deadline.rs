@@ -13,7 +13,10 @@ use pogo::{
     ChildContext, ChildId, Event, Exclusivity, FencingToken, Health, Listing, MemberName, Status,
     StopReason, Supervisor,
 };
-use rustix::process::Signal;
+use rustix::{
+    process::Signal,
+    time::{ClockId, clock_gettime},
+};
 
 use crate::{
     etcd::EtcdServer,
@@ -73,12 +76,10 @@ impl Pair {
         assert_eq!(run.member.as_str(), "birch");
         let new = run.token.expect("a token").get();
         assert!(new > self.token, "token {new} should exceed {}", self.token);
+        // A delay between the two clock readings can only make `began` earlier.
+        let began = monotonic().saturating_sub(run.began.elapsed());
         let acted = last_act(&self.ash);
-        assert!(
-            acted < run.began,
-            "ash acted at {acted:?}, but birch took over at {:?}",
-            run.began
-        );
+        assert!(acted < began, "ash acted at {acted:?}, but birch took over at {began:?}");
     }
 }
 
@@ -89,6 +90,14 @@ async fn until_ended(process: &mut Process) -> ExitStatus {
         process.end().ok_or_else(|| process.last("acts"))
     })
     .await
+}
+
+/// Reads the host's monotonic clock, which is comparable across processes.
+fn monotonic() -> Duration {
+    let now = clock_gettime(ClockId::Monotonic);
+    let [seconds, nanos] =
+        [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("negative timestamp"));
+    Duration::from_secs(seconds) + Duration::from_nanos(nanos)
 }
 
 /// Returns the monotonic time of the child's last action. Uses the maximum because the last line
@@ -161,7 +170,7 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
     let builder = builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let (held, ledger) = (Arc::clone(&held), ledger.clone());
         async move {
-            let span = ledger.open(&cx);
+            let span = ledger.open(&cx, 0);
             cx.ready();
             let gone = held.lock().expect("no panic under this lock").recv();
             gone.expect_err("the sender should only be dropped");
@@ -251,7 +260,7 @@ async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_
     let third =
         shows(&ash, &child, "the child runs again", |it| it.status == Status::Running).await.token;
     assert!(third > second, "token {third:?} should exceed {second:?}");
-    here.assert_no_overlap(&child);
+    here.assert_no_overlap_where(|id| *id == child);
     let tokens: Vec<Option<FencingToken>> = here.of(&child).iter().map(|run| run.token).collect();
     assert_eq!(tokens, [first, third]);
 }

@@ -58,8 +58,6 @@ mod partitions;
 #[cfg(test)]
 mod power_cut;
 #[cfg(test)]
-mod proxy;
-#[cfg(test)]
 mod random_outages;
 #[cfg(test)]
 mod redis;
@@ -83,5 +81,6 @@ mod temp_dirs;
 mod tokens_after_wipe;
 #[cfg(test)]
 mod triggers;
+
 #[cfg(test)]
-mod wait;
+use pogo_test_support::{proxy, wait};

@@ -114,17 +114,17 @@ async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     let settled = || async { ledger.runs_each_once(&ids) };
     eventually("each child runs once", WITHIN, settled).await;
     all_are_healthy(&members).await;
-    let before = ledger.runs().len();
+    let before = ledger.all().len();
 
     server.pause().await;
     throughout("a member without the store starts nothing", TTL * 2, || {
-        let now = ledger.runs();
+        let now = ledger.all();
         if now.len() == before { Ok(()) } else { Err(now) }
     })
     .await;
     server.unpause().await;
     throughout("each child keeps running", TTL * 2, || {
-        let runs = ledger.runs();
+        let runs = ledger.all();
         let runs_on = |id: &ChildId| runs.iter().any(|run| run.id == *id && run.ended.is_none());
         if ids.iter().all(runs_on) { Ok(()) } else { Err(runs) }
     })
@@ -132,9 +132,9 @@ async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     wait_for_members(&members).await;
     all_are_healthy(&members).await;
     eventually("each child runs once again", WITHIN, settled).await;
-    let moved = ledger.runs().len() - before;
+    let moved = ledger.all().len() - before;
     println!("{moved} of {} children were started anew", ids.len());
-    assert!(moved * 2 < ids.len(), "{moved} children were restarted: {:#?}", ledger.runs());
+    assert!(moved * 2 < ids.len(), "{moved} children were restarted: {:#?}", ledger.all());
 }
 
 async fn all_are_healthy(members: &[&Supervisor]) {

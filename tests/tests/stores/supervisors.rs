@@ -1,17 +1,13 @@
 //! In-process supervisors on a store, with a record of their children's runs.
 
-use std::{
-    fmt::Debug,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::fmt::Debug;
 
 use pogo::{
-    Args, Builder, ChildContext, ChildId, ChildInfo, ChildSpec, Event, EventItem, Events,
-    FencingToken, Health, Kind, MemberName, Snapshot, StopReason, Supervisor,
+    Args, Builder, ChildContext, ChildId, ChildInfo, ChildSpec, Event, EventItem, Events, Health,
+    Kind, MemberName, Snapshot, Supervisor,
     placement::{Candidate, ChildKey, owner},
 };
-use rustix::time::{ClockId, clock_gettime};
+pub(crate) use pogo_test_support::ledger::Ledger;
 use tokio::time::timeout;
 
 use crate::{
@@ -23,86 +19,6 @@ use crate::{
 pub(crate) const SCOPE: &str = "test";
 /// The kind of all test children.
 pub(crate) const KIND: &str = "blocker";
-
-/// One run, as recorded by the child. Times come from [`monotonic`].
-#[derive(Debug, Clone)]
-pub(crate) struct Run {
-    pub(crate) id: ChildId,
-    pub(crate) member: MemberName,
-    pub(crate) token: Option<FencingToken>,
-    pub(crate) began: Duration,
-    pub(crate) ended: Option<Duration>,
-    /// The stop reason, if a stop was requested.
-    pub(crate) stop_reason: Option<StopReason>,
-}
-
-/// All runs in start order. Clones share the same data.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Ledger(Arc<Mutex<Vec<Run>>>);
-
-/// A guard that records the end of a run on drop.
-pub(crate) struct Span(Ledger, usize);
-
-impl Ledger {
-    pub(crate) fn open(&self, cx: &ChildContext) -> Span {
-        let mut runs = self.0.lock().expect("no panic under this lock");
-        runs.push(Run {
-            id: cx.id().clone(),
-            member: cx.member().clone(),
-            token: cx.token(),
-            began: monotonic(),
-            ended: None,
-            stop_reason: None,
-        });
-        Span(self.clone(), runs.len() - 1)
-    }
-
-    pub(crate) fn runs(&self) -> Vec<Run> {
-        self.0.lock().expect("no panic under this lock").clone()
-    }
-
-    pub(crate) fn of(&self, id: &ChildId) -> Vec<Run> {
-        self.runs().into_iter().filter(|run| run.id == *id).collect()
-    }
-
-    /// Checks that each child has exactly one active run. The error holds all active runs.
-    pub(crate) fn runs_each_once(&self, ids: &[ChildId]) -> Result<(), Vec<Run>> {
-        let live: Vec<Run> = self.runs().into_iter().filter(|run| run.ended.is_none()).collect();
-        let once = |id: &ChildId| live.iter().filter(|run| run.id == *id).count() == 1;
-        if ids.iter().all(once) { Ok(()) } else { Err(live) }
-    }
-
-    /// Asserts that no two runs of the child overlapped.
-    pub(crate) fn assert_no_overlap(&self, id: &ChildId) {
-        let runs = self.of(id);
-        for pair in runs.windows(2) {
-            let [former, latter] = pair else { continue };
-            assert!(former.ended.is_some_and(|ended| ended <= latter.began), "{runs:#?}");
-        }
-    }
-}
-
-impl Span {
-    pub(crate) fn record_stop(&self, reason: StopReason) {
-        let mut runs = self.0.0.lock().expect("no panic under this lock");
-        runs[self.1].stop_reason = Some(reason);
-    }
-}
-
-impl Drop for Span {
-    fn drop(&mut self) {
-        let mut runs = self.0.0.lock().expect("no panic under this lock");
-        runs[self.1].ended = Some(monotonic());
-    }
-}
-
-/// Reads the host's monotonic clock, which is comparable across processes.
-pub(crate) fn monotonic() -> Duration {
-    let now = clock_gettime(ClockId::Monotonic);
-    let [seconds, nanos] =
-        [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("negative timestamp"));
-    Duration::from_secs(seconds) + Duration::from_nanos(nanos)
-}
 
 /// Returns a supervisor builder whose children run until they are asked to stop.
 pub(crate) fn member(endpoints: &[String], cluster: &str, name: &str, ledger: &Ledger) -> Builder {
@@ -119,7 +35,7 @@ fn with_kind(builder: Builder, ledger: &Ledger) -> Builder {
     builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let ledger = ledger.clone();
         async move {
-            let span = ledger.open(&cx);
+            let span = ledger.open(&cx, 0);
             span.record_stop(cx.stopping().await);
             Ok(())
         }

@@ -1,48 +1,14 @@
-//! Shared support for server fixtures: a long-lived runtime and helpers that run commands with a
-//! timeout.
+//! Helpers that run commands for server fixtures, with a timeout.
 
 use std::{
-    env, panic,
+    env,
     path::PathBuf,
     process::Stdio,
-    sync::LazyLock,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
-use tokio::{
-    process::Command,
-    runtime::{Builder, Runtime},
-    time::timeout,
-};
-
-/// Timeout for any fixture operation.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-
-/// Returns the runtime for proxies and server commands, which outlives each test's own runtime.
-pub(crate) fn shared_runtime() -> &'static Runtime {
-    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
-        let mut builder = Builder::new_multi_thread();
-        builder
-            .worker_threads(4)
-            .thread_name("shared-runtime")
-            .enable_all()
-            .build()
-            .expect("failed to build runtime")
-    });
-    &RUNTIME
-}
-
-/// Runs `work` on the shared runtime with a timeout, leaving the test's thread free for its
-/// members.
-pub(crate) async fn on_shared_runtime<T: Send + 'static>(
-    work: impl Future<Output = T> + Send + 'static,
-) -> T {
-    match shared_runtime().spawn(timeout(ANSWER_WITHIN, work)).await {
-        Ok(Ok(done)) => done,
-        Ok(Err(_late)) => panic!("a server request timed out after {ANSWER_WITHIN:?}"),
-        Err(error) => panic::resume_unwind(error.into_panic()),
-    }
-}
+pub(crate) use pogo_test_support::runtime::{on_shared_runtime, shared_runtime};
+use tokio::process::Command;
 
 /// Returns the path of a binary in Cargo's target directory.
 pub(crate) fn program(name: &str) -> PathBuf {

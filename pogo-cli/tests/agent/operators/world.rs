@@ -10,10 +10,8 @@ use pogo::{
     Child, ChildContext, ChildInfo, Exit, Listing, Status, StopReason, Supervisor, http::Server,
     memory::MemoryBackend,
 };
-use tokio::{
-    sync::watch,
-    time::{Instant, interval},
-};
+use pogo_test_support::wait::retry;
+use tokio::sync::watch;
 
 use crate::agent::process::WITHIN;
 
@@ -216,12 +214,6 @@ impl World {
 
 /// Returns whether `condition` became true in time.
 pub(super) async fn eventually(mut condition: impl AsyncFnMut() -> bool) -> bool {
-    let (began, mut again) = (Instant::now(), interval(Duration::from_millis(10)));
-    while began.elapsed() < 2 * WITHIN {
-        if condition().await {
-            return true;
-        }
-        again.tick().await;
-    }
-    false
+    let poll = async || condition().await.then_some(()).ok_or(());
+    retry(Duration::from_millis(10), 2 * WITHIN, poll).await.is_ok()
 }

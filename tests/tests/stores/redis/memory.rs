@@ -126,7 +126,7 @@ async fn children_can_be_stopped_on_a_full_server() {
     server.admin(&["config", "set", "maxmemory", "1"]).await;
     server.admin(&["script", "flush"]).await;
     supervisor.terminate_child(&ids[0]).await.expect("the stop is accepted");
-    eventually("the child stops", WITHIN, || async { ledger.runs()[0].ended.ok_or(()) }).await;
+    eventually("the child stops", WITHIN, || async { ledger.all()[0].ended.ok_or(()) }).await;
 
     // A rejected write in the same batch does not block a stop.
     let [member] = members(&server, "mixed").await;

@@ -57,7 +57,7 @@ impl Workload {
         let _b = join(url, "b", &self.ledger).await;
         self.wait_until_running_on("b").await;
         for id in &self.ids {
-            self.ledger.assert_no_overlap(id);
+            self.ledger.assert_no_overlap_where(|it| it == id);
             assert_eq!(self.ledger.of(id).len(), 2, "{:#?}", self.ledger.of(id));
         }
     }

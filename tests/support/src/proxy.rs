@@ -1,9 +1,9 @@
-//! In-process TCP proxies for fault injection. Each server has one to keep its address stable
-//! across restarts. A member gets private proxies if a test needs to disconnect it.
+//! An in-process TCP proxy that injects faults, records traffic, and keeps a server's address
+//! stable across restarts.
 
 use std::{
     io::ErrorKind,
-    net::{Ipv4Addr, SocketAddr},
+    net::{self, Ipv4Addr, SocketAddr},
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -14,37 +14,61 @@ use std::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, tcp::OwnedReadHalf, tcp::OwnedWriteHalf},
+    runtime::Handle,
     sync::watch,
     task::AbortHandle,
     time::{MissedTickBehavior, interval},
 };
 
-use crate::support::{on_shared_runtime, shared_runtime};
+use crate::runtime::on_shared_runtime;
 
 /// Interval at which the rate limiter refills.
 const TICK: Duration = Duration::from_millis(10);
 
 /// A server's current address, or `None` while it is down.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Target(Arc<Mutex<Option<SocketAddr>>>);
+pub struct Target(Arc<Mutex<Option<SocketAddr>>>);
 
 impl Target {
-    pub(crate) fn set(&self, address: Option<SocketAddr>) {
+    /// Sets the address for new connections.
+    pub fn set(&self, address: Option<SocketAddr>) {
         *self.0.lock().expect("no panic under this lock") = address;
     }
 
-    pub(crate) fn address(&self) -> Option<SocketAddr> {
+    /// Returns the current address.
+    pub fn address(&self) -> Option<SocketAddr> {
         *self.0.lock().expect("no panic under this lock")
     }
 }
 
 /// A TCP proxy in front of one server.
 #[derive(Debug)]
-pub(crate) struct Proxy {
+pub struct Proxy {
     address: SocketAddr,
     gate: watch::Sender<Gate>,
     budget: ByteBudget,
+    recorder: Recorder,
     accepting: AbortHandle,
+}
+
+/// One connection that a proxy has forwarded.
+#[derive(Debug, Clone, Default)]
+pub struct Recording {
+    /// The bytes from the client.
+    pub bytes: Vec<u8>,
+    /// Whether the client and the server have ended the connection.
+    pub is_closed: bool,
+}
+
+/// The recordings of a proxy, or `None` if it does not record.
+#[derive(Debug, Clone)]
+struct Recorder(Option<Arc<Mutex<Vec<Recording>>>>);
+
+impl Recorder {
+    fn with<T>(&self, access: impl FnOnce(&mut Vec<Recording>) -> T) -> Option<T> {
+        let mut all = self.0.as_ref()?.lock().expect("no panic under this lock");
+        Some(access(&mut all))
+    }
 }
 
 /// Remaining bytes from the server before one connection is closed. The budget is unlimited
@@ -97,36 +121,55 @@ impl Gate {
 }
 
 impl Proxy {
-    pub(crate) async fn before(target: &Target) -> Self {
-        let gate = watch::Sender::new(Gate::OPEN);
-        let budget = ByteBudget(Arc::new(AtomicU64::new(ByteBudget::ALL)));
-        let (target, gates, allows) = (target.clone(), gate.clone(), budget.clone());
+    /// Starts a proxy on a free loopback port, on the shared runtime.
+    pub async fn before(target: &Target) -> Self {
+        let target = target.clone();
         on_shared_runtime(async move {
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
-            let address = listener.local_addr().expect("local_addr failed");
-            let accepting =
-                shared_runtime().spawn(accept(listener, target, gates, allows)).abort_handle();
-            Self { address, gate, budget, accepting }
+            let listener = net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+            Self::start(listener, target, Recorder(None))
         })
         .await
     }
 
-    pub(crate) const fn address(&self) -> SocketAddr {
+    /// Starts a proxy on `runtime` that records what clients send to `server`.
+    pub fn recording(listener: net::TcpListener, server: SocketAddr, runtime: &Handle) -> Self {
+        let _context = runtime.enter();
+        let target = Target(Arc::new(Mutex::new(Some(server))));
+        Self::start(listener, target, Recorder(Some(Arc::default())))
+    }
+
+    fn start(listener: net::TcpListener, target: Target, recorder: Recorder) -> Self {
+        let address = listener.local_addr().expect("local_addr failed");
+        listener.set_nonblocking(true).expect("set_nonblocking failed");
+        let listener = TcpListener::from_std(listener).expect("failed to register the listener");
+        let gate = watch::Sender::new(Gate::OPEN);
+        let budget = ByteBudget(Arc::new(AtomicU64::new(ByteBudget::ALL)));
+        let task = accept(listener, target, gate.clone(), budget.clone(), recorder.clone());
+        Self { address, gate, budget, recorder, accepting: tokio::spawn(task).abort_handle() }
+    }
+
+    /// Returns the connections that reached the server, oldest first.
+    pub fn recorded(&self) -> Vec<Recording> {
+        self.recorder.with(|all| all.clone()).expect("the proxy does not record")
+    }
+
+    /// Returns the address that the proxy listens on.
+    pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Stalls or resumes traffic without losing data.
-    pub(crate) fn set_held(&self, is_held: bool) {
+    pub fn set_held(&self, is_held: bool) {
         self.gate.send_modify(|gate| gate.is_held = is_held);
     }
 
     /// Closes a connection after `bytes` more bytes from the server.
-    pub(crate) fn break_after(&self, bytes: u64) {
+    pub fn break_after(&self, bytes: u64) {
         self.budget.0.store(bytes, Ordering::Release);
     }
 
     /// Closes all current connections.
-    pub(crate) fn break_connections(&self) {
+    pub fn break_connections(&self) {
         self.gate.send_modify(|gate| {
             gate.generation += 1;
             gate.closed_before = gate.generation;
@@ -135,7 +178,7 @@ impl Proxy {
 
     /// Stalls current connections forever, like a firewall that lost its state. New connections
     /// work.
-    pub(crate) fn blackhole_connections(&self) {
+    pub fn blackhole_connections(&self) {
         self.gate.send_modify(|gate| {
             gate.generation += 1;
             gate.silent_before = gate.generation;
@@ -143,7 +186,7 @@ impl Proxy {
     }
 
     /// Limits each connection to `bytes` per second.
-    pub(crate) fn set_rate_limit(&self, bytes: usize) {
+    pub fn set_rate_limit(&self, bytes: usize) {
         self.gate.send_modify(|gate| gate.rate_limit = Some(bytes));
     }
 }
@@ -160,18 +203,19 @@ async fn accept(
     target: Target,
     gates: watch::Sender<Gate>,
     budget: ByteBudget,
+    recorder: Recorder,
 ) {
     while let Ok((client, _)) = listener.accept().await {
         let mut gate = gates.subscribe();
         let generation = gate.borrow_and_update().generation;
         let is_broken = gates.subscribe();
-        let (target, budget) = (target.clone(), budget.clone());
-        shared_runtime().spawn(async move {
+        let (target, budget, recorder) = (target.clone(), budget.clone(), recorder.clone());
+        tokio::spawn(async move {
             // Check for closure first, so that stalled data is discarded instead of delivered.
             tokio::select! {
                 biased;
                 () = broken(is_broken, generation) => {}
-                () = connect(client, &target, gate, generation, budget) => {}
+                () = connect(client, &target, gate, generation, budget, recorder) => {}
             }
         });
     }
@@ -188,6 +232,7 @@ async fn connect(
     mut gate: watch::Receiver<Gate>,
     generation: u64,
     budget: ByteBudget,
+    recorder: Recorder,
 ) {
     if !opens(&mut gate, generation).await {
         return;
@@ -199,23 +244,35 @@ async fn connect(
     drop((client.set_nodelay(true), server.set_nodelay(true)));
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
+    let index = recorder.with(|all| {
+        all.push(Recording::default());
+        all.len() - 1
+    });
+    let index = index.unwrap_or_default();
+    let record = |bytes: &[u8]| {
+        recorder.with(|all| all[index].bytes.extend_from_slice(bytes));
+        true
+    };
+    let fits = |bytes: &[u8]| budget.take(bytes.len());
     // An error closes both directions. EOF closes only one.
     drop(tokio::try_join!(
-        pump(from_client, to_server, gate.clone(), generation, None),
-        pump(from_server, to_client, gate, generation, Some(budget))
+        pump(from_client, to_server, gate.clone(), generation, record),
+        pump(from_server, to_client, gate, generation, fits)
     ));
+    recorder.with(|all| all[index].is_closed = true);
 }
 
 async fn opens(gate: &mut watch::Receiver<Gate>, generation: u64) -> bool {
     gate.wait_for(|gate| gate.lets_pass(generation)).await.is_ok()
 }
 
+/// Forwards one direction. Aborts the connection if `admit` rejects the bytes that were read.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut gate: watch::Receiver<Gate>,
     generation: u64,
-    budget: Option<ByteBudget>,
+    admit: impl Fn(&[u8]) -> bool,
 ) -> std::io::Result<()> {
     let mut bytes = vec![0; 16 * 1024];
     let mut ticks = interval(TICK);
@@ -236,7 +293,7 @@ async fn pump(
         }
         match read? {
             0 => return to.shutdown().await,
-            read if budget.as_ref().is_none_or(|it| it.take(read)) => {
+            read if admit(&bytes[..read]) => {
                 to.write_all(&bytes[..read]).await?;
             }
             _too_many => return Err(ErrorKind::ConnectionAborted.into()),
@@ -246,10 +303,11 @@ async fn pump(
 
 /// One member's private proxies to all servers.
 #[derive(Debug)]
-pub(crate) struct Route(Vec<Proxy>);
+pub struct Route(Vec<Proxy>);
 
 impl Route {
-    pub(crate) async fn to(targets: impl IntoIterator<Item = &Target>) -> Self {
+    /// Starts a proxy for each target.
+    pub async fn to(targets: impl IntoIterator<Item = &Target>) -> Self {
         let mut proxies = Vec::new();
         for target in targets {
             proxies.push(Proxy::before(target).await);
@@ -258,42 +316,42 @@ impl Route {
     }
 
     /// Returns the proxy addresses for the member's configuration.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.0.iter().map(|proxy| proxy.address().to_string()).collect()
     }
 
     /// Stalls or resumes traffic to endpoint `at`.
-    pub(crate) fn set_held(&self, at: usize, is_held: bool) {
+    pub fn set_held(&self, at: usize, is_held: bool) {
         self.0[at].set_held(is_held);
     }
 
     /// Stalls all traffic without closing connections.
-    pub(crate) fn cut_off(&self) {
+    pub fn cut_off(&self) {
         self.0.iter().for_each(|proxy| proxy.set_held(true));
     }
 
     /// Resumes traffic after `cut_off`.
-    pub(crate) fn reconnect(&self) {
+    pub fn reconnect(&self) {
         self.0.iter().for_each(|proxy| proxy.set_held(false));
     }
 
     /// Closes one connection to each server after `bytes` more bytes from that server.
-    pub(crate) fn break_after(&self, bytes: u64) {
+    pub fn break_after(&self, bytes: u64) {
         self.0.iter().for_each(|proxy| proxy.break_after(bytes));
     }
 
     /// Stalls current connections forever without closing them. New connections work.
-    pub(crate) fn blackhole_connections(&self) {
+    pub fn blackhole_connections(&self) {
         self.0.iter().for_each(Proxy::blackhole_connections);
     }
 
     /// Limits each connection to `bytes` per second.
-    pub(crate) fn set_rate_limit(&self, bytes: usize) {
+    pub fn set_rate_limit(&self, bytes: usize) {
         self.0.iter().for_each(|proxy| proxy.set_rate_limit(bytes));
     }
 
     /// Closes every connection; new ones may be made.
-    pub(crate) fn break_connections(&self) {
+    pub fn break_connections(&self) {
         self.0.iter().for_each(Proxy::break_connections);
     }
 }
