@@ -44,6 +44,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="PogoGone"}', value: 1}
 
+  - name: the store fills
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_store_used_bytes{job="pogo", instance="a"}'
+        values: 60+1x20
+      - series: 'pogo_store_quota_bytes{job="pogo", instance="a"}'
+        values: 100x20
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="PogoStoreFilling"}', value: 1}
+
   - name: a member fails and rejoins
     interval: 1m
     input_series:

@@ -45,6 +45,16 @@ groups:
             accepts the agent's password and certificate: children of a member that is locked out can run twice.
             With gossip, check whether the disk of the data directory is full or failing.
 
+      - alert: PogoStoreFilling
+        expr: max by (job) (pogo_store_used_bytes / pogo_store_quota_bytes) >= 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The store of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
+          description: >-
+            A full etcd rejects checkpoints, joins and new children. Enable compaction on the server or with
+            `compact=10m` in the URL. If the server has another quota than 2 GiB, set `quota` in the URL.
+
       - alert: PogoChildrenNotRunning
         # A quarantined child briefly runs at each retry, which must not reset `for`.
         expr: >-

@@ -130,7 +130,8 @@ impl Model {
             Event::Evicted => self.evicted = true,
             Event::Health(health) => self.health.push(health),
             Event::Lost(id, _) => self.on_lost(&id, truth),
-            Event::StrangerLost => {}
+            // The suite writes no state records, so it receives no summaries.
+            Event::StrangerLost | Event::ReadOnly(_) => {}
             other => {
                 truth.violation(
                     &self.me,

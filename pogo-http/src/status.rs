@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
-    membership::{Health, MemberStatus},
+    membership::{Health, MemberStatus, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
 };
 use serde::{Deserialize, Serialize};
@@ -121,6 +121,17 @@ impl ClusterStatus {
         self
     }
 
+    /// Adds a warning if the store is nearly full.
+    fn with_storage(mut self, members: &[MemberView], storage: Option<Storage>) -> Self {
+        if let Some((me, reason)) =
+            members.iter().find(|it| it.is_me).zip(storage.and_then(Storage::warning))
+        {
+            self.problems.insert(0, Problem::of_member(&me.id.name, "store-filling", reason));
+            self.healthy = false;
+        }
+        self
+    }
+
     /// Adds the children whose history has forked. They keep running, so they come last.
     fn with_forks(mut self, forked: &[ChildId]) -> Self {
         let room = MAX_CHILDREN
@@ -219,12 +230,13 @@ const fn is_routine(why: &PendingReason) -> bool {
 pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterStatus>, ApiError> {
     let supervisor = api.supervisor()?;
     let members = supervisor.members().await?;
-    let failed = supervisor.metrics().await?.missing_names;
+    let metrics = supervisor.metrics().await?;
     let backend = supervisor.health().await?;
     let children = supervisor.which_children(Listing::Global).await?;
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
-    let status = ClusterStatus::new(&members, &failed, &backend, &children, &ended);
+    let status = ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
+        .with_storage(&members, metrics.storage);
     Ok(Json(
         status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),
     ))
@@ -276,6 +288,17 @@ mod tests {
         let status = ClusterStatus::new(&[], &[], &Health::Healthy, &[child(&json!({}))], &[]);
         let status = status.with_forks(&["c".parse().unwrap()]);
         assert_eq!((status.healthy, &*status.problems[0].status), (false, "forked"));
+    }
+
+    #[test]
+    fn nearly_full_store_needs_attention() {
+        let members = [member(&json!({"is_me": true}))];
+        let status = |used| {
+            ClusterStatus::new(&members, &[], &Health::Healthy, &[], &[])
+                .with_storage(&members, Some(Storage::new(used, 100 << 20)))
+        };
+        assert!(status(69 << 20).healthy);
+        assert!(status(70 << 20).problems[0].reason.contains("70 % of its quota of 100 MiB"));
     }
 
     #[test]

@@ -15,6 +15,9 @@ const MIN_TTL: Duration = Duration::from_secs(2);
 /// The longest accepted lease. A longer one would leave crashes undetected for too long.
 const MAX_TTL: Duration = Duration::from_secs(600);
 
+/// The default of etcd's `--quota-backend-bytes`.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
 /// Settings of [`EtcdMembership`](crate::EtcdMembership). `Debug` redacts secrets.
 ///
 /// # Examples
@@ -34,6 +37,8 @@ pub struct EtcdConfig {
     pub(crate) tls: Option<Reloading<Tls>>,
     pub(crate) is_new_store: bool,
     pub(crate) calls: Option<CallsConfig>,
+    pub(crate) quota_bytes: u64,
+    pub(crate) compact_after: Option<Duration>,
 }
 
 /// An invalid etcd setting.
@@ -78,6 +83,8 @@ impl EtcdConfig {
             tls: None,
             is_new_store: false,
             calls: None,
+            quota_bytes: DEFAULT_QUOTA_BYTES,
+            compact_after: None,
         })
     }
 
@@ -133,6 +140,24 @@ impl EtcdConfig {
         self
     }
 
+    /// Sets the servers' `--quota-backend-bytes`, against which members warn that the store is filling. The default is
+    /// 2 GiB, as in etcd. Servers from version 3.6 on report their quota, which is then used instead.
+    #[must_use]
+    pub const fn quota(mut self, bytes: u64) -> Self {
+        self.quota_bytes = bytes;
+        self
+    }
+
+    /// Makes this member discard etcd's history once it is older than `retention`. Pogo does not compact by default.
+    ///
+    /// Compaction affects every program that uses the server. A join or another program's read that takes longer than
+    /// `retention` fails, so choose several minutes.
+    #[must_use]
+    pub const fn compact(mut self, retention: Duration) -> Self {
+        self.compact_after = Some(retention);
+        self
+    }
+
     /// Returns the request timeout, after which the connection is considered broken.
     pub(crate) fn request_timeout(&self) -> Duration {
         (self.ttl / 2).min(Duration::from_secs(2))
@@ -148,6 +173,8 @@ impl fmt::Debug for EtcdConfig {
             .field("tls", &self.tls.as_ref().map(Reloading::last))
             .field("is_new_store", &self.is_new_store)
             .field("calls", &self.calls)
+            .field("quota_bytes", &self.quota_bytes)
+            .field("compact_after", &self.compact_after)
             .finish()
     }
 }

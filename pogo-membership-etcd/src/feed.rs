@@ -1,19 +1,26 @@
 //! Turns a snapshot and the following etcd watch into membership events.
+//!
+//! The watch normally excludes the children's state, and receives mirrors instead (see `keys`). It is *wide*, and covers
+//! the whole scope, while a member writes no mirrors or to pass an empty mirror.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering,
+};
 
 use etcd_client::{Event as Change, EventType, GetOptions, KeyValue, WatchOptions, WatchResponse};
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event},
-    record::{Key, Record},
-    store::{Disconnect, FeedItem, Presence, Reports, Segment, Sender, decode, lock},
+    record::Key,
+    store::{Disconnect, FeedItem, FeedRecord, Presence, Reports, Segment, Sender, decode, lock},
 };
 
 use crate::{
     connect::{Connection, revision, term},
     error::{Failure, Intent, unavailable},
     keys::ParsedKey,
+    ranges::end_of,
     session::Shared,
     snapshot::Snapshot,
 };
@@ -35,6 +42,12 @@ pub(crate) struct Feed {
     members: BTreeMap<MemberName, MemberId>,
     leases: BTreeMap<MemberName, i64>,
     successors: BTreeSet<MemberName>,
+    /// The lease id of each member that writes mirrors.
+    mirroring: BTreeMap<MemberName, i64>,
+    /// The members that write no mirrors.
+    older: BTreeSet<MemberName>,
+    /// The watch must be wide until it has passed this revision.
+    wide_until: i64,
     reports: Reports,
     /// The latest Raft term. Tracked only for server versions that can expire leases early.
     term: Option<u64>,
@@ -44,6 +57,8 @@ pub(crate) struct Feed {
 enum Ended {
     /// The next revision has been compacted, so a new snapshot is needed.
     Compacted,
+    /// The watch must continue with the other width.
+    Resized,
     Disconnected(Disconnect),
 }
 
@@ -61,6 +76,9 @@ impl Feed {
             members: BTreeMap::new(),
             leases: BTreeMap::new(),
             successors: BTreeSet::new(),
+            mirroring: BTreeMap::new(),
+            older: BTreeSet::new(),
+            wide_until: 0,
             reports: Reports::default(),
             term: None,
         }
@@ -68,9 +86,20 @@ impl Feed {
 
     /// Emits a snapshot between `Reset` and `Synced`.
     pub(crate) fn emit_snapshot(&mut self, snapshot: Snapshot, rolled_back: bool) {
-        let Snapshot { revision, events, members, leases, successors, reports, .. } = snapshot;
+        let Snapshot {
+            revision,
+            events,
+            members,
+            leases,
+            successors,
+            mirroring,
+            older,
+            records,
+            ..
+        } = snapshot;
         (self.members, self.leases) = (members, leases);
-        (self.successors, self.reports) = (successors, reports);
+        (self.successors, self.reports) = (successors, records.reports);
+        (self.mirroring, self.older) = (mirroring, older);
         self.emit(Event::Reset { rolled_back });
         for event in events {
             self.emit(event);
@@ -102,7 +131,7 @@ impl Feed {
         loop {
             if self.emitted == 0 {
                 let seen = lock(&shared.memory).revision;
-                match Snapshot::read(connection, &shared.keys, &shared.me, seen).await {
+                match Snapshot::read(connection, &shared.keys, &shared.me, seen, None).await {
                     Ok(snapshot)
                         if snapshot.life.as_ref() != Some(&shared.entered.life.value()) =>
                     {
@@ -127,9 +156,14 @@ impl Feed {
             }
             match self.watch(shared, connection).await {
                 Ended::Compacted => self.emitted = 0,
+                Ended::Resized => {}
                 Ended::Disconnected(disconnect) => return disconnect,
             }
         }
+    }
+
+    fn needs_wide_watch(&self) -> bool {
+        !self.older.is_empty() || self.emitted <= self.wide_until
     }
 
     async fn watch(&mut self, shared: &Shared, connection: &Connection) -> Ended {
@@ -137,9 +171,14 @@ impl Feed {
             connection.client.watch_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         // Repeat the last revision, because it may have been fragmented and only partly received.
         // Duplicate events are harmless.
-        let start = self.emitted;
+        let (start, is_wide) = (self.emitted, self.needs_wide_watch());
         let options = || WatchOptions::new().with_start_revision(start).with_progress_notify();
-        let scope = options().with_prefix().with_fragment().with_watch_id(SCOPE_WATCH);
+        let end = if is_wide {
+            end_of(shared.keys.scope().as_bytes())
+        } else {
+            shared.keys.first_mirrored().into()
+        };
+        let scope = options().with_range(end).with_fragment().with_watch_id(SCOPE_WATCH);
         let life = options().with_watch_id(GENERATION_WATCH);
         let opened = connection.with_timeout(client.watch(shared.keys.scope(), Some(scope))).await;
         let mut stream = match opened {
@@ -158,7 +197,8 @@ impl Feed {
             };
             self.learn_term(connection, term(response.header()));
             let next = self.emitted + 1;
-            if let Err(ended) = self.take(shared, &response, start) {
+            let taken = self.take(shared, &response, start, is_wide);
+            if let Err(ended @ (Ended::Compacted | Ended::Disconnected(_))) = taken {
                 return ended;
             }
             // A gap in revisions may just be writes outside the scope, so check for a compaction.
@@ -169,6 +209,9 @@ impl Feed {
             {
                 return Ended::Compacted;
             }
+            if taken.is_err() || (is_wide && !self.needs_wide_watch()) {
+                return Ended::Resized;
+            }
         }
     }
 
@@ -177,7 +220,13 @@ impl Feed {
         self.term = connection.may_skip.then(|| self.term.unwrap_or_default().max(term));
     }
 
-    fn take(&mut self, shared: &Shared, response: &WatchResponse, start: i64) -> Result<(), Ended> {
+    fn take(
+        &mut self,
+        shared: &Shared,
+        response: &WatchResponse,
+        start: i64,
+        is_wide: bool,
+    ) -> Result<(), Ended> {
         if response.compact_revision() > 0 {
             return Err(Ended::Compacted);
         }
@@ -211,7 +260,15 @@ impl Feed {
         }
         let mut shared_records = Vec::new();
         for change in response.events() {
-            self.apply(shared, change, &mut shared_records)?;
+            if let Some(kv) =
+                change.kv().filter(|it| !is_wide && self.lacks_mirrors(shared, change, it))
+            {
+                self.flush(&mut shared_records);
+                self.wide_until = kv.mod_revision();
+                self.up_to(kv.mod_revision() - 1);
+                return Err(Ended::Resized);
+            }
+            self.apply(shared, change, is_wide, &mut shared_records)?;
         }
         self.flush(&mut shared_records);
         shared.note_seen(newest);
@@ -220,24 +277,41 @@ impl Feed {
         Ok(())
     }
 
+    /// Returns whether mirrors do not describe all changes from this one on.
+    fn lacks_mirrors(&self, shared: &Shared, change: &Change, kv: &KeyValue) -> bool {
+        let is_incomplete = |parsed| {
+            matches!(&parsed, ParsedKey::Member(name) if self.mirroring.get(name) != Some(&kv.lease()))
+                || (matches!(parsed, ParsedKey::Mirror(_)) && kv.value().is_empty())
+        };
+        change.event_type() == EventType::Put
+            && shared.keys.parse(kv.key()).is_some_and(is_incomplete)
+    }
+
     fn apply(
         &mut self,
         shared: &Shared,
         change: &Change,
-        records: &mut Vec<(Key, Record)>,
+        is_wide: bool,
+        records: &mut Vec<(Key, FeedRecord)>,
     ) -> Result<(), Disconnect> {
         let Some(kv) = change.kv() else { return Ok(()) };
-        let Some(parsed) = shared.keys.parse(kv.key()) else { return Ok(()) };
+        let parsed = shared.keys.parse(kv.key());
+        let Some(parsed) = parsed.filter(|it| !(is_wide && matches!(it, ParsedKey::Mirror(_))))
+        else {
+            return Ok(());
+        };
         let is_put = change.event_type() == EventType::Put;
-        if let ParsedKey::Shared(key) = &parsed
-            && is_put
-        {
+        if is_put && let ParsedKey::Shared(key) | ParsedKey::Mirror(key) = &parsed {
             shared.note_record(kv);
-            if let Some(record) = decode::<Record>(kv.key(), kv.value()) {
-                records.push((key.clone(), record));
-            }
+            let record = if matches!(parsed, ParsedKey::Mirror(_)) {
+                decode(kv.key(), kv.value())
+            } else {
+                decode(kv.key(), kv.value()).map(FeedRecord::Whole)
+            };
+            records.extend(record.map(|it| (key.clone(), it)));
             return Ok(());
         }
+        self.track_mirroring(&parsed, kv, is_put);
         self.flush(records);
         match parsed {
             ParsedKey::Member(name) if is_put => {
@@ -259,7 +333,9 @@ impl Feed {
             ParsedKey::Successor(name) => {
                 self.successors.remove(&name);
             }
-            ParsedKey::Shared(key) => self.emit(Event::SharedGone(vec![key])),
+            ParsedKey::Shared(key) | ParsedKey::Mirror(key) => {
+                self.emit(Event::SharedGone(vec![key]));
+            }
             ParsedKey::Segment(name, incarnation) if is_put && name != shared.me.name => {
                 let owner = self.members.get(&name).filter(|id| id.incarnation == incarnation);
                 if let Some(owner) = owner.cloned()
@@ -271,9 +347,26 @@ impl Feed {
             ParsedKey::Claim(key) if !is_put => self.emit(Event::ClaimFree(vec![key])),
             // Deleted segments, this member's own segments and newly acquired claims produce no
             // event.
-            ParsedKey::Segment(..) | ParsedKey::Claim(_) => {}
+            ParsedKey::Segment(..) | ParsedKey::Claim(_) | ParsedKey::Mirroring(_) => {}
         }
         Ok(())
+    }
+
+    /// A member can write until its registration is deleted, even after it has announced that it leaves.
+    fn track_mirroring(&mut self, parsed: &ParsedKey, kv: &KeyValue, is_put: bool) {
+        if let ParsedKey::Mirroring(name) = parsed {
+            if is_put {
+                self.mirroring.insert(name.clone(), kv.lease());
+            } else {
+                self.mirroring.remove(name);
+            }
+        } else if let ParsedKey::Member(name) = parsed {
+            if is_put && self.mirroring.get(name) != Some(&kv.lease()) {
+                self.older.insert(name.clone());
+            } else if self.older.remove(name) {
+                self.wide_until = self.wide_until.max(kv.mod_revision());
+            }
+        }
     }
 
     fn present(
@@ -316,6 +409,7 @@ impl Feed {
             self.note_end(shared, &id);
         }
         self.leases.remove(name);
+        shared.has_departures.store(true, Ordering::Release);
         self.emit(Event::MemberDown(id, why));
         Ok(())
     }
@@ -338,9 +432,9 @@ impl Feed {
         }
     }
 
-    fn flush(&self, records: &mut Vec<(Key, Record)>) {
-        if !records.is_empty() {
-            self.emit(Event::Shared(std::mem::take(records)));
+    fn flush(&self, records: &mut Vec<(Key, FeedRecord)>) {
+        for event in FeedRecord::events(records.drain(..), usize::MAX) {
+            self.emit(event);
         }
     }
 

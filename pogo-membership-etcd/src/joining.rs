@@ -8,8 +8,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        AbortOnDrop, ConnectionId, Events, JoinedGeneration, LastRenewal, Log, Presence, Witnesses,
-        channel, decode, encode, lock,
+        AbortOnDrop, ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log,
+        Presence, Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -25,6 +25,7 @@ use crate::{
     feed::Feed,
     generation,
     keys::Keys,
+    maintenance::may_have_expired,
     membership::RetainedState,
     name_conflict::{Holder, holder, wait_for_expiry},
     presence::{EtcdPresence, EtcdRecords},
@@ -58,20 +59,22 @@ impl<'a> Attempt<'a> {
         let keys = Keys::new(&join.cluster, &join.scope);
         let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
         let (connection, _) = Connection::open(config, from, &keys.epoch()).await?;
-        let known = lock(&remembered.memory).clone();
-        let now = join.clock.now().wall;
+        let (mut known, now) = (lock(&remembered.memory).clone(), join.clock.now().wall);
+        if lock(&remembered.last_contact).is_some_and(|at| may_have_expired(at, now)) {
+            known.witnesses.own = None;
+        }
         let entered = generation::enter(&connection, &keys, config, &known, now).await?;
         let connection = Arc::new(connection);
         Ok(Self { config, join, keys, remembered, connection, entered })
     }
 
     /// Joins the cluster. On failure, revokes the lease so that no registration remains.
-    pub(crate) async fn join(self) -> Result<Session, MembershipError> {
+    pub(crate) async fn join(self, progress: &JoinProgress) -> Result<Session, MembershipError> {
         loop {
             let (name, stored) = self.choose_name().await?;
             let granted = self.grant().await?;
             let lease = granted.lease;
-            match self.join_as(&name, stored, granted).await {
+            match self.join_as(&name, stored, granted, progress).await {
                 Ok(Some(session)) => return Ok(session),
                 // Another process took the name first, so start over.
                 Ok(None) => self.revoke(lease).await,
@@ -131,6 +134,7 @@ impl<'a> Attempt<'a> {
         name: &MemberName,
         stored: Option<Holder>,
         granted: Granted,
+        progress: &JoinProgress,
     ) -> Result<Option<Session>, MembershipError> {
         let lease = granted.lease;
         let stored = match stored {
@@ -153,6 +157,8 @@ impl<'a> Attempt<'a> {
         let same_generation = Compare::value(self.keys.epoch(), CompareOp::Equal, life.clone());
         let incarnation = encode(&info.id.incarnation);
         let txn = Txn::new().when([unchanged, same_generation]).and_then([
+            // Watchers must see this key before the registration.
+            TxnOp::put(self.keys.mirroring(name), "", leased()),
             TxnOp::put(self.keys.member(name), encode(&Presence::Here(info.clone())), leased()),
             TxnOp::put(self.keys.link(name), encode(&mark), leased()),
             TxnOp::put(self.keys.last_incarnation(name), incarnation, None),
@@ -171,8 +177,9 @@ impl<'a> Attempt<'a> {
         }
         let joined = revision(response.header());
         // Reading the snapshot may take longer than the lease TTL.
-        let snapshot = Box::pin(Snapshot::read(&self.connection, &self.keys, &info.id, joined));
-        let snapshot = renewing(&self.connection, lease, snapshot).await?.map_err(read_error)?;
+        let read = Snapshot::read(&self.connection, &self.keys, &info.id, joined, Some(progress));
+        let snapshot =
+            renewing(&self.connection, lease, Box::pin(read)).await?.map_err(read_error)?;
         if snapshot.life.as_ref() != Some(&life) {
             return Err(generation_changed());
         }

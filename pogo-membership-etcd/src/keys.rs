@@ -5,18 +5,27 @@
 //! | `epoch` | no | The store generation and fencing token epoch (R18) |
 //! | `settling` | for one TTL | Blocks all claims while it exists |
 //! | `SCOPE/m/NAME` | yes | The member's registration |
+//! | `SCOPE/k/NAME` | yes | Empty. Marks a member that writes mirrors, which releases before 0.3.0 do not |
 //! | `SCOPE/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
 //! | `SCOPE/h/NAME` | yes | Marks that a new process is waiting to take over this name |
-//! | `SCOPE/n/NAME` | no | The last incarnation under this name (R13) |
+//! | `SCOPE/n/NAME` | for a day after the member departs | The last incarnation under this name (R13) |
 //! | `SCOPE/s/KEY` | no | A shared record |
+//! | `SCOPE/d/KEY` | no | The mirror of a shared record whose key sorts at or after `state/` |
 //! | `SCOPE/g` | no | Empty. Its revision is that of the latest garbage collection (R19) |
 //! | `SCOPE/o/NAME/INCARNATION/SEQ` | yes | A segment of the member's log of owned records |
 //! | `SCOPE/c/KEY` | yes | A claim. Its create revision gives the fencing token |
+//!
+//! A watch covers one range of keys and always includes values. To exclude the children's state, it ends at
+//! `SCOPE/s/state/`. Each write of a later key also writes its *mirror*, in the same transaction. A mirror holds the
+//! record's summary, or the record itself if that is small. Otherwise it is empty, and readers need the record.
 
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
     record::Key,
 };
+
+/// The first shared key that has a mirror.
+const FIRST_MIRRORED: &str = "state/";
 
 /// The keys of one scope in one cluster.
 #[derive(Debug, Clone)]
@@ -30,7 +39,10 @@ pub(crate) struct Keys {
 pub(crate) enum ParsedKey {
     Member(MemberName),
     Successor(MemberName),
+    /// The mark of a member that writes mirrors.
+    Mirroring(MemberName),
     Shared(Key),
+    Mirror(Key),
     Segment(MemberName, Incarnation),
     Claim(Key),
 }
@@ -62,6 +74,20 @@ impl Keys {
 
     pub(crate) fn member(&self, name: &MemberName) -> String {
         format!("{}m/{}", self.scope, escape(name.as_str()))
+    }
+
+    pub(crate) fn mirroring(&self, name: &MemberName) -> String {
+        format!("{}k/{}", self.scope, escape(name.as_str()))
+    }
+
+    /// Returns the key of a record's mirror, if the record has one.
+    pub(crate) fn mirror(&self, key: &Key) -> Option<String> {
+        (key.as_str() >= FIRST_MIRRORED).then(|| format!("{}d/{key}", self.scope))
+    }
+
+    /// Returns the first key of the mirrored records. They are the last keys of the scope.
+    pub(crate) fn first_mirrored(&self) -> String {
+        format!("{}s/{FIRST_MIRRORED}", self.scope)
     }
 
     pub(crate) fn link(&self, name: &MemberName) -> String {
@@ -108,6 +134,8 @@ impl Keys {
             "m" => Some(ParsedKey::Member(name(rest)?)),
             "h" => Some(ParsedKey::Successor(name(rest)?)),
             "s" => Some(ParsedKey::Shared(Key::new(rest))),
+            "d" => Some(ParsedKey::Mirror(Key::new(rest))),
+            "k" => Some(ParsedKey::Mirroring(name(rest)?)),
             "c" => Some(ParsedKey::Claim(Key::new(rest))),
             "o" => {
                 let mut parts = rest.split('/');

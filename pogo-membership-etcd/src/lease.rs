@@ -4,14 +4,15 @@
 //! it has been replaced, while its successor expires the lease (etcd issue 15247). A renewal
 //! therefore counts only after a linearizable read finds a leased key in the same Raft term.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
+use pogo_core::store::lock;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
     LOG,
-    connect::{Connection, term},
+    connect::{Connection, revision, term},
     error::Failure,
     session::Shared,
 };
@@ -61,6 +62,8 @@ impl<'a> Renewals<'a> {
             let before = std::mem::replace(&mut self.term, term(response.header()));
             if is_acknowledged && self.term == before {
                 shared.renewed.acknowledge(sent);
+                shared.store_revision.store(revision(response.header()), Ordering::Release);
+                *lock(&shared.last_contact) = Some(shared.clock.now().wall);
                 return Ok(());
             }
         }

@@ -3,7 +3,7 @@
 //! * Each member registers a leased key, and logs its owned records under the same lease.
 //! * Shared records are ordinary keys, written with compare-and-set.
 //! * A claim (lock) is a leased key whose create revision gives the fencing token.
-//! * One watch on the scope's prefix delivers all changes.
+//! * One watch delivers all changes. It receives summaries instead of the children's state.
 //!
 //! See [`EtcdOnly`] for the URL parameters and [`EtcdConfig`] for configuration in code. In the
 //! source, `keys.rs` has the key layout, `generation.rs` handles data loss, and `reconnect.rs`
@@ -19,10 +19,12 @@ mod generation;
 mod joining;
 mod keys;
 mod lease;
+mod maintenance;
 mod membership;
 mod name_conflict;
 mod owned_records;
 mod presence;
+mod ranges;
 mod reconnect;
 mod records;
 mod session;

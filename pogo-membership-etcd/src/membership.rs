@@ -12,15 +12,13 @@ use pogo_core::{
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, NameChoice, Session,
     },
-    store::{KnownState, lock},
+    store::{JoinProgress, KnownState, MAX_VALUE_BYTES, lock},
+    time::WallTime,
 };
 use pogo_net::calls::Calls;
 
 use crate::{LOG, NAME, config::EtcdConfig, early_lease_expiry::EarlyExpiry, joining::Attempt};
 
-/// Maximum size of a record value. It fits a child's state plus overhead, within etcd's request
-/// limit.
-pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024 + 64 * 1024;
 /// The time allowed for etcd to report an expired lease. It checks twice a second.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 /// Maximum wait for membership views to converge. A commit normally reaches all watchers much
@@ -35,6 +33,8 @@ type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), RetainedState>;
 pub(crate) struct RetainedState {
     pub(crate) memory: Arc<Mutex<KnownState>>,
     pub(crate) early_expiry: Arc<EarlyExpiry>,
+    /// When the lease was last renewed.
+    pub(crate) last_contact: Arc<Mutex<Option<WallTime>>>,
 }
 
 /// The etcd membership backend. See [`EtcdConfig`] for an example.
@@ -43,12 +43,18 @@ pub struct EtcdMembership {
     config: EtcdConfig,
     retained: Mutex<RetainedStates>,
     calls: Calls,
+    progress: JoinProgress,
 }
 
 impl EtcdMembership {
     /// Creates the backend. It does not connect until the first join.
     pub const fn new(config: EtcdConfig) -> Self {
-        Self { config, retained: Mutex::new(BTreeMap::new()), calls: Calls::new(NAME) }
+        Self {
+            config,
+            retained: Mutex::new(BTreeMap::new()),
+            calls: Calls::new(NAME),
+            progress: JoinProgress::new(),
+        }
     }
 
     fn remembered(&self, join: &Join) -> RetainedState {
@@ -75,12 +81,16 @@ impl Membership for EtcdMembership {
         it
     }
 
+    fn is_join_progressing(&self) -> bool {
+        self.progress.is_progressing()
+    }
+
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
         tracing::debug!(target: LOG, %name, endpoints = ?self.config.endpoints, "joining");
         let servers = &self.config.endpoints;
         let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
-        way.attach(Box::pin(attempt.join()).await?).await
+        way.attach(Box::pin(attempt.join(&self.progress)).await?).await
     }
 }

@@ -9,15 +9,15 @@ use pogo_core::{
     id::MemberId,
     membership::{
         MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
-        SharedRecords,
+        SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
-    store::{AbortOnDrop, Log, Presence, Segment, decode, encode, lock, put},
+    store::{AbortOnDrop, Log, Presence, check_size, decode, encode, latest_values, lock, put},
     time::Timestamp,
 };
 use tokio::sync::Mutex;
 
-use crate::{LOG, membership::MAX_VALUE_BYTES, owned_records::append, records, session::Shared};
+use crate::{LOG, owned_records::append, records, session::Shared};
 
 /// Publishes a member's status and owned records to etcd.
 #[derive(Debug)]
@@ -60,19 +60,15 @@ impl PresenceApi for EtcdPresence {
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let prefix = self.shared.keys.segments(&member.name, member.incarnation);
         let response = self.shared.get(prefix, Some(GetOptions::new().with_prefix())).await?;
-        let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
-        let segments = response.kvs().iter();
-        for segment in segments.filter_map(|kv| decode::<Segment>(kv.key(), kv.value())) {
-            for update in segment.updates {
-                let wanted = keys.iter().zip(&mut found).filter(|(key, _)| **key == update.key);
-                wanted.for_each(|(_, slot)| slot.clone_from(&update.value));
-            }
-        }
-        Ok(found)
+        Ok(latest_values(response.kvs().iter().filter_map(|kv| decode(kv.key(), kv.value())), keys))
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
         Some(self.shared.renewed.sent() + self.shared.config.ttl)
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        *lock(&self.shared.storage)
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
@@ -121,13 +117,4 @@ impl SharedRecords for EtcdRecords {
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         records::collect(&self.shared, &batch).await
     }
-}
-
-/// Rejects a batch that contains an oversized value, before any of it is sent.
-fn check_size<'a>(values: impl Iterator<Item = &'a Bytes>) -> Result<(), MembershipError> {
-    let len = values.map(Bytes::len).max().unwrap_or_default();
-    if len > MAX_VALUE_BYTES {
-        return Err(MembershipError::TooLarge { len, max: MAX_VALUE_BYTES });
-    }
-    Ok(())
 }

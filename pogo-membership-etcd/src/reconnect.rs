@@ -7,12 +7,15 @@
 //! 3. the member's connection key has been updated, which fences writes from older connections.
 //!
 //! Lease renewal starts before the last step, because a full store rejects that write and members
-//! must survive this.
+//! must survive this. On a full store, the connection serves reads meanwhile.
 
 use std::{sync::Arc, time::Duration};
 
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
-use pogo_core::store::{ConnectionId, Disconnect, Outage, encode, lock};
+use pogo_core::{
+    membership::Event,
+    store::{ConnectionId, Disconnect, FeedItem, Outage, Sender, encode, lock},
+};
 use tokio::time::sleep;
 
 use crate::{
@@ -22,6 +25,7 @@ use crate::{
     feed::{Feed, disconnect_reason},
     generation::{is_intact, random},
     lease::{keep_alive, renew_as_fallback},
+    maintenance,
     session::Shared,
 };
 
@@ -37,6 +41,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = maintain(&shared, feed, connection, mark) => {}
+        never = maintenance::run(&shared) => match never {},
         never = renew_as_fallback(&shared), if !pogo_core::mutant::is_mutated("no stand-in on etcd") => match never {},
     }
 }
@@ -48,25 +53,18 @@ async fn maintain(
     mut mark: ConnectionId,
 ) {
     let mut outage = Outage::none(feed.event_sender());
-    let mut is_current = true;
+    let (mut is_current, events) = (true, feed.event_sender());
     loop {
-        let serving = async {
-            if !is_current {
-                if let Err(disconnect) = take_over(shared, &connection, mark, &mut outage).await {
-                    return disconnect;
-                }
-                shared.link.set_up(Arc::clone(&connection), mark);
-                tracing::info!(target: LOG, member = %shared.me, "the store is available again");
-                outage.end();
-            }
-            shared.link.failed(mark).await
-        };
+        let serving = serve(shared, (&connection, mark), is_current, &mut outage, &events);
         feed.learn_term(&connection, connection.term);
         let mut failure = tokio::select! {
             failure = keep_alive(shared, &connection) => disconnect_reason(failure),
             disconnect = feed.follow(shared, &connection) => disconnect,
             disconnect = serving => disconnect,
         };
+        if shared.is_full() {
+            events.send(FeedItem::Event(Event::ReadOnly(false)));
+        }
         connection = loop {
             if matches!(failure, Disconnect::Doubted)
                 && std::mem::replace(&mut outage.is_doubted, true)
@@ -91,6 +89,35 @@ async fn maintain(
             }
         };
         is_current = false;
+    }
+}
+
+/// Offers the connection for requests until one of them fails. `is_current` means that it is registered already.
+async fn serve(
+    shared: &Shared,
+    (connection, mark): (&Arc<Connection>, ConnectionId),
+    mut is_current: bool,
+    outage: &mut Outage,
+    events: &Sender,
+) -> Disconnect {
+    let mut full = shared.full.subscribe();
+    loop {
+        if !is_current {
+            if let Err(disconnect) = take_over(shared, (connection, mark), outage, events).await {
+                return disconnect;
+            }
+            shared.link.set_up(Arc::clone(connection), mark);
+            if shared.full.send_replace(false) {
+                events.send(FeedItem::Event(Event::ReadOnly(false)));
+            }
+            tracing::info!(target: LOG, member = %shared.me, "the store is available again");
+            outage.end();
+        }
+        tokio::select! {
+            biased;
+            disconnect = shared.link.failed(mark) => return disconnect,
+            () = async { drop(full.wait_for(|it| *it).await) } => is_current = false,
+        }
     }
 }
 
@@ -125,11 +152,11 @@ async fn reopen(
 /// Lease renewal and the watch continue meanwhile.
 async fn take_over(
     shared: &Shared,
-    connection: &Connection,
-    mark: ConnectionId,
+    (connection, mark): (&Arc<Connection>, ConnectionId),
     outage: &mut Outage,
+    events: &Sender,
 ) -> Result<(), Disconnect> {
-    let key = shared.keys.link(&shared.me.name);
+    let (key, mut is_read_only) = (shared.keys.link(&shared.me.name), false);
     loop {
         let is_mine =
             Compare::lease(shared.keys.member(&shared.me.name), CompareOp::Equal, shared.lease);
@@ -148,9 +175,19 @@ async fn take_over(
             Err(Failure::LeaseGone) => return Err(Disconnect::Ended),
             Err(failure) => return Err(disconnect_reason(failure)),
         };
+        let is_full = matches!(refused, Failure::Full);
         let error = refused.into_error(Intent::Read, 0);
         report_outage(outage, shared, &error.to_string());
-        shared.link.set_down(&Disconnect::Broken(error));
-        sleep(RETRY_INTERVAL).await;
+        if is_full && !std::mem::replace(&mut is_read_only, true) {
+            shared.full.send_replace(true);
+            shared.link.set_up(Arc::clone(connection), mark);
+            events.send(FeedItem::Event(Event::ReadOnly(true)));
+        } else if !is_read_only {
+            shared.link.set_down(&Disconnect::Broken(error));
+        }
+        tokio::select! {
+            disconnect = shared.link.failed(mark), if is_read_only => return Err(disconnect),
+            () = sleep(RETRY_INTERVAL) => {}
+        }
     }
 }

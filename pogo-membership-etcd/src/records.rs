@@ -1,16 +1,19 @@
-//! Shared records as ordinary keys, written with compare-and-set on the modification revision.
+//! Shared records as ordinary keys, written with compare-and-set on the stamp or the modification revision.
 
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnOpResponse};
+use futures_util::future::try_join_all;
 use pogo_core::{
     membership::MembershipError,
+    node::StateSummary,
     record::{Key, Record, Stamp},
-    store::{StoredRecord, Table, Write, decode},
+    store::{FeedRecord, StoredRecord, Table, Write, decode, encode},
 };
 
 use crate::{
     NAME,
     error::unavailable,
+    keys::Keys,
     session::{Changed, Shared},
 };
 
@@ -21,6 +24,8 @@ pub(crate) const MAX_REQUEST_BYTES: usize = 1_200 * 1024;
 
 /// An upper bound on the bytes that one operation needs besides its key prefix and value.
 const OPERATION_BYTES: usize = 550;
+/// The largest mirror. A larger one is left empty.
+const MAX_MIRROR_BYTES: usize = 1024;
 
 /// Returns how many of these values fit in one request, and their total size. The first is always
 /// included.
@@ -46,13 +51,68 @@ fn stored_record(kv: Option<&KeyValue>) -> StoredRecord {
     }
 }
 
+/// Returns the value of the mirror of a write.
+fn mirror_value(write: &Write<'_>) -> Vec<u8> {
+    let summary = StateSummary::of(write.key(), write.record()).map(FeedRecord::Summary);
+    let whole = || {
+        (write.value.len() < MAX_MIRROR_BYTES).then(|| FeedRecord::Whole(write.record().clone()))
+    };
+    let value = summary.or_else(whole).map(|it| encode(&it));
+    value.filter(|it| it.len() <= MAX_MIRROR_BYTES).unwrap_or_default()
+}
+
+/// Writes that succeed or fail together. If they fail, the transaction returns the stored records.
+#[derive(Default)]
+struct Group {
+    conditions: Vec<Compare>,
+    puts: Vec<TxnOp>,
+    gets: Vec<TxnOp>,
+}
+
+impl Group {
+    /// Returns whether another write, which has up to two conditions and two operations, may exceed the limit.
+    fn is_full(&self) -> bool {
+        self.conditions.len().max(self.puts.len()) >= MAX_BATCH
+    }
+
+    fn add(&mut self, keys: &Keys, write: &Write<'_>) {
+        let key = keys.shared(write.key());
+        if let Some(prefix) = write.expected_prefix() {
+            // The byte after the stamp is 0 for a tombstone and 1 for a value.
+            let end = [prefix.as_slice(), &[2]].concat();
+            self.conditions.push(Compare::value(key.clone(), CompareOp::Greater, prefix));
+            self.conditions.push(Compare::value(key.clone(), CompareOp::Less, end));
+        } else {
+            self.conditions.push(Compare::mod_revision(
+                key.clone(),
+                CompareOp::Equal,
+                write.revision(),
+            ));
+        }
+        self.puts.push(TxnOp::put(key.clone(), write.value.clone(), None));
+        self.puts
+            .extend(keys.mirror(write.key()).map(|it| TxnOp::put(it, mirror_value(write), None)));
+        self.gets.push(TxnOp::get(key, None));
+    }
+}
+
 #[async_trait]
 impl Table for Shared {
     fn backend(&self) -> &'static str {
         NAME
     }
 
+    fn compares_stamps(&self) -> bool {
+        true
+    }
+
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
+        if self.is_full() {
+            // A server that is over its quota may reject even a transaction that only reads.
+            let responses =
+                try_join_all(keys.iter().map(|key| self.get(self.keys.shared(key), None))).await?;
+            return Ok(responses.iter().map(|it| stored_record(it.kvs().first())).collect());
+        }
         let mut records = Vec::with_capacity(keys.len());
         for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
             let reads = keys.iter().map(|key| TxnOp::get(self.keys.shared(key), None)).collect();
@@ -66,9 +126,9 @@ impl Table for Shared {
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
-        // Each write sends its key three times. At most eight groups fit, so the request also stays
+        // Each write sends its key up to five times. At most seven groups fit, so the request also stays
         // within etcd's limit of 128 operations along any path of nested transactions.
-        let overhead = 3 * (self.keys.scope().len() + OPERATION_BYTES);
+        let overhead = 5 * (self.keys.scope().len() + OPERATION_BYTES) + MAX_MIRROR_BYTES;
         let mut total = 0;
         let fits = |size: &usize| {
             total += size + overhead;
@@ -83,31 +143,30 @@ impl Table for Shared {
     ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
         // One request needs one fsync, and a transaction per group costs the server less than one
         // per record. A conflict fails its whole group, whose other writes are then retried.
-        let operation = |group: &[&mut Write<'_>]| {
-            let (mut unchanged, mut puts, mut gets) = (Vec::new(), Vec::new(), Vec::new());
-            for write in group {
-                let key = self.keys.shared(write.key());
-                unchanged.push(Compare::mod_revision(
-                    key.clone(),
-                    CompareOp::Equal,
-                    write.revision(),
-                ));
-                puts.push(TxnOp::put(key.clone(), write.value.clone(), None));
-                gets.push(TxnOp::get(key, None));
+        let mut groups = vec![Group::default()];
+        for write in writes {
+            if groups.last().is_some_and(Group::is_full) {
+                groups.push(Group::default());
             }
-            TxnOp::txn(Txn::new().when(unchanged).and_then(puts).or_else(gets))
+            if let Some(group) = groups.last_mut() {
+                group.add(&self.keys, write);
+            }
+        }
+        let lens: Vec<_> = groups.iter().map(|it| it.gets.len()).collect();
+        let operation = |it: Group| {
+            TxnOp::txn(Txn::new().when(it.conditions).and_then(it.puts).or_else(it.gets))
         };
         let bytes: usize = writes.iter().map(|write| write.value.len()).sum();
         let size = bytes + writes.len() * OPERATION_BYTES;
-        let operations = writes.chunks(MAX_BATCH).map(operation).collect();
+        let operations = groups.into_iter().map(operation).collect();
         let changed = self.change_values(Vec::new(), operations, size, bytes).await?;
         let Changed::Done { responses, .. } = changed else {
             return Err(unavailable("unexpected response from etcd"));
         };
         let mut conflicts = Vec::with_capacity(writes.len());
-        for response in responses {
+        for (response, len) in responses.into_iter().zip(lens) {
             let TxnOpResponse::Txn(group) = response else { continue };
-            conflicts.extend(group.op_responses().iter().map(|response| {
+            conflicts.extend(group.op_responses().iter().take(len).map(|response| {
                 let TxnOpResponse::Get(stored) = response else { return None };
                 Some(stored_record(stored.kvs().first()))
             }));
@@ -127,12 +186,12 @@ pub(crate) async fn collect(
         let mut operations = Vec::new();
         for ((key, stamp), stored) in batch.iter().zip(Table::read(shared, &keys).await?) {
             if stored.has(*stamp) {
-                let key = shared.keys.shared(key);
+                let (mirror, key) = (shared.keys.mirror(key), shared.keys.shared(key));
                 let is_unchanged =
                     Compare::mod_revision(key.clone(), CompareOp::Equal, stored.revision);
-                operations.push(TxnOp::txn(
-                    Txn::new().when([is_unchanged]).and_then([TxnOp::delete(key, None)]),
-                ));
+                let deletes: Vec<_> =
+                    mirror.into_iter().chain([key]).map(|it| TxnOp::delete(it, None)).collect();
+                operations.push(TxnOp::txn(Txn::new().when([is_unchanged]).and_then(deletes)));
             }
         }
         if !operations.is_empty() {

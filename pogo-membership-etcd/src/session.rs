@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc, Mutex,
-    atomic::{AtomicI64, Ordering},
+    atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
 use etcd_client::{
@@ -10,13 +10,14 @@ use etcd_client::{
 };
 use pogo_core::{
     id::MemberId,
-    membership::{MemberInfo, MembershipError},
+    membership::{MemberInfo, MembershipError, Storage},
     store::{
         Admitted, ConnectionId, Disconnect, JoinedGeneration, KnownState, Lanes, LastRenewal, Link,
         ValueSizes, Witnesses, Written, decode, encode, lock,
     },
-    time::Clock,
+    time::{Clock, WallTime},
 };
+use tokio::sync::watch;
 
 use crate::{
     LOG, NAME,
@@ -47,6 +48,14 @@ pub(crate) struct Shared {
     pub(crate) sizes: Arc<ValueSizes>,
     /// The revision of the session's latest acknowledged write.
     written: AtomicI64,
+    /// The revision of the whole store at the latest renewal.
+    pub(crate) store_revision: AtomicI64,
+    pub(crate) last_contact: Arc<Mutex<Option<WallTime>>>,
+    pub(crate) storage: Mutex<Option<Storage>>,
+    /// Whether the store has rejected a write for lack of space, and has accepted none since.
+    pub(crate) full: watch::Sender<bool>,
+    /// Whether a member may have departed since the names were last checked.
+    pub(crate) has_departures: AtomicBool,
 }
 
 impl Written for Shared {
@@ -87,7 +96,16 @@ impl Shared {
             lanes: Lanes::default(),
             sizes,
             written: AtomicI64::new(0),
+            store_revision: AtomicI64::new(0),
+            last_contact: remembered.last_contact,
+            storage: Mutex::new(None),
+            full: watch::Sender::new(false),
+            has_departures: AtomicBool::new(true),
         }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        *self.full.borrow()
     }
 
     /// Returns the endpoint index of the current connection, if connected.
@@ -109,8 +127,9 @@ impl Shared {
             Failure::Broken(_)
             | Failure::TimedOut(_)
             | Failure::AuthExpired(_)
-            | Failure::Full
             | Failure::Denied(_) => Disconnect::Broken(failure.clone().into_error(Intent::Read, 0)),
+            // The connection still serves reads.
+            Failure::Full => return self.full.send_modify(|it| *it = true),
             Failure::LeaseGone => Disconnect::Ended,
             Failure::TooLarge | Failure::Compacted | Failure::Refused(_) => return,
         };
@@ -120,7 +139,7 @@ impl Shared {
     /// Applies `writes` atomically if `conditions` hold and this session and connection are still
     /// current. `size` is the request size in bytes.
     ///
-    /// Every transaction also rewrites the member's incarnation key, which is never deleted. If
+    /// Every transaction also rewrites the member's incarnation key, which is not deleted while it is a member. If
     /// that key later has an older revision, the store was restored from a backup.
     pub(crate) async fn change(
         &self,
@@ -139,6 +158,9 @@ impl Shared {
         size: usize,
         value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
+        if self.is_full() {
+            return Err(Failure::Full.into_error(Intent::Read, 0));
+        }
         let witness = self.keys.last_incarnation(&self.me.name);
         writes.push(TxnOp::put(witness.clone(), encode(&self.me.incarnation), None));
         let changed = self.commit(conditions, writes, size, value_bytes).await?;
@@ -191,6 +213,10 @@ impl Shared {
         match stored.and_then(|kv| decode::<ConnectionId>(kv.key(), kv.value())) {
             Some(stored) if stored == mark => Ok(Changed::Refused),
             Some(stored) if stored.boot == mark.boot && stored.incarnation == mark.incarnation => {
+                if self.is_full() {
+                    // The store has not let this connection register yet.
+                    return Err(Failure::Full.into_error(Intent::Read, 0));
+                }
                 let why = "the write was rejected because its connection is no longer current";
                 self.fail(mark, &Failure::Broken(why.to_owned()));
                 Err(unavailable(why))

@@ -2,27 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use etcd_client::{GetOptions, KeyValue};
+use etcd_client::{GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 use pogo_core::{
     id::{MemberId, MemberName},
-    membership::{Event, OwnedUpdate},
-    record::{Key, Record},
-    store::{Presence, Reports, Segment, Witnesses, decode},
+    membership::Event,
+    record::Key,
+    store::{FeedRecord, JoinProgress, PageSize, Presence, SnapshotRecords, Witnesses, decode},
 };
 
 use crate::{
     connect::{Connection, revision},
     error::Failure,
     keys::{Keys, ParsedKey},
+    ranges::{Pages, end_of},
+    records::MAX_BATCH,
 };
 
-/// The initial page size in keys, and the factor by which it shrinks after a timeout. Large records
-/// or a slow network need smaller pages.
-const PAGE: i64 = 256;
-const SHRINK: i64 = 8;
-/// Maximum number of records in one event.
-const CHUNK: usize = 256;
+/// The server loads values even for a read of keys only. That costs it about this many times less than sending them.
+const UNSENT_DISCOUNT: usize = 16;
+/// The assumed size of a value that has no mirror.
+const UNKNOWN_BYTES: usize = 64 * 1024;
 
 /// The contents of the scope at one revision.
 #[derive(Debug, Default)]
@@ -38,8 +37,11 @@ pub(crate) struct Snapshot {
     /// The lease id of each member.
     pub(crate) leases: BTreeMap<MemberName, i64>,
     pub(crate) successors: BTreeSet<MemberName>,
-    /// Incomplete batches of owned records.
-    pub(crate) reports: Reports,
+    /// The lease id of each member that writes mirrors.
+    pub(crate) mirroring: BTreeMap<MemberName, i64>,
+    /// The members that write no mirrors, including those that have left but can still write.
+    pub(crate) older: BTreeSet<MemberName>,
+    pub(crate) records: SnapshotRecords,
 }
 
 impl Snapshot {
@@ -49,6 +51,7 @@ impl Snapshot {
         keys: &Keys,
         me: &MemberId,
         seen: i64,
+        progress: Option<&JoinProgress>,
     ) -> Result<Self, Failure> {
         let mut it = Self::default();
         let life = connection.get(keys.epoch(), None).await?;
@@ -59,113 +62,130 @@ impl Snapshot {
                 "the server is behind a revision that this member has already seen".to_owned(),
             ));
         }
-        it.read_range(connection, keys, "m/", &mut |it, kv| it.take_member(kv)).await?;
-        it.read_range(connection, keys, "h/", &mut |it, kv| {
-            if let Some(ParsedKey::Successor(name)) = keys.parse(kv.key()) {
-                it.successors.insert(name);
-            }
-        })
-        .await?;
-        let mut shared = Vec::new();
-        it.read_range(connection, keys, "s/", &mut |it, kv| {
-            Witnesses::note(&mut it.newest, kv.key(), kv.mod_revision());
-            if let Some(ParsedKey::Shared(key)) = keys.parse(kv.key())
-                && let Some(record) = decode::<Record>(kv.key(), kv.value())
-            {
-                shared.push((key, record));
-            }
-        })
-        .await?;
-        it.events.extend(shared.chunks(CHUNK).map(|chunk| Event::Shared(chunk.to_vec())));
-        let mut owned: BTreeMap<MemberName, BTreeMap<Key, Bytes>> = BTreeMap::new();
-        it.read_range(connection, keys, "o/", &mut |it, kv| {
-            it.take_segment(keys, me, &mut owned, kv);
-        })
-        .await?;
-        for (name, records) in owned {
-            let Some(id) = it.members.get(&name) else { continue };
-            let updates: Vec<OwnedUpdate> = records
-                .into_iter()
-                .map(|(key, value)| OwnedUpdate { key, value: Some(value) })
-                .collect();
-            let chunks =
-                updates.chunks(CHUNK).map(|chunk| Event::Owned(id.clone(), chunk.to_vec()));
-            it.events.extend(chunks);
+        let pages = Pages { connection, revision: it.revision, progress };
+        let key = |text: &str| format!("{}{text}", keys.scope()).into_bytes();
+        // Registrations sort after the marks of mirroring members, and before segments.
+        for range in [
+            (key("h/"), key("m0")),
+            (key("o/"), key("o0")),
+            (key("s/"), keys.first_mirrored().into()),
+        ] {
+            pages.read(range, GetOptions::new(), |kv| it.take(keys, me, kv)).await?;
         }
+        it.read_mirrored(pages, keys, me).await?;
+        let records = it.records.take_events(it.members.values());
+        it.events.extend(records);
         Ok(it)
     }
 
-    async fn read_range(
+    /// Reads the records that have mirrors. A mirror is valid only if it has its record's revision, because an older
+    /// release may have replaced the record since.
+    async fn read_mirrored(
         &mut self,
-        connection: &Connection,
-        keys: &Keys,
-        kind: &str,
-        take: &mut impl FnMut(&mut Self, &KeyValue),
-    ) -> Result<(), Failure> {
-        let prefix = format!("{}{kind}", keys.scope());
-        let end = end_of(prefix.as_bytes());
-        let mut from = prefix.into_bytes();
-        let mut page = PAGE;
-        loop {
-            let options = GetOptions::new().with_range(end.clone()).with_limit(page);
-            let options = options.with_revision(self.revision);
-            let response = match connection.get(from.clone(), Some(options)).await {
-                Err(Failure::TimedOut(_)) if page > 1 => {
-                    page = (page / SHRINK).max(1);
-                    continue;
-                }
-                response => response?,
-            };
-            for kv in response.kvs() {
-                take(self, kv);
-            }
-            match response.kvs().last() {
-                Some(last) if response.more() => {
-                    from = last.key().to_vec();
-                    from.push(0);
-                }
-                _ => return Ok(()),
-            }
-        }
-    }
-
-    fn take_member(&mut self, kv: &KeyValue) {
-        if let Some(Presence::Here(info)) = decode(kv.key(), kv.value()) {
-            self.members.insert(info.id.name.clone(), info.id.clone());
-            self.leases.insert(info.id.name.clone(), kv.lease());
-            self.events.push(Event::MemberUp(info));
-        }
-    }
-
-    fn take_segment(
-        &mut self,
+        pages: Pages<'_>,
         keys: &Keys,
         me: &MemberId,
-        owned: &mut BTreeMap<MemberName, BTreeMap<Key, Bytes>>,
-        kv: &KeyValue,
-    ) {
-        let Some(ParsedKey::Segment(name, incarnation)) = keys.parse(kv.key()) else { return };
-        let is_current = self.members.get(&name).is_some_and(|id| id.incarnation == incarnation);
-        if !is_current || name == me.name {
-            return;
-        }
-        let Some(segment) = decode::<Segment>(kv.key(), kv.value()) else { return };
-        let Some(updates) = self.reports.read(&name, segment) else { return };
-        let records = owned.entry(name).or_default();
-        for OwnedUpdate { key, value } in updates {
-            match value {
-                Some(value) => records.insert(key, value),
-                None => records.remove(&key),
+    ) -> Result<(), Failure> {
+        let prefix = format!("{}d/", keys.scope()).into_bytes();
+        let mut mirrors = BTreeMap::<Key, (i64, FeedRecord)>::new();
+        let take_mirror = |kv: &KeyValue| {
+            if let Some(ParsedKey::Mirror(key)) =
+                keys.parse(kv.key()).filter(|_| !kv.value().is_empty())
+                && let Some(record) = decode(kv.key(), kv.value())
+            {
+                mirrors.insert(key, (kv.mod_revision(), record));
+            }
+            size(kv)
+        };
+        pages.read((prefix.clone(), end_of(&prefix)), GetOptions::new(), take_mirror).await?;
+        let mut unmirrored = Vec::new();
+        let take_key = |kv: &KeyValue| {
+            let Some(ParsedKey::Shared(key)) = keys.parse(kv.key()) else { return size(kv) };
+            let Some((_, record)) = mirrors.remove(&key).filter(|(at, _)| *at == kv.mod_revision())
+            else {
+                unmirrored.push(kv.key().to_vec());
+                return UNKNOWN_BYTES / UNSENT_DISCOUNT;
             };
+            Witnesses::note(&mut self.newest, kv.key(), kv.mod_revision());
+            let bytes = size(kv) + record.stored_bytes() / UNSENT_DISCOUNT;
+            self.records.shared.insert(key, record);
+            bytes
+        };
+        let range = (keys.first_mirrored().into(), end_of(keys.scope().as_bytes()));
+        pages.read(range, GetOptions::new().with_keys_only(), take_key).await?;
+        self.read_each(pages, keys, me, &unmirrored).await
+    }
+
+    async fn read_each(
+        &mut self,
+        pages: Pages<'_>,
+        keys: &Keys,
+        me: &MemberId,
+        mut unread: &[Vec<u8>],
+    ) -> Result<(), Failure> {
+        let (mut page, mut kv) = (PageSize::up_to(MAX_BATCH), pages.connection.kv.clone());
+        while !unread.is_empty() {
+            let (some, rest) = unread.split_at(page.get().min(unread.len()));
+            let get = |key: &Vec<u8>| {
+                TxnOp::get(key.clone(), Some(GetOptions::new().with_revision(pages.revision)))
+            };
+            let reads = Txn::new().and_then(some.iter().map(get).collect::<Vec<_>>());
+            let response = match pages.connection.with_timeout(kv.txn(reads)).await {
+                Err(Failure::TimedOut(_)) if page.shrink() => continue,
+                response => response?,
+            };
+            pages.progress.inspect(|it| it.note());
+            let mut bytes = 0;
+            for response in response.op_responses() {
+                if let TxnOpResponse::Get(found) = response {
+                    bytes += found.kvs().iter().map(|it| self.take(keys, me, it)).sum::<usize>();
+                }
+            }
+            page.adapt(some.len(), bytes);
+            unread = rest;
         }
+        Ok(())
+    }
+
+    /// Adds a key, and returns its size in bytes.
+    fn take(&mut self, keys: &Keys, me: &MemberId, kv: &KeyValue) -> usize {
+        match keys.parse(kv.key()) {
+            Some(ParsedKey::Successor(name)) => {
+                self.successors.insert(name);
+            }
+            Some(ParsedKey::Mirroring(name)) => {
+                self.mirroring.insert(name, kv.lease());
+            }
+            Some(ParsedKey::Member(name)) => {
+                if self.mirroring.get(&name) != Some(&kv.lease()) {
+                    self.older.insert(name);
+                }
+                if let Some(Presence::Here(info)) = decode(kv.key(), kv.value()) {
+                    self.members.insert(info.id.name.clone(), info.id.clone());
+                    self.leases.insert(info.id.name.clone(), kv.lease());
+                    self.events.push(Event::MemberUp(info));
+                }
+            }
+            Some(ParsedKey::Segment(name, incarnation)) => {
+                if name != me.name
+                    && self.members.get(&name).is_some_and(|id| id.incarnation == incarnation)
+                    && let Some(segment) = decode(kv.key(), kv.value())
+                {
+                    self.records.add_segment(&name, segment);
+                }
+            }
+            Some(ParsedKey::Shared(key)) => {
+                Witnesses::note(&mut self.newest, kv.key(), kv.mod_revision());
+                if let Some(record) = decode(kv.key(), kv.value()) {
+                    self.records.shared.insert(key.clone(), FeedRecord::of(&key, record));
+                }
+            }
+            Some(ParsedKey::Mirror(_) | ParsedKey::Claim(_)) | None => {}
+        }
+        size(kv)
     }
 }
 
-/// Returns the exclusive end of the key range with this prefix. The prefix must not end in `0xff`.
-pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
-    let mut end = prefix.to_vec();
-    if let Some(last) = end.last_mut() {
-        *last = last.saturating_add(1);
-    }
-    end
+fn size(kv: &KeyValue) -> usize {
+    kv.key().len() + kv.value().len()
 }

@@ -1,6 +1,6 @@
 //! Parsing of `etcd://` and `etcds://` URLs.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use pogo_core::{
     backend::{
@@ -29,6 +29,8 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `domain=NAME` | Expected name in server certificates, if not the host name (`etcds`) |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
+/// | `compact=10m` | Discards history of this age, on the whole server. Off by default |
+/// | `quota=2GiB` | The quota of servers before version 3.6, for the warning that the store is filling |
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
@@ -103,6 +105,7 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
     let calls = CallsUrl::take(&mut url);
+    let (compact, quota) = (url.take("compact"), url.take("quota"));
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
@@ -110,6 +113,11 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let mut config = EtcdConfig::new(hosts).map_err(|error| setting(&scheme, &error))?;
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
+    }
+    config.compact_after =
+        compact.map(|it| retention(&it)).transpose().map_err(|why| setting(&scheme, &why))?;
+    if let Some(quota) = quota {
+        config = config.quota(size(&quota).map_err(|why| setting(&scheme, &why))?);
     }
     config.credentials = login.reloading(&scheme, PASSWORD)?;
     if is_encrypted {
@@ -126,13 +134,38 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     Ok(Parsed { config, cluster, name, naming })
 }
 
+fn retention(text: &str) -> Result<Duration, String> {
+    let retention = humantime::parse_duration(text).ok().filter(|it| it.as_secs() >= 1);
+    retention.ok_or_else(|| {
+        format!("invalid `compact` {text:?}: expected at least a second, as in `10m`")
+    })
+}
+
+/// Parses a number of bytes with an optional unit.
+fn size(text: &str) -> Result<u64, String> {
+    let (number, unit) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "mb" | "m" => 1_000_000,
+        "gb" | "g" => 1_000_000_000,
+        "mib" | "mi" => 1 << 20,
+        "gib" | "gi" => 1 << 30,
+        _ => 0,
+    };
+    let bytes = number.parse::<u64>().ok().and_then(|it| it.checked_mul(unit)).filter(|it| *it > 0);
+    bytes.ok_or_else(|| {
+        format!("invalid `quota` {text:?}: expected a whole size, as in `8GiB` or `500MB`")
+    })
+}
+
 fn setting(scheme: &str, reason: &(impl ToString + ?Sized)) -> BackendError {
     BackendError::setting(scheme, reason)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, time::Duration};
+    use std::fs;
 
     use super::*;
 
@@ -153,6 +186,11 @@ mod tests {
         assert_eq!(typed.config.endpoints, parsed.config.endpoints);
         assert_eq!(typed.config.ttl, parsed.config.ttl);
         assert!(typed.config.is_new_store);
+        let (config, _) = EtcdConfig::from_url("etcd://a?compact=10m&quota=8 gib").unwrap();
+        assert_eq!(
+            (config.compact_after, config.quota_bytes),
+            (Some(Duration::from_secs(600)), 8 << 30)
+        );
         let (config, cluster) = EtcdConfig::from_url("etcd://a").unwrap();
         assert_eq!((config.ttl, cluster.as_str()), (Duration::from_secs(5), "pogo"));
     }
@@ -176,6 +214,8 @@ mod tests {
             ("etcd:///pogo", "no endpoint is given"),
             ("etcd://u:p@a", "set `user` and `password_file`"),
             ("etcd://a?ttl=1s", "whole seconds from 2s"),
+            ("etcd://a?compact=yes", "as in `10m`"),
+            ("etcd://a?quota=8 pages", "as in `8GiB`"),
             ("etcd://a?ttl=5", "as in `5s`"),
             ("etcd://a,b:99999", "\"b:99999\" has port 99999"),
             ("etcd://a?password_file=x", "needs `user`"),

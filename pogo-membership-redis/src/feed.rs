@@ -8,8 +8,10 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event, MemberInfo},
-    record::{Key, Record},
-    store::{Disconnect, FeedItem, Presence, Reports, Segment, Sender, decode},
+    record::Key,
+    store::{
+        Disconnect, FeedItem, FeedRecord, PageSize, Presence, Reports, Segment, Sender, decode,
+    },
 };
 use redis::{Value, cmd};
 
@@ -17,15 +19,14 @@ use crate::{
     connect::Connection,
     error::{Failure, unavailable},
     keys::{Keys, SESSION_BYTES, session},
-    records::record,
+    records::{parts, record},
     reply::{Reply, only_stream, pairs},
     session::Shared,
     snapshot::{LogTrimmed, Snapshot},
 };
 
-/// The number of entries per read, and the factor by which it shrinks after a timeout.
-const ENTRIES: usize = 64;
-const SHRINK: usize = 8;
+/// The most entries per read.
+pub(crate) const MAX_ENTRIES: usize = 1_024;
 /// How long `XREAD` blocks. Proxies may close a connection that is idle for longer.
 const BLOCK_FOR: Duration = Duration::from_secs(10);
 /// How often a snapshot interrupted by log trimming is retried before reconnecting.
@@ -39,7 +40,7 @@ pub(crate) struct Entry {
     pub(crate) number: i64,
     /// The server time at which the entry was written.
     pub(crate) at: String,
-    bytes: usize,
+    pub(crate) bytes: usize,
     pub(crate) changes: Vec<Change>,
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct Entry {
 pub(crate) enum Change {
     Up(MemberInfo),
     Down { name: MemberName, session: String, why: DownReason },
-    Shared(Key, i64, Record),
+    Shared(Key, i64, FeedRecord),
     Published { name: MemberName, session: String, segment: Segment },
     Free(Key),
     Collected(Key),
@@ -116,7 +117,11 @@ fn change(what: &[u8], value: &[u8]) -> Option<Change> {
         b'/' => {
             let key = Key::new(of);
             let (number, record) = record(&key, value)?;
-            Some(Change::Shared(key, number, record))
+            Some(Change::Shared(key, number, FeedRecord::Whole(record)))
+        }
+        b'~' => {
+            let (number, summary) = parts(value)?;
+            Some(Change::Shared(Key::new(of), number, FeedRecord::Summary(decode(what, summary)?)))
         }
         b'>' => {
             let (session, segment) = value.split_at_checked(SESSION_BYTES)?;
@@ -174,7 +179,7 @@ impl Feed {
         }
         self.members =
             snapshot.members.into_values().map(|info| (info.id.name.clone(), info.id)).collect();
-        self.reports = snapshot.reports;
+        self.reports = snapshot.records.reports;
         self.emitted = Some(snapshot.entry);
         self.sender.send(FeedItem::UpTo(snapshot.entry));
         self.emit(Event::Synced);
@@ -191,7 +196,7 @@ impl Feed {
 
     /// Emits changes until the connection fails or the session ends, and returns the reason.
     pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Disconnect {
-        let (mut overtaken, mut limit) = (0, ENTRIES);
+        let (mut overtaken, mut page) = (0, PageSize::up_to(MAX_ENTRIES));
         loop {
             // Use a separate connection, because a blocking `XREAD` delays all later commands.
             let reader = match connection.another(&shared.config, &shared.keys).await {
@@ -199,7 +204,7 @@ impl Feed {
                 Err(failure) => return failure.disconnect_reason(),
             };
             if self.emitted.is_none() {
-                match Snapshot::read(&reader, &shared.keys, &shared.me).await {
+                match Snapshot::read(&reader, &shared.keys, &shared.me, None).await {
                     Ok(Ok(snapshot)) if snapshot.life != shared.entered.life.value() => {
                         return Disconnect::Ended;
                     }
@@ -225,23 +230,27 @@ impl Feed {
                     Err(failure) => return failure.disconnect_reason(),
                 }
             }
-            match self.read(shared, &reader, limit).await {
+            match self.read(shared, &reader, &mut page).await {
                 Ended::Gap => self.emitted = None,
-                Ended::TimedOut(_) if limit > 1 => limit = (limit / SHRINK).max(1),
+                Ended::TimedOut(_) if page.shrink() => {}
                 Ended::TimedOut(within) => return Failure::TimedOut(within).disconnect_reason(),
                 Ended::Disconnected(disconnect) => return disconnect,
             }
         }
     }
 
-    async fn read(&mut self, shared: &Shared, reader: &Connection, limit: usize) -> Ended {
+    async fn read(&mut self, shared: &Shared, reader: &Connection, page: &mut PageSize) -> Ended {
         let mut unreported = 0;
         loop {
             self.sender.has_room().await;
             let Some(emitted) = self.emitted else { return Ended::Gap };
             let newest = shared.newest();
             let mut command = cmd("XREAD");
-            command.arg("COUNT").arg(limit).arg("BLOCK").arg(BLOCK_FOR.as_millis().to_string());
+            command
+                .arg("COUNT")
+                .arg(page.get())
+                .arg("BLOCK")
+                .arg(BLOCK_FOR.as_millis().to_string());
             command.arg("STREAMS").arg(shared.keys.log()).arg(format!("{emitted}-2"));
             let reply = match reader.query(&command, BLOCK_FOR).await {
                 Ok(reply) => reply,
@@ -251,6 +260,7 @@ impl Feed {
                 // A renewal reported newer entries, but the log no longer has them.
                 Ok(Some(entries)) if entries.is_empty() && newest > emitted => return Ended::Gap,
                 Ok(Some(entries)) => {
+                    page.adapt(entries.len(), entries.iter().map(|it| it.bytes).sum());
                     for entry in entries {
                         unreported += entry.bytes;
                         if let Err(disconnect) = self.apply(shared, entry) {
@@ -292,8 +302,8 @@ impl Feed {
                 }
             }
         }
-        if !records.is_empty() {
-            self.emit(Event::Shared(records));
+        for event in FeedRecord::events(records, usize::MAX) {
+            self.emit(event);
         }
         if !collected.is_empty() {
             self.emit(Event::SharedGone(collected));
@@ -378,7 +388,7 @@ mod tests {
 
     #[test]
     fn invalid_log_fields_are_ignored() {
-        for what in [&b""[..], b"+", b"-a", b"/k", b">a", b"?x"] {
+        for what in [&b""[..], b"+", b"-a", b"/k", b"~k", b">a", b"?x"] {
             assert!(change(what, b"hello").is_none() || what == b"-a", "{what:?}");
         }
     }

@@ -10,8 +10,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        AbortOnDrop, ConnectionId, Events, JoinedGeneration, Lanes, LastRenewal, Link, Log,
-        Presence, Witnesses, channel, decode, encode, lock,
+        AbortOnDrop, ConnectionId, Events, JoinProgress, JoinedGeneration, Lanes, LastRenewal,
+        Link, Log, Presence, Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -89,7 +89,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Joins the cluster. On failure, removes any partial registration.
-    pub(crate) async fn join(self) -> Result<Session, MembershipError> {
+    pub(crate) async fn join(self, progress: &JoinProgress) -> Result<Session, MembershipError> {
         loop {
             let (name, last) = self.choose_name().await?;
             let known = lock(&self.memory).known.incarnation;
@@ -117,7 +117,7 @@ impl<'a> Attempt<'a> {
             let [life, name, mark, ttl, _] = arguments;
             // Reading the snapshot may take longer than the lease TTL.
             let snapshot = tokio::select! {
-                snapshot = self.snapshot(&info.id) => snapshot,
+                snapshot = self.snapshot(&info.id, progress) => snapshot,
                 error = self.renewing(&renewed, [life, name, mark, ttl]) => Err(error),
             };
             return match snapshot {
@@ -208,12 +208,16 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    async fn snapshot(&self, me: &MemberId) -> Result<Snapshot, MembershipError> {
+    async fn snapshot(
+        &self,
+        me: &MemberId,
+        progress: &JoinProgress,
+    ) -> Result<Snapshot, MembershipError> {
         // Use a separate connection, so that large replies do not delay lease renewals.
         let reader = self.connection.another(self.config, &self.keys).await.map_err(read_error)?;
         for _ in 0..MAX_SNAPSHOT_RETRIES {
             if let Ok(snapshot) =
-                Snapshot::read(&reader, &self.keys, me).await.map_err(read_error)?
+                Snapshot::read(&reader, &self.keys, me, Some(progress)).await.map_err(read_error)?
             {
                 return if snapshot.life == self.entered.life.value() {
                     Ok(snapshot)
@@ -244,8 +248,10 @@ impl<'a> Attempt<'a> {
         known.life = Some((self.entered.life, self.entered.cluster));
         known.epoch = known.epoch.max(self.entered.epoch);
         known.revision = joined.max(snapshot.entry);
-        known.witnesses =
-            Witnesses { own: Some((last(&me.name).into_bytes(), joined)), seen: snapshot.newest() };
+        known.witnesses = Witnesses {
+            own: Some((last(&me.name).into_bytes(), joined)),
+            seen: snapshot.newest.clone(),
+        };
         known.incarnation = me.incarnation;
         memory.written_at.clone_from(&snapshot.written_at);
     }

@@ -81,9 +81,10 @@ pub(crate) fn session(member: &MemberId) -> String {
 /// The length of a [`session`] id in bytes.
 pub(crate) const SESSION_BYTES: usize = 49;
 
-/// Returns the connection id that scripts compare: the session id and the connection number.
+/// Returns the connection id that scripts compare: the session id and the connection number. The final `s` tells
+/// writers that this member reads summaries of state records.
 pub(crate) fn mark(member: &MemberId, link: ConnectionId) -> String {
-    format!("{}-{}", session(member), link.number)
+    format!("{}-{}s", session(member), link.number)
 }
 
 /// Returns the scope-relative key that records a member's last write, for

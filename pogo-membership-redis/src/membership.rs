@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
-    store::lock,
+    store::{JoinProgress, MAX_VALUE_BYTES, lock},
 };
 use pogo_net::calls::Calls;
 
@@ -19,8 +19,6 @@ use crate::{
     joining::Attempt, keys::Keys, server_info::Server,
 };
 
-/// Maximum size of a record value. It fits a child's state plus overhead.
-pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024 + 64 * 1024;
 /// A margin for detecting an expired lease on a busy machine. Members normally check at the moment
 /// of expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
@@ -39,13 +37,20 @@ pub struct RedisMembership {
     /// The durability that the server last reported.
     durability: Mutex<Option<Durability>>,
     calls: Calls,
+    progress: JoinProgress,
 }
 
 impl RedisMembership {
     /// Creates the backend. It does not connect until the first join.
     pub const fn new(config: RedisConfig) -> Self {
         let retained = Mutex::new(BTreeMap::new());
-        Self { config, retained, durability: Mutex::new(None), calls: Calls::new(NAME) }
+        Self {
+            config,
+            retained,
+            durability: Mutex::new(None),
+            calls: Calls::new(NAME),
+            progress: JoinProgress::new(),
+        }
     }
 
     /// Queries the server's persistence settings and updates the
@@ -86,6 +91,10 @@ impl Membership for RedisMembership {
         it
     }
 
+    fn is_join_progressing(&self) -> bool {
+        self.progress.is_progressing()
+    }
+
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let name = join.name.wished();
         tracing::debug!(target: LOG, %name, servers = ?self.config.addresses, "joining");
@@ -93,6 +102,6 @@ impl Membership for RedisMembership {
         let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
         *lock(&self.durability) = attempt.server.durability;
-        way.attach(Box::pin(attempt.join()).await?).await
+        way.attach(Box::pin(attempt.join(&self.progress)).await?).await
     }
 }

@@ -11,7 +11,10 @@ use pogo_core::{
         SharedRecords,
     },
     record::{Key, Record, Stamp},
-    store::{AbortOnDrop, Log, Presence, Segment, Table, decode, encode, lock, put},
+    store::{
+        AbortOnDrop, Log, Presence, Segment, Table, check_size, decode, encode, latest_values,
+        lock, put,
+    },
     time::Timestamp,
 };
 use redis::cmd;
@@ -20,7 +23,6 @@ use tokio::sync::Mutex;
 use crate::{
     error::Intent,
     joining::free_claims,
-    membership::MAX_VALUE_BYTES,
     records::{self, is_removal},
     reply::{Pair, pairs},
     scripts::{PUBLISH, SET_STATUS},
@@ -73,14 +75,7 @@ impl PresenceApi for RedisPresence {
         let reply =
             self.shared.query(cmd("HGETALL").arg(self.shared.keys.segments(member)), 0).await?;
         let segments = pairs(reply).map_err(|it| it.into_error(Intent::Read))?;
-        let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
-        for segment in in_order(segments) {
-            for update in segment.updates {
-                let wanted = keys.iter().zip(&mut found).filter(|(key, _)| **key == update.key);
-                wanted.for_each(|(_, slot)| slot.clone_from(&update.value));
-            }
-        }
-        Ok(found)
+        Ok(latest_values(in_order(segments), keys))
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
@@ -180,13 +175,4 @@ impl SharedRecords for RedisRecords {
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         records::collect(&self.shared, &batch).await
     }
-}
-
-/// Rejects a batch that contains an oversized value, before any of it is sent.
-fn check_size<'a>(values: impl Iterator<Item = &'a Bytes>) -> Result<(), MembershipError> {
-    let len = values.map(Bytes::len).max().unwrap_or_default();
-    if len > MAX_VALUE_BYTES {
-        return Err(MembershipError::TooLarge { len, max: MAX_VALUE_BYTES });
-    }
-    Ok(())
 }

@@ -4,8 +4,9 @@
 use async_trait::async_trait;
 use pogo_core::{
     membership::MembershipError,
+    node::StateSummary,
     record::{Key, Record, Stage, Stamp},
-    store::{StoredRecord, Table, Write, decode},
+    store::{StoredRecord, Table, Write, decode, encode},
 };
 use redis::cmd;
 
@@ -52,6 +53,10 @@ impl Table for Shared {
         NAME
     }
 
+    fn compares_stamps(&self) -> bool {
+        true
+    }
+
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
         let mut records = Vec::with_capacity(keys.len());
         for (keys, size) in self.sizes.split(keys, MAX_BATCH) {
@@ -84,11 +89,14 @@ impl Table for Shared {
         writes: &[&mut Write<'_>],
     ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
         let arguments = writes.iter().flat_map(|write| {
-            let read = match write.revision() {
-                0 => String::new(),
-                revision => format!("{revision:016x}"),
+            let condition = match (write.expected_prefix(), write.revision()) {
+                (Some(stamp), _) => [b"s", stamp.as_slice()].concat(),
+                (None, 0) => Vec::new(),
+                (None, revision) => format!("r{revision:016x}").into_bytes(),
             };
-            [write.key().as_str().as_bytes().to_vec(), read.into_bytes(), write.value.clone()]
+            let summary = StateSummary::of(write.key(), write.record()).map(|it| encode(&it));
+            let key = write.key().as_str().as_bytes().to_vec();
+            [key, condition, write.value.clone(), summary.unwrap_or_default()]
         });
         let kind =
             if writes.iter().all(|write| is_removal(write.record())) { "removals" } else { "" };

@@ -30,6 +30,8 @@ scripts! {
     PUBLISH: "scripts/publish.lua",
     /// Writes shared records.
     PUT: "scripts/put.lua",
+    /// Reads a page of shared records for a snapshot.
+    SCAN: "scripts/scan.lua",
     /// Acquires claims.
     ACQUIRE: "scripts/acquire.lua",
     /// Garbage-collects shared records.

@@ -2,37 +2,36 @@
 //!
 //! Reading takes many requests, and Redis cannot read at a past revision. The log entries written
 //! during the read are therefore replayed over the result, which makes it consistent as of the last
-//! entry.
+//! entry. The replay keeps pace with the read, so that the log is not trimmed before it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
 use pogo_core::{
     id::{MemberId, MemberName},
-    membership::{Event, MemberInfo, OwnedUpdate},
-    record::{Key, Record},
-    store::{Presence, Reports, decode},
+    membership::{Event, MemberInfo},
+    node::StateSummary,
+    record::Key,
+    store::{FeedRecord, JoinProgress, PageSize, Presence, SnapshotRecords, Witnesses, decode},
 };
 use redis::cmd;
 
 use crate::{
     connect::Connection,
     error::Failure,
-    feed::{Change, Entry, entries},
+    feed::{Change, Entry, MAX_ENTRIES, entries},
     keys::Keys,
     presence::in_order,
-    records::record,
-    reply::{Reply, pairs},
+    records::{parts, record},
+    reply::{bytes, pairs},
+    scripts::SCAN,
 };
 
-/// Maximum number of records in one event.
-const CHUNK: usize = 256;
-/// The target page size in bytes, and the initial and maximum number of records per page.
-const PAGE_BYTES: usize = 1024 * 1024;
-const PAGE: usize = 64;
-const LARGEST_PAGE: usize = 2_000;
-/// The number of log entries per read.
-const ENTRIES: usize = 64;
+/// The most records per page, which limits how long the server is blocked.
+const MAX_RECORDS: usize = 2_000;
+/// The replay catches up during the read if it is this many entries behind.
+const MAX_LAG: i64 = 32;
+/// The server reads state that it does not send. That costs it about this many times less.
+const UNSENT_DISCOUNT: usize = 4;
 
 /// The contents of the scope as of one log entry.
 #[derive(Debug, Default)]
@@ -43,15 +42,114 @@ pub(crate) struct Snapshot {
     /// The encoded store generation record.
     pub(crate) life: Vec<u8>,
     pub(crate) members: BTreeMap<MemberName, MemberInfo>,
-    shared: BTreeMap<Key, (i64, Record)>,
-    owned: BTreeMap<MemberName, BTreeMap<Key, Bytes>>,
-    /// Incomplete batches of owned records.
-    pub(crate) reports: Reports,
+    pub(crate) records: SnapshotRecords,
+    /// The key and revision of the most recently written shared record.
+    pub(crate) newest: Option<(Vec<u8>, i64)>,
 }
 
 /// Log entries needed to complete the snapshot were trimmed while it was being read.
 #[derive(Debug)]
 pub(crate) struct LogTrimmed;
+
+/// A snapshot that is being read.
+struct Reader<'a> {
+    connection: &'a Connection,
+    keys: &'a Keys,
+    me: &'a MemberId,
+    progress: Option<&'a JoinProgress>,
+    entries: PageSize,
+    snapshot: Snapshot,
+}
+
+impl Reader<'_> {
+    async fn query(&self, command: &redis::Cmd) -> Result<redis::Value, Failure> {
+        let reply = self.connection.query(command, Duration::ZERO).await?;
+        self.progress.inspect(|it| it.note());
+        Ok(reply)
+    }
+
+    async fn read_members(&mut self) -> Result<(), Failure> {
+        let entry =
+            bytes(self.query(cmd("HGET").arg(&self.keys.script_keys[2]).arg("seq")).await?)?;
+        let entry = entry.and_then(|it| String::from_utf8(it).ok()?.parse().ok());
+        self.snapshot.entry = entry.unwrap_or_default();
+        for (name, registration) in
+            pairs(self.query(cmd("HGETALL").arg(self.keys.members())).await?)?
+        {
+            let Some(Presence::Here(info)) = decode(&name, &registration) else { continue };
+            if info.id != *self.me {
+                let segments = self.query(cmd("HGETALL").arg(self.keys.segments(&info.id))).await?;
+                for segment in in_order(pairs(segments)?) {
+                    self.snapshot.records.add_segment(&info.id.name, segment);
+                }
+            }
+            self.snapshot.members.insert(info.id.name.clone(), info);
+        }
+        Ok(())
+    }
+
+    async fn read_shared(&mut self) -> Result<Result<(), LogTrimmed>, Failure> {
+        let (mut cursor, mut page) = ("0".to_owned(), PageSize::up_to(MAX_RECORDS));
+        loop {
+            let mut reply =
+                self.connection.run(&SCAN, self.keys, [cursor, page.get().to_string()]).await?;
+            self.progress.inspect(|it| it.note());
+            cursor = reply.text()?.unwrap_or_default();
+            let (newest, stored) =
+                (reply.number()?, usize::try_from(reply.number()?).unwrap_or_default());
+            let (mut count, mut sent) = (0, 0);
+            while let Some(key) = reply.bytes()? {
+                let (start, end) =
+                    (reply.bytes()?.unwrap_or_default(), reply.bytes()?.unwrap_or_default());
+                (count, sent) = (count + 1, sent + start.len() + end.len());
+                self.take(Key::new(String::from_utf8_lossy(&key)), start, &end).await?;
+            }
+            page.adapt(count, sent.max(stored / UNSENT_DISCOUNT));
+            let is_last = cursor == "0" || cursor.is_empty();
+            // Later entries are left to the feed. With steady writes, the log never ends.
+            if (is_last || newest - self.snapshot.entry > MAX_LAG) && !self.replay(newest).await? {
+                return Ok(Err(LogTrimmed));
+            }
+            if is_last {
+                return Ok(Ok(()));
+            }
+        }
+    }
+
+    /// Adds a record from its first and last bytes. `end` is empty if `start` is the whole record.
+    async fn take(&mut self, key: Key, mut start: Vec<u8>, end: &[u8]) -> Result<(), Failure> {
+        if !end.is_empty() {
+            let summary =
+                parts(&start).and_then(|(at, it)| Some((at, StateSummary::of_ends(it, end)?)));
+            if let Some((revision, summary)) = summary {
+                self.snapshot.insert(key, revision, FeedRecord::Summary(summary));
+                return Ok(());
+            }
+            let whole = self.query(cmd("HGET").arg(self.keys.shared()).arg(key.as_str())).await?;
+            start = bytes(whole)?.unwrap_or_default();
+        }
+        if let Some((revision, record)) = record(&key, &start) {
+            let record = FeedRecord::of(&key, record);
+            self.snapshot.insert(key, revision, record);
+        }
+        Ok(())
+    }
+
+    /// Applies the log at least up to the entry `last`. Returns `false` if entries are missing.
+    async fn replay(&mut self, last: i64) -> Result<bool, Failure> {
+        while self.snapshot.entry < last {
+            let read = entries(self.connection, self.keys, self.snapshot.entry, self.entries.get())
+                .await?;
+            let Some(read) = read.filter(|it| !it.is_empty()) else { return Ok(false) };
+            self.progress.inspect(|it| it.note());
+            self.entries.adapt(read.len(), read.iter().map(|it| it.bytes).sum());
+            for entry in read {
+                self.snapshot.apply(entry, self.me);
+            }
+        }
+        Ok(true)
+    }
+}
 
 impl Snapshot {
     /// Reads a snapshot. On `LogTrimmed`, the caller must start over.
@@ -59,76 +157,25 @@ impl Snapshot {
         connection: &Connection,
         keys: &Keys,
         me: &MemberId,
+        progress: Option<&JoinProgress>,
     ) -> Result<Result<Self, LogTrimmed>, Failure> {
-        let mut it = Self::default();
-        let now = std::time::Duration::ZERO;
-        let entry = connection.query(cmd("HGET").arg(&keys.script_keys[2]).arg("seq"), now).await?;
-        let entry = crate::reply::bytes(entry)?.and_then(|it| String::from_utf8(it).ok());
-        it.entry = entry.and_then(|it| it.parse().ok()).unwrap_or_default();
-        let members = connection.query(cmd("HGETALL").arg(keys.members()), now).await?;
-        for (name, registration) in pairs(members)? {
-            if let Some(Presence::Here(info)) = decode(&name, &registration) {
-                it.members.insert(info.id.name.clone(), info);
-            }
+        let (entries, snapshot) = (PageSize::up_to(MAX_ENTRIES), Self::default());
+        let mut reader = Reader { connection, keys, me, progress, entries, snapshot };
+        reader.read_members().await?;
+        if let Err(trimmed) = reader.read_shared().await? {
+            return Ok(Err(trimmed));
         }
-        it.read_shared(connection, keys).await?;
-        let others: Vec<MemberId> =
-            it.members.values().map(|info| info.id.clone()).filter(|id| id != me).collect();
-        for id in others {
-            let segments = connection.query(cmd("HGETALL").arg(keys.segments(&id)), now).await?;
-            for segment in in_order(pairs(segments)?) {
-                it.report(&id.name, segment);
-            }
-        }
-        loop {
-            let Some(entries) = entries(connection, keys, it.entry, ENTRIES).await? else {
-                return Ok(Err(LogTrimmed));
-            };
-            if entries.is_empty() {
-                break;
-            }
-            for entry in entries {
-                it.apply(entry, me);
-            }
-        }
-        let life = connection.query(cmd("GET").arg(&keys.script_keys[0]), now).await?;
-        it.life = crate::reply::bytes(life)?.unwrap_or_default();
-        Ok(Ok(it))
+        let life = bytes(reader.query(cmd("GET").arg(&keys.script_keys[0])).await?)?;
+        Ok(Ok(Self { life: life.unwrap_or_default(), ..reader.snapshot }))
     }
 
-    async fn read_shared(&mut self, connection: &Connection, keys: &Keys) -> Result<(), Failure> {
-        let (mut cursor, mut page) = ("0".to_owned(), PAGE);
-        loop {
-            let mut command = cmd("HSCAN");
-            command.arg(keys.shared()).arg(&cursor).arg("COUNT").arg(page);
-            let mut reply =
-                Reply::of(connection.query(&command, std::time::Duration::ZERO).await?)?;
-            cursor = reply.text()?.unwrap_or_default();
-            let found = pairs(reply.next().unwrap_or_default())?;
-            let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
-            // Size the next page by the average record size of this one.
-            page = (found.len().max(1) * PAGE_BYTES / bytes.max(1)).clamp(1, LARGEST_PAGE);
-            for (key, value) in found {
-                let key = Key::new(String::from_utf8_lossy(&key).into_owned());
-                if let Some(record) = record(&key, &value) {
-                    self.shared.insert(key, record);
-                }
-            }
-            if cursor == "0" || cursor.is_empty() {
-                return Ok(());
-            }
+    fn insert(&mut self, key: Key, revision: i64, record: FeedRecord) {
+        // A page can be newer than the replayed log, and a witness must not be.
+        if revision <= self.entry && self.newest.as_ref().is_none_or(|(_, known)| *known < revision)
+        {
+            Witnesses::note(&mut self.newest, format!("/{key}").as_bytes(), revision);
         }
-    }
-
-    fn report(&mut self, name: &MemberName, segment: pogo_core::store::Segment) {
-        let Some(updates) = self.reports.read(name, segment) else { return };
-        let records = self.owned.entry(name.clone()).or_default();
-        for OwnedUpdate { key, value } in updates {
-            match value {
-                Some(value) => records.insert(key, value),
-                None => records.remove(&key),
-            };
-        }
+        self.records.shared.insert(key, record);
     }
 
     fn apply(&mut self, entry: Entry, me: &MemberId) {
@@ -138,61 +185,34 @@ impl Snapshot {
                 Change::Up(info) => {
                     let before = self.members.insert(info.id.name.clone(), info.clone());
                     if before.is_some_and(|before| before.id != info.id) {
-                        self.forget(&info.id.name);
+                        self.records.forget(&info.id.name);
                     }
                 }
                 Change::Down { name, session, .. } => {
                     let is_this = |info: &MemberInfo| crate::keys::session(&info.id) == session;
                     if self.members.get(&name).is_some_and(is_this) {
                         self.members.remove(&name);
-                        self.forget(&name);
+                        self.records.forget(&name);
                     }
                 }
-                Change::Shared(key, number, record) => {
-                    self.shared.insert(key, (number, record));
-                }
+                Change::Shared(key, number, record) => self.insert(key, number, record),
                 Change::Published { name, session, segment } => {
                     let is_this = |info: &MemberInfo| crate::keys::session(&info.id) == session;
                     if name != me.name && self.members.get(&name).is_some_and(is_this) {
-                        self.report(&name, segment);
+                        self.records.add_segment(&name, segment);
                     }
                 }
                 Change::Collected(key) => {
-                    self.shared.remove(&key);
+                    self.records.shared.remove(&key);
                 }
                 Change::Free(_) => {}
             }
         }
     }
 
-    fn forget(&mut self, name: &MemberName) {
-        self.owned.remove(name);
-        self.reports.forget(name);
-    }
-
-    /// Returns the key and revision of the most recently written shared record.
-    pub(crate) fn newest(&self) -> Option<(Vec<u8>, i64)> {
-        let newest = self.shared.iter().max_by_key(|(_, (entry, _))| *entry);
-        newest.map(|(key, (entry, _))| (format!("/{key}").into_bytes(), *entry))
-    }
-
     /// Takes the events to emit between `Reset` and `Synced`.
     pub(crate) fn events(&mut self) -> Vec<Event> {
-        let mut events: Vec<Event> = self.members.values().cloned().map(Event::MemberUp).collect();
-        let shared: Vec<(Key, Record)> = std::mem::take(&mut self.shared)
-            .into_iter()
-            .map(|(key, (_, record))| (key, record))
-            .collect();
-        events.extend(shared.chunks(CHUNK).map(|chunk| Event::Shared(chunk.to_vec())));
-        for (name, records) in std::mem::take(&mut self.owned) {
-            let Some(info) = self.members.get(&name) else { continue };
-            let updates: Vec<OwnedUpdate> = records
-                .into_iter()
-                .map(|(key, value)| OwnedUpdate { key, value: Some(value) })
-                .collect();
-            let chunks = updates.chunks(CHUNK);
-            events.extend(chunks.map(|chunk| Event::Owned(info.id.clone(), chunk.to_vec())));
-        }
-        events
+        let members = self.members.values().cloned().map(Event::MemberUp);
+        members.chain(self.records.take_events(self.members.values().map(|it| &it.id))).collect()
     }
 }

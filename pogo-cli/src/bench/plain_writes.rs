@@ -107,10 +107,10 @@ async fn measure(url: &str, run_id: u128, time: Duration) -> Result<Option<f64>,
         client.delete(&key).await?;
         clients.push((client, key));
     }
-    let (mut writers, deadline) = (JoinSet::new(), Instant::now() + time);
+    let (mut tasks, deadline) = (JoinSet::new(), Instant::now() + time);
     for (client, key) in clients {
-        writers.spawn(client.write_until(key, deadline));
+        tasks.spawn(client.write_until(key, deadline));
     }
-    let writes = writers.join_all().await.into_iter().sum::<Result<u32, Failure>>()?;
+    let writes = tasks.join_all().await.into_iter().sum::<Result<u32, Failure>>()?;
     Ok(Some((f64::from(writes) / time.as_secs_f64()).round()))
 }

@@ -87,3 +87,32 @@ impl Capabilities {
         }
     }
 }
+
+/// How much of its quota a store uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Storage {
+    /// The bytes in use, including those of other programs.
+    pub used_bytes: u64,
+    /// The size in bytes at which the store rejects writes.
+    pub quota_bytes: u64,
+}
+
+impl Storage {
+    /// Creates a measurement.
+    pub const fn new(used_bytes: u64, quota_bytes: u64) -> Self {
+        Self { used_bytes, quota_bytes }
+    }
+
+    /// Returns a warning for operators if more than 70 % of the quota is in use.
+    pub fn warning(self) -> Option<String> {
+        let percent = self.used_bytes.saturating_mul(100).checked_div(self.quota_bytes)?;
+        (percent >= 70).then(|| {
+            format!(
+                "the store uses {percent} % of its quota of {} MiB, and rejects writes when it is full: \
+                 compact it, or raise the quota",
+                self.quota_bytes >> 20
+            )
+        })
+    }
+}

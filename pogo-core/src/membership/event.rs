@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     id::{Kind, MemberId},
+    node::StateSummary,
     record::{Key, Record},
     spec::Labels,
 };
@@ -49,6 +50,13 @@ pub enum Event {
     /// be an isolated process that still runs under this member's name. Sent only in the first
     /// snapshot.
     StrangerLost,
+    /// State records were written. A store sends this instead of `Shared`, so that only the members that need a state
+    /// read it.
+    #[doc(hidden)]
+    Summaries(Vec<(Key, StateSummary)>),
+    /// Whether the store rejects the writes of all members, while reads and this feed still work. Available children
+    /// then start without a published report. A session begins as writable.
+    ReadOnly(bool),
 }
 
 /// A write to or removal of an owned record, which exists only as long as its member's session.

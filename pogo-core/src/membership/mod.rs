@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 pub use self::streams::{Duplex, Incoming, Stream, Switchboard, ask_for};
 pub use self::{
     backoff::Backoff,
-    capabilities::{Capabilities, Durability, Guarantee},
+    capabilities::{Capabilities, Durability, Guarantee, Storage},
     error::MembershipError,
     event::{DownReason, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate},
     requests::{Answer, Answers, MembershipRequest},
@@ -214,6 +214,11 @@ pub trait Presence: Debug + Send + Sync + 'static {
     /// Enables or disables probing every member four times per detection window, which quorum mode
     /// needs. Does nothing on backends with leases.
     fn probe_all(&self, _on: bool) {}
+
+    /// Returns the latest known size and quota of the store, if the backend tracks them.
+    fn storage(&self) -> Option<Storage> {
+        None
+    }
 
     /// Returns the members' network addresses, for display. Empty if the backend does not know
     /// them.

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use rustc_hash::FxHashSet;
+
 use super::Event;
 use crate::{id::BootId, record::Key};
 
@@ -20,7 +22,7 @@ pub struct ViewDiff {
 struct Marks {
     rolled_back: bool,
     members: BTreeSet<BootId>,
-    shared: BTreeSet<Key>,
+    shared: FxHashSet<Key>,
     owned: BTreeSet<(BootId, Key)>,
 }
 
@@ -56,6 +58,11 @@ impl ViewDiff {
                     marks.shared.extend(records.iter().map(|(key, _)| key.clone()));
                 }
             }
+            Event::Summaries(summaries) => {
+                if let Some(marks) = &mut self.marks {
+                    marks.shared.extend(summaries.iter().map(|(key, _)| key.clone()));
+                }
+            }
             Event::Owned(member, updates) => {
                 if let Some(marks) = &mut self.marks {
                     for update in updates {
@@ -71,6 +78,7 @@ impl ViewDiff {
             Event::SharedGone(_)
             | Event::ClaimFree(_)
             | Event::Evicted
+            | Event::ReadOnly(_)
             | Event::Health(_)
             | Event::Lost(..)
             | Event::StrangerLost => {}

@@ -59,9 +59,7 @@ impl Node {
             let best =
                 self.balance().sticky_owner(child).or_else(|| self.children.hash_owner(id, child));
             if child.pool.is_some() && best != child.owner() {
-                return violation(format!(
-                    "{id}: its owner is not the member that placement selects"
-                ));
+                return violation(format!("{id}: placement selects another owner"));
             }
         }
         let due = self.children.iter().filter(|(_, child)| child.detail().due.is_some()).count();

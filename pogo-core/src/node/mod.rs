@@ -106,7 +106,7 @@ pub use self::{
 pub use self::{
     history::after_state_merge,
     requests::ListRequest,
-    wire::{Declaration, is_state_key},
+    wire::{Declaration, StateSummary, is_state_key},
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};

@@ -288,6 +288,7 @@ impl Driver {
                 let now = self.clock.now().mono;
                 let mut metrics = self.collector.read(now, self.node.inspect());
                 metrics.backend_requests = self.sessions.times().clone();
+                metrics.storage = self.sessions.presence().and_then(|it| it.storage());
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
                 drop(reply.send(metrics));

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, MemberName},
-    membership::{DownReason, Health, MemberStatus},
+    membership::{DownReason, Health, MemberStatus, Storage},
     node::{Event, ExitReason, Inspect, Status, StopReason},
     time::Timestamp,
 };
@@ -62,6 +62,8 @@ pub struct Metrics {
     pub members_failed: u64,
     /// Whether the backend is healthy.
     pub backend_healthy: bool,
+    /// The size and quota of the store, if the backend tracks them.
+    pub storage: Option<Storage>,
     /// Downtime of children before they resumed running on this member.
     pub gaps: Histogram,
     /// Time that superseded instances on this member overlapped with another instance.
@@ -218,6 +220,16 @@ impl Metrics {
         registry.add(Gauge, "pogo_local_children", help, self.local_children);
         let help = "1 if the backend is healthy, otherwise 0.";
         registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
+        if let Some(storage) = self.storage {
+            registry.add(
+                Gauge,
+                "pogo_store_used_bytes",
+                "Bytes in use in the store.",
+                storage.used_bytes,
+            );
+            let help = "Size at which the store rejects writes.";
+            registry.add(Gauge, "pogo_store_quota_bytes", help, storage.quota_bytes);
+        }
     }
 
     fn register_counters(&self, registry: &MetricsRegistry) {

@@ -8,10 +8,13 @@ mod codec;
 mod connection;
 #[cfg(feature = "runtime")]
 mod feed;
+mod feed_records;
 mod generation;
 #[cfg(feature = "runtime")]
 mod lanes;
 mod owned_record_log;
+#[cfg(feature = "runtime")]
+mod paging;
 mod records;
 #[cfg(feature = "runtime")]
 mod value_sizes;
@@ -31,6 +34,15 @@ pub use self::{
     feed::{Events, FeedItem, Receiver, Sender, Written, channel},
     lanes::{Admitted, Lanes},
     value_sizes::ValueSizes,
+};
+// Shared by Pogo's own backends.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::paging::{JoinProgress, PageSize};
+#[doc(hidden)]
+pub use self::{
+    feed_records::{FeedRecord, SnapshotRecords, latest_values},
+    records::{MAX_VALUE_BYTES, check_size},
 };
 
 // Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use super::codec::encode;
 use crate::{
@@ -13,6 +14,21 @@ use crate::{
 
 /// Maximum number of attempts to write a contended record.
 const MAX_ATTEMPTS: u32 = 16;
+
+/// Maximum size of a record value. It fits a child's state plus overhead, within etcd's request limit.
+pub const MAX_VALUE_BYTES: usize = 1024 * 1024 + 64 * 1024;
+
+/// Rejects a batch that contains an oversized value, before any of it is sent.
+///
+/// # Errors
+/// Returns [`MembershipError::TooLarge`] if a value exceeds [`MAX_VALUE_BYTES`].
+pub fn check_size<'a>(values: impl Iterator<Item = &'a Bytes>) -> Result<(), MembershipError> {
+    let len = values.map(Bytes::len).max().unwrap_or_default();
+    if len > MAX_VALUE_BYTES {
+        return Err(MembershipError::TooLarge { len, max: MAX_VALUE_BYTES });
+    }
+    Ok(())
+}
 
 /// The record stored at a key, and its revision.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +72,18 @@ impl Write<'_> {
     pub fn revision(&self) -> i64 {
         self.stored.as_ref().map_or(0, |stored| stored.revision)
     }
+
+    /// Returns the bytes with which the encoded record must begin, if they replace the revision as the condition. No
+    /// other stamp begins with them. This is `None` unless the table [compares stamps](Table::compares_stamps).
+    pub fn expected_prefix(&self) -> Option<Vec<u8>> {
+        self.expected_stamp().map(|it| encode(&it))
+    }
+
+    /// Returns the stamp that this write replaces, unless the stored record has been read.
+    fn expected_stamp(&self) -> Option<Stamp> {
+        let Expect::Exactly(stamp) = self.put.expect else { return None };
+        (self.stored.is_none() && self.put.record.stamp > stamp).then_some(stamp)
+    }
 }
 
 /// The store operations needed to read and write shared records.
@@ -63,6 +91,12 @@ impl Write<'_> {
 pub trait Table: Sync {
     /// Returns the backend's name.
     fn backend(&self) -> &'static str;
+
+    /// Returns whether [`write`](Self::write) honours [`Write::expected_prefix`]. A record can then be replaced without
+    /// being read first.
+    fn compares_stamps(&self) -> bool {
+        false
+    }
 
     /// Reads the given keys, in order.
     ///
@@ -149,14 +183,15 @@ async fn try_all(
     writes: &mut [Write<'_>],
     outcomes: &mut [Option<PutOutcome>],
 ) -> Result<(), MembershipError> {
-    let unknown: Vec<Key> = writes
-        .iter()
-        .filter(|write| write.stored.is_none())
-        .map(|write| write.put.key.clone())
-        .collect();
+    let compares_stamps = table.compares_stamps();
+    let must_read = |write: &Write<'_>| {
+        write.stored.is_none() && !(compares_stamps && write.expected_stamp().is_some())
+    };
+    let unknown: Vec<Key> =
+        writes.iter().filter(|it| must_read(it)).map(|write| write.put.key.clone()).collect();
     if !unknown.is_empty() {
         let mut found = table.read(&unknown).await?.into_iter();
-        for write in writes.iter_mut().filter(|write| write.stored.is_none()) {
+        for write in writes.iter_mut().filter(|it| must_read(it)) {
             write.stored = found.next();
         }
     }

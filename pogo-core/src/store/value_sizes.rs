@@ -3,7 +3,10 @@
 //! A store cannot limit a response by bytes. Even a small write, such as a tombstone, first reads
 //! the value that it replaces, so the session remembers the sizes of large values from its feed.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::sync::Mutex;
+
+use rustc_hash::FxHashMap;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::connection::lock;
 use crate::{membership::Event, record::Key};
@@ -13,27 +16,39 @@ const UNTRACKED_BYTES: usize = 4 * 1024;
 /// Maximum expected size of a response, unless a single value is larger.
 const RESPONSE_BYTES: usize = 1024 * 1024;
 
-/// The sizes of the large values in the store.
+/// The sizes of the large values in the store, by the hash of their key. A collision only makes a read larger or smaller.
 #[derive(Debug, Default)]
-pub struct ValueSizes(Mutex<BTreeMap<Key, usize>>);
+pub struct ValueSizes(Mutex<FxHashMap<u32, u32>>);
+
+fn hash(key: &Key) -> u32 {
+    u32::try_from(xxh3_64(key.as_str().as_bytes()) >> 32).unwrap_or_default()
+}
 
 impl ValueSizes {
     pub(super) fn observe(&self, event: &Event) {
         if let Event::Shared(records) = event {
-            let mut sizes = lock(&self.0);
-            for (key, record) in records {
-                match record.value.as_ref().filter(|it| it.len() > UNTRACKED_BYTES) {
-                    Some(value) => sizes.insert(key.clone(), value.len()),
-                    None => sizes.remove(key),
-                };
-            }
+            self.note(
+                records
+                    .iter()
+                    .map(|(key, it)| (key, it.value.as_ref().map_or(0, bytes::Bytes::len))),
+            );
+        } else if let Event::Summaries(summaries) = event {
+            self.note(summaries.iter().map(|(key, it)| (key, it.bytes())));
         } else if let Event::SharedGone(keys) = event {
-            let mut sizes = lock(&self.0);
-            for key in keys {
-                sizes.remove(key);
-            }
+            self.note(keys.iter().map(|key| (key, 0)));
         } else if matches!(event, Event::Reset { .. }) {
             lock(&self.0).clear();
+        }
+    }
+
+    fn note<'a>(&self, values: impl Iterator<Item = (&'a Key, usize)>) {
+        let mut sizes = lock(&self.0);
+        for (key, bytes) in values {
+            if bytes > UNTRACKED_BYTES {
+                sizes.insert(hash(key), u32::try_from(bytes).unwrap_or(u32::MAX));
+            } else {
+                sizes.remove(&hash(key));
+            }
         }
     }
 
@@ -43,7 +58,7 @@ impl ValueSizes {
         let mut reads = Vec::new();
         while !keys.is_empty() {
             let (mut count, mut bytes) = (0, 0);
-            for size in keys.iter().map(|key| sizes.get(key).copied().unwrap_or_default()) {
+            for size in keys.iter().map(|key| sizes.get(&hash(key)).map_or(0, |it| *it as usize)) {
                 if count > 0 && (count >= max_keys || bytes + size > RESPONSE_BYTES) {
                     break;
                 }

@@ -1,9 +1,14 @@
 //! Reads records from all live peers, so that a lagging replica does not report them as absent
-//! (R3).
+//! (R3). A read from a quorum waits only briefly for the others, and a quorum of one reads the local replica.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use pogo_core::{id::Scope, membership::MembershipError, node::Answer, record::Key};
+use pogo_core::{
+    id::Scope, membership::MembershipError, node::Answer, record::Key, time::Timestamp,
+};
 
 use super::{CallId, Engine, LinkId, Output, pacing::Purpose, quorum::Quorum, timers::Timer};
 use crate::{
@@ -12,6 +17,9 @@ use crate::{
     shared_records::ScopedKey,
 };
 
+/// After this long, the responses of a quorum are enough.
+const WAIT_FOR_ALL: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 struct PendingRead {
     call: CallId,
@@ -19,6 +27,7 @@ struct PendingRead {
     missing: BTreeSet<PeerId>,
     responded: BTreeSet<PeerId>,
     quorum: Option<Quorum>,
+    began: Timestamp,
 }
 
 /// Reads that are waiting for peer responses.
@@ -39,7 +48,8 @@ impl<A: Address> Engine<A> {
     ) {
         let scoped = |key| ScopedKey { scope: scope.clone(), key };
         let keys: Vec<ScopedKey> = keys.into_iter().map(scoped).collect();
-        let missing = self.expected_responders();
+        let is_local = quorum.is_some() && self.has_quorum(quorum.as_ref(), &BTreeSet::new());
+        let missing = if is_local { BTreeSet::new() } else { self.expected_responders() };
         self.reads.last += 1;
         let id = self.reads.last;
         for peer in &missing {
@@ -47,10 +57,13 @@ impl<A: Address> Engine<A> {
                 self.send(link, Message::Get { question: id, keys: keys.clone() });
             }
         }
-        self.reads
-            .open
-            .insert(id, PendingRead { call, keys, missing, responded: BTreeSet::new(), quorum });
-        self.timers.arm(Timer::PendingRead(id), self.detected_by(self.now.mono));
+        let (began, mut due) = (self.now.mono, self.detected_by(self.now.mono));
+        if quorum.is_some() {
+            due = due.min(began + WAIT_FOR_ALL);
+        }
+        let responded = BTreeSet::new();
+        self.reads.open.insert(id, PendingRead { call, keys, missing, responded, quorum, began });
+        self.timers.arm(Timer::PendingRead(id), due);
         self.check_read(id);
     }
 
@@ -89,7 +102,11 @@ impl<A: Address> Engine<A> {
     }
 
     fn check_read(&mut self, id: u64) {
-        if !self.reads.open.get(&id).is_some_and(|it| it.missing.is_empty()) {
+        let is_complete = |it: &PendingRead| {
+            let is_late = it.quorum.is_some() && self.now.mono >= it.began + WAIT_FOR_ALL;
+            it.missing.is_empty() || (is_late && self.has_quorum(it.quorum.as_ref(), &it.responded))
+        };
+        if !self.reads.open.get(&id).is_some_and(is_complete) {
             return;
         }
         self.timers.disarm(Timer::PendingRead(id));
@@ -107,10 +124,11 @@ impl<A: Address> Engine<A> {
 
     /// Fails a read, unless bulk data is moving on the link to every peer that has not responded.
     pub(super) fn time_out_read(&mut self, id: u64) {
-        let missing = self.reads.open.get(&id).into_iter().flat_map(|it| &it.missing);
-        let progressed = missing.map(|peer| self.last_progress(*peer)).min().flatten();
-        let deadline = progressed.map(|at| self.detected_by(at));
-        if let Some(deadline) = deadline.filter(|at| *at > self.now.mono) {
+        self.check_read(id);
+        let Some(read) = self.reads.open.get(&id) else { return };
+        let progressed = read.missing.iter().map(|peer| self.last_progress(*peer)).min().flatten();
+        let deadline = self.detected_by(progressed.map_or(read.began, |at| at.max(read.began)));
+        if deadline > self.now.mono {
             return self.timers.arm(Timer::PendingRead(id), deadline);
         }
         let Some(question) = self.reads.open.remove(&id) else { return };

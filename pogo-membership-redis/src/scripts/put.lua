@@ -1,28 +1,53 @@
 -- Writes shared records with compare-and-set.
 -- ARGV: store generation, member name, connection id, 'removals' if a full server must accept the
--- records (otherwise empty), then for each record its key, expected revision (empty if absent) and
--- value.
+-- records (otherwise empty), then four arguments for each record: its key, condition, value and
+-- summary (empty if it has none). The condition is empty if the record must be absent, 'r' and its
+-- revision, or 's' and its encoded stamp.
 -- Returns the log entry number (0 if nothing was written), then for each record 1 on success or the
 -- stored value on conflict.
 if ARGV[4] == 'removals' then allow_writes_when_full() end
 local name, connection = ARGV[2], ARGV[3]
 local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
-local seq, fields, reply = 0, {}, { 'ok', 0 }
-for at = 5, #ARGV, 3 do
-    local key, read = ARGV[at], ARGV[at + 1]
-    local stored = redis.call('HGET', SHARED, key)
-    if (stored and string.sub(stored, 1, 16) or '') == read then
-        if seq == 0 then seq = next_entry() end
-        redis.call('HSET', SHARED, key, hex(seq) .. ARGV[at + 2])
-        fields[#fields + 1] = '/' .. key
-        fields[#fields + 1] = hex(seq) .. ARGV[at + 2]
+
+local function holds(condition, stored)
+    if condition == '' or not stored then return condition == '' and not stored end
+    local from = string.sub(condition, 1, 1) == 's' and 17 or 1
+    return string.sub(stored, from, from + #condition - 2) == string.sub(condition, 2)
+end
+
+-- An older release ignores summaries, and would start a child without its state.
+local function all_read_summaries()
+    for _, other in ipairs(redis.call('HVALS', CONNECTIONS)) do
+        if string.sub(other, -1) ~= 's' then return false end
+    end
+    return true
+end
+
+local keys = {}
+for at = 5, #ARGV, 4 do keys[#keys + 1] = ARGV[at] end
+local seq, revision, summarizes = 0, nil, nil
+local written, fields, reply = {}, {}, { 'ok', 0 }
+for index, stored in ipairs(redis.call('HMGET', SHARED, unpack(keys))) do
+    local key, condition, value, summary = unpack(ARGV, 4 * index + 1, 4 * index + 4)
+    if holds(condition, stored) then
+        if seq == 0 then
+            seq = next_entry()
+            revision = hex(seq)
+        end
+        if summary ~= '' and summarizes == nil then summarizes = all_read_summaries() end
+        local is_summary = summary ~= '' and summarizes
+        written[#written + 1] = key
+        written[#written + 1] = revision .. value
+        fields[#fields + 1] = (is_summary and '~' or '/') .. key
+        fields[#fields + 1] = is_summary and revision .. summary or written[#written]
         reply[#reply + 1] = 1
     else
         reply[#reply + 1] = stored or ''
     end
 end
 if seq > 0 then
+    redis.call('HSET', SHARED, unpack(written))
     append_to_log(seq, fields)
     record_last_write(name, connection, seq)
     reply[2] = seq

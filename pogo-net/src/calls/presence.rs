@@ -139,6 +139,10 @@ impl Presence for CallPresence {
         self.store.lease_deadline()
     }
 
+    fn storage(&self) -> Option<pogo_core::membership::Storage> {
+        self.store.storage()
+    }
+
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
         self.store.contacts()
     }

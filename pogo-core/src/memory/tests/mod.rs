@@ -215,6 +215,8 @@ impl Replay {
             | Event::ClaimFree(_)
             | Event::Health(_)
             | Event::Lost(..)
+            | Event::Summaries(_)
+            | Event::ReadOnly(_)
             | Event::StrangerLost => {}
         }
     }

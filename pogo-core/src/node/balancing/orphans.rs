@@ -33,7 +33,7 @@ impl Node {
         let has_history = child.releases().next().is_some()
             || child.rare().former.is_some()
             || (self.may_have_state(child) && child.unused_state().is_none());
-        (!has_history).then_some(to)
+        (!has_history && !self.session.is_read_only).then_some(to)
     }
 
     /// Releases an orphan to another member without running it (R7).

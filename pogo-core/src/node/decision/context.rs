@@ -13,7 +13,7 @@ use crate::{
         Config, MissingState, Node, PendingReason,
         balance::Balancer,
         cluster::{Child, Members, RemoteReport},
-        runs::{Local, Phase},
+        runs::{Local, Needs, Phase},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -41,6 +41,7 @@ pub(in crate::node) struct PlanContext<'a> {
     /// Whether another process took this member's name and no snapshot has been read since (R13).
     pub(super) name_taken: bool,
     pub(super) cordoned: bool,
+    is_read_only: bool,
     /// Until when members may still write back state after the store last lost data (R15).
     pub(super) recovers_until: Timestamp,
 }
@@ -53,6 +54,14 @@ impl PlanContext<'_> {
 
     pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
         spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Strict
+    }
+
+    /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a
+    /// report, so an available child starts without one (R11).
+    pub(super) fn is_prepared(&self, spec: &ChildSpec, mut needs: Needs) -> bool {
+        needs.report &= !(self.is_read_only
+            && spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Available);
+        needs.is_met()
     }
 
     /// Returns what a child does if its checkpoint is missing (R9).
@@ -210,6 +219,7 @@ impl Node {
             leaving: self.departure.leaving(),
             name_taken: self.session.is_displaced,
             cordoned: self.session.is_cordoned(),
+            is_read_only: self.session.is_read_only,
             recovers_until: self.session.recovers_until,
         }
     }

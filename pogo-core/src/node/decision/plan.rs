@@ -405,7 +405,9 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
         {
             Step::Retry
         }
-        Phase::Preparing(needs) if needs.is_met() && may_launch(child, local, context) => {
+        Phase::Preparing(needs)
+            if context.is_prepared(&local.spec, *needs) && may_launch(child, local, context) =>
+        {
             plan_launch(child, local, context)
         }
         Phase::Starting { since } => {

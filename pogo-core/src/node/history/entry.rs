@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     id::{BootId, Kind},
-    node::wire::{RecordError, StateRecord},
+    node::wire::{RecordError, StateRecord, StateSummary},
     record::{Record, Stage, Stamp, Version},
 };
 
@@ -81,6 +81,12 @@ impl Entry {
         let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
         let value = Some(value.clone());
         Ok((Self { version, kind: record.kind, content, history, value }, recipient))
+    }
+
+    /// Decodes a summary into an entry without a value.
+    pub(in crate::node) fn of_summary(summary: &StateSummary) -> Result<Self, RecordError> {
+        let (entry, _) = Self::decode(summary.stamp().version, &summary.value_with(&[]))?;
+        Ok(Self { value: None, ..entry })
     }
 
     /// Decodes a record. Returns `None` if it is a tombstone or invalid.

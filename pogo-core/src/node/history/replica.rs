@@ -81,6 +81,15 @@ impl Replica {
         self.head.as_ref().is_some_and(|it| it.value.is_some())
     }
 
+    /// Returns whether this member needs the value of the stored `entry`: to inherit it, or to retain it if it loses.
+    pub(in crate::node) fn needs_value(&self, entry: &Entry, observer: Observer) -> bool {
+        match self.head(observer.life) {
+            Some(head) if head.history.contains(&entry.history) => false,
+            Some(head) if head.is_complete() && !entry.history.replaces(&head.history) => true,
+            Some(_) | None => observer.keeps_value,
+        }
+    }
+
     /// Applies a record from the backend. `entry` is `None` for a tombstone. Returns an entry that must be retained.
     pub(in crate::node) fn observe(
         &mut self,
@@ -134,7 +143,9 @@ impl Replica {
         if head.history.contains(&entry.history) && entry.history.contains(&head.history) {
             let keeps_value = observer.keeps_value || head.value.is_some();
             if is_stored || head.value.is_none() {
-                head = Entry { value: entry.value.filter(|_| keeps_value), ..entry };
+                // The summary of the head has no value, and must not discard this member's copy.
+                let copy = head.value.filter(|_| head.version.hash == entry.version.hash);
+                head = Entry { value: entry.value.or(copy).filter(|_| keeps_value), ..entry };
             }
             self.head = Some(head);
             return None;

@@ -25,6 +25,10 @@ pub(in crate::node) struct Session {
     /// The number of members when the degradation began.
     pub(in crate::node) members_when_degraded: usize,
     pub(in crate::node) mass_loss: bool,
+    /// Whether the store serves reads but rejects writes.
+    pub(in crate::node) is_read_only: bool,
+    /// Whether the snapshot being read began with an empty local copy, so that no known record can be missing from it.
+    began_empty: bool,
     /// Whether the store evicted this member, and it has not rejoined yet.
     pub(in crate::node) is_evicted_by_store: bool,
     /// Whether another process took this member's name, and no snapshot has been read since (R13).
@@ -69,6 +73,8 @@ impl Default for Session {
             degraded_at: None,
             members_when_degraded: 0,
             mass_loss: false,
+            is_read_only: false,
+            began_empty: false,
             is_evicted_by_store: false,
             is_displaced: false,
             cordons: 0,
@@ -114,6 +120,7 @@ impl Node {
         self.reset_validity(&capabilities);
         self.session.capabilities = Some(capabilities);
         self.session.state = State::Reading;
+        self.session.is_read_only = false;
         self.end_eviction();
         self.session.diff = ViewDiff::default();
         self.publisher.begin_session();
@@ -131,8 +138,12 @@ impl Node {
         }
         let gone = self.session.diff.observe(&event);
         match event {
-            membership::Event::Reset { rolled_back: true } => self.roll_back_states(),
-            membership::Event::Reset { .. } => {}
+            membership::Event::Reset { rolled_back } => {
+                self.session.began_empty = !rolled_back && self.children.len() == 0;
+                if rolled_back {
+                    self.roll_back_states();
+                }
+            }
             membership::Event::Synced => {
                 if let Some(gone) = gone {
                     self.on_synced(&gone);
@@ -146,6 +157,12 @@ impl Node {
                     self.merge_shared(&key, record);
                 }
             }
+            membership::Event::Summaries(summaries) => {
+                for (key, summary) in summaries {
+                    self.merge_summary(&key, &summary);
+                }
+            }
+            membership::Event::ReadOnly(is_read_only) => self.on_read_only(is_read_only),
             membership::Event::SharedGone(keys) => {
                 for key in keys {
                     self.on_shared_gone(key);
@@ -178,7 +195,9 @@ impl Node {
         }
         self.note_loss();
         self.outbox.resume();
-        self.sweep_shared(gone);
+        if !self.session.began_empty || self.session.is_live() {
+            self.sweep_shared(gone);
+        }
         if !self.session.is_live() {
             self.report_recent_forks();
         }
@@ -213,8 +232,22 @@ impl Node {
         self.resume_changes();
     }
 
+    fn on_read_only(&mut self, is_read_only: bool) {
+        self.session.is_read_only = is_read_only;
+        if is_read_only {
+            for id in self.children.local_ids() {
+                self.children.revisit(&id);
+            }
+        } else {
+            // A member that joins now would start the children whose reports it does not see.
+            self.outbox.resume();
+            self.publisher.resume();
+        }
+    }
+
     fn on_evicted(&mut self) {
         self.session.state = State::Evicted;
+        self.session.is_read_only = false;
         self.begin_eviction();
         // Stop quorum children too. Other members now begin their takeover wait, and one with a
         // lagging feed would not see this member return in time (R17).

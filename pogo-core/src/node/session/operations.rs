@@ -140,6 +140,8 @@ pub(in crate::node) enum Lookup {
         /// The expected size of the record.
         bytes: usize,
     },
+    /// A state record of this many bytes, of which the feed has delivered only a summary (R9).
+    Value(usize),
     /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
     Gone(Stamp),
 }
@@ -151,6 +153,7 @@ impl Lookup {
             Self::State { quorum, bytes, .. } => {
                 (Lane { quorum, class: Class::of_size(bytes) }, bytes)
             }
+            Self::Value(bytes) => (Lane { quorum: None, class: Class::of_size(bytes) }, bytes),
             Self::Change(_) => (Lane { quorum: None, class: Class::Client }, 0),
             Self::Gone(_) => (Lane { quorum: None, class: Class::Small }, 0),
         }
@@ -160,7 +163,7 @@ impl Lookup {
     pub(super) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
-            Self::State { .. } | Self::Gone(_) => None,
+            Self::State { .. } | Self::Value(_) | Self::Gone(_) => None,
         }
     }
 }

@@ -28,6 +28,10 @@ const LARGEST_BATCH: usize = 1_000;
 /// so each batch costs a quadratic number of messages regardless of its size.
 const BATCH_PER_MEMBER: usize = 64;
 
+/// The most requests with small writes that are in flight to a store. A request costs a store far more than a record,
+/// so the writes that wait meanwhile share the next one.
+const STORE_REQUESTS: usize = 4;
+
 /// A write counts as stuck after waiting this long.
 const STUCK_AFTER: Duration = Duration::from_secs(10);
 
@@ -304,8 +308,18 @@ impl Outbox {
     }
 
     /// Returns the next read or write that a window admits, with the capacity that it takes.
-    fn next_request(&mut self, len: usize) -> Option<(Open, MembershipRequest, (Lane, usize))> {
-        if let Some((lane, (writes, bytes))) = next_of(&mut self.puts, len) {
+    /// While `is_held`, small writes to a store wait for those of the next inputs.
+    fn next_request(
+        &mut self,
+        len: usize,
+        is_held: bool,
+    ) -> Option<(Open, MembershipRequest, (Lane, usize))> {
+        let small = match (self.has_compare_and_set, is_held) {
+            (true, true) => 0,
+            (true, false) => STORE_REQUESTS,
+            (false, _) => REQUESTS,
+        };
+        if let Some((lane, (writes, bytes))) = next_of(&mut self.puts, len, small) {
             let puts = writes.iter().map(|it| it.put.clone()).collect();
             let request = match lane.quorum {
                 Some(size) => MembershipRequest::PutToQuorum(puts, size),
@@ -313,7 +327,7 @@ impl Outbox {
             };
             return Some((Open::Put(writes), request, (lane, bytes)));
         }
-        let (lane, (reads, bytes)) = next_of(&mut self.gets, len)?;
+        let (lane, (reads, bytes)) = next_of(&mut self.gets, len, REQUESTS)?;
         let keys = reads.iter().map(|(key, _)| key.clone()).collect();
         let request = match lane.quorum {
             Some(size) => MembershipRequest::GetFromQuorum(keys, size),
@@ -327,10 +341,15 @@ impl Outbox {
 fn next_of<T>(
     lanes: &mut BTreeMap<Lane, Window<T>>,
     len: usize,
+    small_requests: usize,
 ) -> Option<(Lane, (Vec<T>, usize))> {
     lanes.iter_mut().find_map(|(lane, window)| {
-        // The window of changes already bounds these, and a rollback must be sent before its request times out (R3).
-        let requests = if lane.class == Class::Client { usize::MAX } else { REQUESTS };
+        let requests = match lane.class {
+            // The window of changes already bounds these, and a rollback must be sent before its request times out (R3).
+            Class::Client => usize::MAX,
+            Class::Small => small_requests,
+            Class::StartMarker | Class::Bulk => REQUESTS,
+        };
         Some((*lane, window.next_request(len, requests)?))
     })
 }
@@ -372,7 +391,9 @@ impl Node {
             return;
         }
         let size = self.batch_size();
-        while let Some((open, request, charge)) = self.outbox.next_request(size) {
+        while let Some((open, request, charge)) =
+            self.outbox.next_request(size, self.publisher.is_held)
+        {
             self.send_request(open, request);
             self.outbox.charges.insert(self.outbox.last, charge);
         }

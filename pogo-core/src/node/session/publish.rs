@@ -33,7 +33,7 @@ pub(in crate::node) struct Publisher {
     /// Whether sending is paused for a retry backoff.
     waiting: bool,
     /// Whether sending is paused while the driver processes queued inputs.
-    is_held: bool,
+    pub(super) is_held: bool,
 }
 
 impl Publisher {
@@ -112,8 +112,8 @@ impl Publisher {
 }
 
 impl Node {
-    /// Pauses or resumes publishing, so that reports accumulate into one batch. The first input
-    /// after resuming sends them.
+    /// Pauses or resumes publishing, so that reports and small writes accumulate into one batch. The first
+    /// input after resuming sends them.
     #[cfg(feature = "runtime")]
     pub(crate) const fn hold_reports(&mut self, is_held: bool) {
         self.publisher.is_held = is_held;

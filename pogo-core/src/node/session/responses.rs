@@ -187,7 +187,7 @@ impl Node {
                 batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
                 batch.retain(|(_, lookup)| match lookup {
                     Lookup::Change(id) => !self.on_change_unreadable(id),
-                    Lookup::State { .. } | Lookup::Gone(_) => true,
+                    Lookup::State { .. } | Lookup::Value(_) | Lookup::Gone(_) => true,
                 });
                 for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
                     self.note_request_failure(request, error);
@@ -243,7 +243,7 @@ impl Node {
         match lookup {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
             Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
-            Lookup::Gone(_) => {}
+            Lookup::Value(_) | Lookup::Gone(_) => {}
             Lookup::State { id, read, .. } => self.on_state_read(&id, read, record.as_ref()),
         }
     }

@@ -1,5 +1,7 @@
 //! Reads a child's state before a start, and passes it to the run.
 
+use std::num::NonZeroU32;
+
 use bytes::Bytes;
 
 use super::instance_state::Write;
@@ -42,11 +44,21 @@ impl Node {
             || (child.detail().state.may_be_unannounced() && self.session.has_compare_and_set())
     }
 
-    /// Reads the state record for the local instance. The successor of a quorum child reads from a quorum.
+    /// Returns how many replicas a start must read, or `None` for all that are reachable.
+    fn read_quorum(&self, child: &Child) -> Option<NonZeroU32> {
+        if let Some(size) = self.state_quorum(&child.local()?.spec) {
+            return Some(size).filter(|it| it.get() > 1);
+        }
+        // An unresponsive member must not delay a wake if this member's own replica is current.
+        let has_replica = self.session.capabilities.as_ref()?.quorum_records;
+        (has_replica && child.has_current_state()).then_some(NonZeroU32::MIN)
+    }
+
+    /// Reads the state record for the local instance.
     pub(in crate::node) fn read_state(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         let released = child.released_state();
-        let quorum = child.local().and_then(|it| self.state_quorum(&it.spec));
+        let quorum = self.read_quorum(child);
         let read = self.outbox.next_read();
         let Some(child) = self.children.get_mut(id) else { return };
         let stored = &mut child.detail_mut().state;

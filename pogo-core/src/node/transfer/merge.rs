@@ -26,19 +26,9 @@ impl Node {
         let decoded = value.as_ref().map(|it| Entry::decode(stamp.version, it)).transpose()?;
         let (entry, recipient) = decoded.unzip();
         let recipient = recipient.flatten();
-        let Some(child) = self.children.entry(id) else { return Ok(()) };
-        let observer = child.observer();
-        let replica = child.detail_mut().state.replica_mut();
-        let is_new = replica.stamp() < Some(*stamp);
-        if is_new {
-            replica.stored_bytes = value.as_ref().map_or(0, bytes::Bytes::len);
-        }
-        let loser = replica.observe(*stamp, entry, observer);
-        if !is_new {
+        let bytes = value.as_ref().map_or(0, bytes::Bytes::len);
+        if !self.observe_stored(id, *stamp, (entry, bytes), recipient.is_some()) {
             return Ok(());
-        }
-        if let Some(loser) = loser.filter(|it| recipient.is_none() || it.version != stamp.version) {
-            self.retain_fork(id, &loser);
         }
         // A member of an older release sends a superseded instance's state through this record.
         if recipient == Some(self.boot)
@@ -49,6 +39,30 @@ impl Node {
         self.fence_if_outdated(id);
         self.repair_state(id);
         Ok(())
+    }
+
+    /// Applies the stored entry and its size to the replica, and retains the loser. Returns whether the record is new.
+    pub(super) fn observe_stored(
+        &mut self,
+        id: &ChildId,
+        stamp: Stamp,
+        (entry, bytes): (Option<Entry>, usize),
+        is_addressed: bool,
+    ) -> bool {
+        let Some(child) = self.children.entry(id) else { return false };
+        let observer = child.observer();
+        let replica = child.detail_mut().state.replica_mut();
+        let is_new = replica.stamp() < Some(stamp);
+        if is_new {
+            replica.stored_bytes = bytes;
+        }
+        let loser = replica.observe(stamp, entry, observer);
+        if let Some(loser) =
+            loser.filter(|it| is_new && !(is_addressed && it.version == stamp.version))
+        {
+            self.retain_fork(id, &loser);
+        }
+        is_new
     }
 
     /// Writes this member's copy back if the backend holds something that the copy replaces.

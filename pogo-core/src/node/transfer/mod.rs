@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `stored_state`, `instance_state` | What every member knows about the record, and what only the local instance knows |
 //! | `merge` | Applies received records, stops outdated instances and repairs the backend |
+//! | `summaries` | Applies records that arrive without their state |
 //! | `import` | Reads the state before a start |
 //! | `checkpoint`, `export` | Write it during a run and after a stop, both through `write` |
 //! | `undo` | Keeps the child running if its final state cannot be stored |
@@ -21,6 +22,7 @@ mod import;
 mod instance_state;
 mod merge;
 mod stored_state;
+mod summaries;
 mod undo;
 mod write;
 

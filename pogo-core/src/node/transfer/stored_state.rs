@@ -20,11 +20,17 @@ pub(in crate::node) struct StoredState {
     may_be_unannounced: bool,
     /// Whether the backend has refused the latest repair of the record.
     pub(super) is_repair_refused: bool,
+    /// Whether this member owned the child when it was woken, and has seen no holder since.
+    pub(in crate::node) is_woken_here: bool,
 }
 
 impl StoredState {
-    pub(in crate::node) const NONE: Self =
-        Self { replica: None, may_be_unannounced: false, is_repair_refused: false };
+    pub(in crate::node) const NONE: Self = Self {
+        replica: None,
+        may_be_unannounced: false,
+        is_repair_refused: false,
+        is_woken_here: false,
+    };
 
     pub(in crate::node) fn replica(&self) -> Option<&Replica> {
         self.replica.as_deref()
@@ -58,16 +64,17 @@ impl StoredState {
 
     /// Records that a holder gave up the child without announcing state to this member.
     pub(in crate::node) const fn holder_vanished(&mut self) {
-        self.may_be_unannounced = true;
+        (self.may_be_unannounced, self.is_woken_here) = (true, false);
     }
 
     /// Records that the child has a known holder, which will announce any state it hands over.
     pub(in crate::node) const fn holder_known(&mut self) {
-        self.may_be_unannounced = false;
+        (self.may_be_unannounced, self.is_woken_here) = (false, false);
     }
 
     /// Records that a holder has crashed, perhaps with a checkpoint that only its own disk has.
     pub(in crate::node) fn holder_crashed(&mut self) {
+        self.is_woken_here = false;
         if let Some(replica) = &mut self.replica {
             replica.note_failover();
         }
@@ -82,7 +89,7 @@ impl StoredState {
 
     /// Forgets a record that the backend has garbage-collected.
     pub(in crate::node) fn forget(&mut self) {
-        (self.replica, self.is_repair_refused) = (None, false);
+        (self.replica, self.is_repair_refused, self.is_woken_here) = (None, false, false);
     }
 }
 
@@ -131,6 +138,14 @@ impl Child {
             lineage.filter(|_| !self.life().has_outlived(SpecPosition::of(report.version)))
         });
         announced.max().max(self.activation().state)
+    }
+
+    /// Returns whether this member has the entry that the child stored when it became idle, and no instance has run since.
+    pub(super) fn has_current_state(&self) -> bool {
+        let (idle, stored) = (self.activation().state, &self.detail().state);
+        stored.is_woken_here
+            && !self.is_reported()
+            && self.state_head().is_some_and(|it| Some(it.history.sequence()) == idle)
     }
 
     /// Returns the sequence number of the newest state that no attempt has consumed.

@@ -12,19 +12,17 @@ use crate::{
         cluster::{Child, Crashes, Desired},
         register, sets,
         wire::{
-            CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, crashes_key,
-            from_json, set_key, spec_key, state_key,
+            CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, Suspension,
+            crashes_key, from_json, set_key, spec_key, state_key,
         },
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
 };
 
 impl Node {
     /// Merges a record if it is newer than the known one. Records may arrive in any order.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
-        if !is_mutated("clock does not learn") {
-            self.hlc.observe(record.stamp.version.hlc.max(record.stamp.version.written_at()));
-        }
+        self.observe_stamp(record.stamp);
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
@@ -41,7 +39,13 @@ impl Node {
         }
     }
 
-    pub(super) fn drop_garbage(&mut self, key: &Key, garbage: &RecordError) {
+    pub(in crate::node) fn observe_stamp(&mut self, stamp: Stamp) {
+        if !is_mutated("clock does not learn") {
+            self.hlc.observe(stamp.version.hlc.max(stamp.version.written_at()));
+        }
+    }
+
+    pub(in crate::node) fn drop_garbage(&mut self, key: &Key, garbage: &RecordError) {
         self.emit_event(Event::GarbageDropped {
             key: key.as_str().to_owned(),
             reason: garbage.to_string(),
@@ -109,6 +113,8 @@ impl Node {
         let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
         let life = child.map(Child::life).unwrap_or_default();
+        let was_idle =
+            child.is_some_and(|it| it.suspension() == Some(Suspension::Idle) && !it.is_reported());
         let former = child.filter(|child| ended && child.is_reported());
         let former = former.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
@@ -119,6 +125,11 @@ impl Node {
             });
             // The wait for a suspended child to start again is not downtime.
             child.has_run &= !ended && child.suspension().is_none();
+            let is_woken_here =
+                was_idle && child.suspension().is_none() && child.owner() == Some(self.boot);
+            if let Some(detail) = child.detail_if_any() {
+                detail.state.is_woken_here = is_woken_here;
+            }
         }
         self.end_life(id, life, was_owner);
     }

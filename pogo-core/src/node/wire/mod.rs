@@ -14,6 +14,7 @@ mod metadata_record;
 mod offer;
 mod spec_record;
 mod state_record;
+mod state_summary;
 
 use std::collections::BTreeSet;
 
@@ -28,6 +29,7 @@ pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 pub(super) use self::state_record::StateRecord;
+pub use self::state_summary::StateSummary;
 use super::{StopDelay, history::Branch};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},

@@ -27,8 +27,8 @@ use super::{
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName},
-    membership::{DownReason, MemberStatus, MembershipError, Stream},
-    node::{ChildInfo, Event, Reply, Request, Status},
+    membership::{DownReason, Health, MemberStatus, MembershipError, Stream},
+    node::{ChildInfo, Event, PendingReason, Reply, Request, Status},
     runtime::{error::Stopped, run::Run},
     spec::limits,
 };
@@ -81,6 +81,8 @@ pub(in crate::runtime) struct Router {
     timer: CallTimer,
     /// Whether this member is draining or shutting down.
     is_leaving: AtomicBool,
+    /// Whether the backend is degraded. An owner may then run a child that it cannot report.
+    is_degraded: AtomicBool,
     /// The runtime that performs connection I/O.
     runtime: Handle,
 }
@@ -147,8 +149,17 @@ impl Router {
         runtime: Handle,
     ) -> Self {
         let (statuses, connections) = (Mutex::default(), Mutex::default());
-        let is_leaving = AtomicBool::new(false);
-        Self { local_runs, directory, statuses, connections, timer, is_leaving, runtime }
+        let (is_leaving, is_degraded) = (AtomicBool::new(false), AtomicBool::new(false));
+        Self {
+            local_runs,
+            directory,
+            statuses,
+            connections,
+            timer,
+            is_leaving,
+            is_degraded,
+            runtime,
+        }
     }
 
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
@@ -160,6 +171,8 @@ impl Router {
                 self.is_leaving.store(true, Ordering::Relaxed);
             }
             (&member.id, false)
+        } else if let Event::Health { health } = event {
+            return self.is_degraded.store(*health != Health::Healthy, Ordering::Relaxed);
         } else {
             return;
         };
@@ -315,7 +328,8 @@ impl Router {
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, AttemptError> {
         let status = self.status(id).await?;
-        let member = holder::<E>(id, status.borrow().as_ref())?;
+        let is_degraded = self.is_degraded.load(Ordering::Relaxed);
+        let member = holder::<E>(id, status.borrow().as_ref(), is_degraded)?;
         let slot = Arc::clone(lock(&self.connections).entry(member.clone()).or_default());
         let failure = Failure(slot.has_failed.subscribe());
         let connection = tokio::select! {
@@ -489,6 +503,7 @@ impl Failure {
 fn holder<E: CallRequest>(
     id: &ChildId,
     child: Option<&ChildInfo>,
+    is_degraded: bool,
 ) -> Result<MemberName, AttemptError> {
     let child = child.ok_or_else(|| AttemptError::Fatal(CallError::NotFound { id: id.clone() }))?;
     if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
@@ -499,6 +514,11 @@ fn holder<E: CallRequest>(
     }
     if matches!(child.status, Status::Paused) {
         return Err(AttemptError::Fatal(CallError::Paused { id: id.clone() }));
+    }
+    if is_degraded
+        && let Status::Pending { why: PendingReason::OwnerStarting { owner } } = &child.status
+    {
+        return Ok(owner.clone());
     }
     // A child that waits for a restart has no run that could read the request.
     let awaits_restart =

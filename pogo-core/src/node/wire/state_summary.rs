@@ -1,0 +1,117 @@
+//! A state record without the application's state, which is what a store's feed carries (R9).
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{is_state_key, take_packed};
+use crate::{
+    id::{BootId, Kind, StateSequence},
+    record::{Key, Record, Stamp, Version},
+};
+
+/// Describes a stored state record, but omits the state. It is never stored under the record's key, so no release can
+/// mistake it for an empty state. etcd stores it under another key, so its encoding is a stored format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateSummary {
+    stamp: Stamp,
+    /// The bytes of the value before the state's length.
+    head: Bytes,
+    state_len: usize,
+    /// The bytes of the value after the state.
+    tail: Bytes,
+}
+
+impl StateSummary {
+    /// Summarizes a record. Returns `None` if it holds no state, or if it is addressed to a member.
+    pub fn of(key: &Key, record: &Record) -> Option<Self> {
+        let value = record.value.as_ref().filter(|_| is_state_key(key))?;
+        Self::of_value(record.stamp, value, value.len(), value)
+    }
+
+    /// Summarizes an encoded record from its first and last bytes. Returns `None` if they do not suffice.
+    pub fn of_ends(start: &[u8], end: &[u8]) -> Option<Self> {
+        let ((stamp, len), value) =
+            postcard::take_from_bytes::<(Stamp, Option<usize>)>(start).ok()?;
+        Self::of_value(stamp, value, len?, end)
+    }
+
+    /// Summarizes a value of `len` bytes, which begins with `start` and ends with `end`.
+    fn of_value(stamp: Stamp, start: &[u8], len: usize, end: &[u8]) -> Option<Self> {
+        let ((_, _, recipient), rest) =
+            take_packed::<(Kind, StateSequence, Option<BootId>)>(start).ok()?;
+        let head = start.get(..start.len() - rest.len())?;
+        let (state_len, rest) = postcard::take_from_bytes::<usize>(rest).ok()?;
+        let tail_len = len.checked_sub(start.len() - rest.len())?.checked_sub(state_len)?;
+        let tail = end.get(end.len().checked_sub(tail_len)?..)?;
+        // Copies, because slices would keep the state in memory.
+        let (head, tail) = (Bytes::copy_from_slice(head), Bytes::copy_from_slice(tail));
+        (recipient.is_none() && state_len > 0).then_some(Self { stamp, head, state_len, tail })
+    }
+
+    /// Returns the stamp of the record.
+    pub const fn stamp(&self) -> Stamp {
+        self.stamp
+    }
+
+    /// Returns the approximate size of the record's value in bytes.
+    pub const fn bytes(&self) -> usize {
+        self.state_len.saturating_add(self.head.len() + self.tail.len())
+    }
+
+    /// Returns the value that the record would have with this state.
+    pub(in crate::node) fn value_with(&self, state: &[u8]) -> Bytes {
+        // Encoding into memory cannot fail.
+        let state = postcard::to_stdvec(state).unwrap_or_default();
+        [&self.head[..], &state, &self.tail].concat().into()
+    }
+
+    /// Returns the record, if `state` is its state.
+    pub(in crate::node) fn complete(&self, state: &[u8]) -> Option<Record> {
+        let value = (state.len() == self.state_len).then(|| self.value_with(state))?;
+        let Version { hlc, author, .. } = self.stamp.version;
+        (Version::of(hlc, author, Some(&value)) == self.stamp.version)
+            .then_some(Record { stamp: self.stamp, value: Some(value) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{node::wire::StateRecord, record::Stage, store::encode};
+
+    fn record(state: &[u8], absorb_by: Option<BootId>) -> Record {
+        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
+        let state = Bytes::copy_from_slice(state);
+        let record = StateRecord { kind, lineage, absorb_by, state, is_kept: true };
+        let value = record.pack_with_trailer(&"history").unwrap();
+        let version = Version::of(7, BootId::from_random(1), Some(&value));
+        Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value) }
+    }
+
+    #[test]
+    fn summary_omits_only_the_state() {
+        let record = record(&[7; 10_000], None);
+        let summary = StateSummary::of(&Key::new("state/a"), &record).unwrap();
+        assert!(encode(&summary).len() < 80);
+        assert_eq!(summary.complete(&[8; 10_000]), None);
+        assert_eq!(summary.complete(&[7; 10_000]), Some(record));
+    }
+
+    #[test]
+    fn ends_of_a_record_give_its_summary_or_none() {
+        let record = record(&[7; 1_000], None);
+        let (bytes, summary) = (encode(&record), StateSummary::of(&Key::new("state/a"), &record));
+        let of = |start, end| StateSummary::of_ends(&bytes[..start], &bytes[bytes.len() - end..]);
+        assert_eq!(of(80, 80), summary);
+        for (start, end) in (0..80).flat_map(|start| (0..20).map(move |end| (start, end))) {
+            assert!(of(start, end).is_none() || of(start, end) == summary, "{start}, {end}");
+        }
+    }
+
+    #[test]
+    fn other_records_and_addressed_state_are_not_summarized() {
+        let addressed = record(b"1", Some(BootId::from_random(2)));
+        assert_eq!(StateSummary::of(&Key::new("state/a"), &addressed), None);
+        assert_eq!(StateSummary::of(&Key::new("fork/0/a"), &record(b"1", None)), None);
+    }
+}

@@ -1,0 +1,151 @@
+//! Keeps etcd from filling up unnoticed: measures its size, compacts it if that is enabled, and lets the keys of
+//! departed members expire. An idle cluster causes none of these requests.
+
+use std::{collections::VecDeque, convert::Infallible, sync::atomic::Ordering, time::Duration};
+
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
+use pogo_core::{membership::Storage, store::lock, time::WallTime};
+use tokio::time::{Instant, sleep};
+
+use crate::{LOG, connect::Connection, error::Failure, records::MAX_BATCH, session::Shared};
+
+/// The longest interval between two rounds. It is one lease period otherwise.
+const MAX_INTERVAL: Duration = Duration::from_secs(15);
+/// How long the last incarnation of a departed member is kept (R13).
+const NAME_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+/// Names are checked every this many rounds. By then, the members that knew of lost data have reported it, and no longer
+/// need their keys unchanged.
+const NAME_ROUNDS: u32 = 8;
+
+/// Returns whether a member's incarnation key may have expired, so that its absence is no sign of data loss.
+pub(crate) fn may_have_expired(last_contact: WallTime, now: WallTime) -> bool {
+    Duration::from_millis(now.as_millis().saturating_sub(last_contact.as_millis()))
+        > NAME_RETENTION / 2
+}
+
+/// Runs the rounds of a session. A failed step is tried again in a later round.
+pub(crate) async fn run(shared: &Shared) -> Infallible {
+    let (mut measured, mut history, mut round) = (None, History::default(), 0);
+    loop {
+        if let Ok((connection, _)) = shared.link.connection() {
+            let revision = shared.store_revision.load(Ordering::Acquire);
+            let has_compacted = compact(shared, &connection, &mut history, revision).await;
+            // Compaction frees space without a new revision, and so does an operator who has seen the warning.
+            let is_filling = lock(&shared.storage).and_then(Storage::warning).is_some();
+            if (measured != Some(revision) || is_filling) && measure(shared, &connection).await {
+                measured = Some(revision).filter(|_| !has_compacted);
+            }
+            round = (round + 1) % NAME_ROUNDS;
+            if round == 0
+                && shared.has_departures.swap(false, Ordering::AcqRel)
+                && let Err(why) = expire_names(shared, &connection).await
+            {
+                tracing::debug!(target: LOG, ?why, "cannot expire the keys of departed members");
+                shared.has_departures.store(true, Ordering::Release);
+            }
+        }
+        sleep(shared.config.ttl.min(MAX_INTERVAL)).await;
+    }
+}
+
+/// Reads the size of the database, and logs a warning when it approaches the quota. Returns `false` if it must be
+/// tried again.
+async fn measure(shared: &Shared, connection: &Connection) -> bool {
+    let status =
+        match connection.with_timeout(connection.client.maintenance_client().status()).await {
+            Ok(status) => status,
+            Err(failure) => return matches!(failure, Failure::Denied(_)),
+        };
+    let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|it| *it > 0);
+    // The file does not shrink after a compaction, but etcd reuses its free pages.
+    let used = positive(status.raft_used_db_size()).or_else(|| positive(status.db_size()));
+    let quota = positive(status.db_size_quota()).unwrap_or(shared.config.quota_bytes);
+    let storage = Storage::new(used.unwrap_or_default(), quota);
+    let was_filling = lock(&shared.storage).replace(storage).and_then(Storage::warning).is_some();
+    if let Some(warning) = storage.warning().filter(|_| !was_filling) {
+        tracing::warn!(target: LOG, "{warning}");
+    }
+    true
+}
+
+/// What a member knows about the age of revisions.
+#[derive(Debug, Default)]
+struct History {
+    /// Some revisions, each with a time at which it existed.
+    revisions: VecDeque<(Instant, i64)>,
+    compacted: i64,
+}
+
+/// Discards the history that is older than the configured retention. Returns whether it sent a request.
+async fn compact(
+    shared: &Shared,
+    connection: &Connection,
+    History { revisions, compacted }: &mut History,
+    current: i64,
+) -> bool {
+    let Some(retention) = shared.config.compact_after else { return false };
+    // A few samples per retention suffice, and each causes one compaction.
+    if current > 0
+        && revisions.back().is_none_or(|(at, it)| *it < current && at.elapsed() >= retention / 4)
+    {
+        revisions.push_back((Instant::now(), current));
+    }
+    let due = revisions.iter().take_while(|(at, _)| at.elapsed() >= retention).count();
+    // The last sample stays, so that an idle store is not sampled again.
+    let Some(&(_, revision)) = due.checked_sub(1).and_then(|it| revisions.get(it)) else {
+        return false;
+    };
+    if revision == *compacted {
+        return false;
+    }
+    revisions.drain(..due - 1);
+    match connection.with_timeout(connection.kv.clone().compact(revision, None)).await {
+        // Another member, or the server itself, has compacted further.
+        Ok(_) | Err(Failure::Compacted) => *compacted = revision,
+        Err(why) => tracing::warn!(target: LOG, ?why, "cannot compact the store"),
+    }
+    true
+}
+
+/// Attaches the incarnation keys of departed members to a long lease. A member that returns detaches its key by writing
+/// it. Only the first member does this, and only if every member knows that such keys expire.
+async fn expire_names(shared: &Shared, connection: &Connection) -> Result<(), Failure> {
+    let keys = &shared.keys;
+    let list = |kind: &str| list_keys(connection, format!("{}{kind}", keys.scope()));
+    let members = list("m/").await?;
+    if members.first().is_none_or(|it| it.lease() != shared.lease)
+        || list("k/").await?.len() < members.len()
+    {
+        return Ok(());
+    }
+    let name = |kv: &KeyValue| kv.key().get(keys.scope().len() + "n/".len()..).map(<[u8]>::to_vec);
+    let mut departed = list("n/").await?;
+    departed.retain(|it| it.lease() == 0 && members.iter().all(|member| name(member) != name(it)));
+    if departed.is_empty() {
+        return Ok(());
+    }
+    let seconds = i64::try_from(NAME_RETENTION.as_secs()).unwrap_or(i64::MAX);
+    let lease =
+        connection.with_timeout(connection.client.lease_client().grant(seconds, None)).await?.id();
+    let attach = |kv: &KeyValue| {
+        let is_unchanged = Compare::mod_revision(kv.key(), CompareOp::Equal, kv.mod_revision());
+        let options = PutOptions::new().with_lease(lease).with_ignore_value();
+        TxnOp::txn(Txn::new().when([is_unchanged]).and_then([TxnOp::put(
+            kv.key(),
+            "",
+            Some(options),
+        )]))
+    };
+    for some in departed.chunks(MAX_BATCH) {
+        let txn = Txn::new().and_then(some.iter().map(attach).collect::<Vec<_>>());
+        connection.with_timeout(connection.kv.clone().txn(txn)).await?;
+    }
+    Ok(())
+}
+
+async fn list_keys(connection: &Connection, prefix: String) -> Result<Vec<KeyValue>, Failure> {
+    Ok(connection
+        .get(prefix, Some(GetOptions::new().with_prefix().with_keys_only()))
+        .await?
+        .take_kvs())
+}
