@@ -12,7 +12,10 @@ use crate::{
     },
     id::{BootId, MemberName, SetName},
     membership::TokenEpoch,
-    node::snapshot::{ClusterSnapshot, SavedChild, record_fuzz},
+    node::{
+        record_fuzz,
+        snapshot::{ClusterSnapshot, SavedChild},
+    },
     record::{Record, Stage, Stamp, Version},
     runtime::SnapshotFile,
 };
@@ -83,6 +86,7 @@ fn sample_snapshots() -> Option<[ClusterSnapshot; 2]> {
         cordons: vec![(MemberName::new("m").ok()?, record(None))],
         children: vec![child],
         sets: vec![(SetName::new("s").ok()?, record(None))],
+        alarms: [("a".parse().ok()?, record(None))].into(),
     };
     Some([full.clone().select(|_, _| false), full])
 }

@@ -70,13 +70,14 @@ impl From<CallError> for ApiError {
             CallError::NotStarted { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             CallError::Busy { .. } => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
             CallError::NoWay { .. } => (StatusCode::BAD_GATEWAY, "member_unreachable"),
-            CallError::Timeout { may_have_run: false, .. } => {
+            CallError::Timeout { may_have_run: false, .. } | CallError::Failing { .. } => {
                 (StatusCode::GATEWAY_TIMEOUT, "not_read")
             }
             // The child may have processed the request.
-            CallError::Timeout { .. } | CallError::Lost { .. } | CallError::Reply { .. } => {
-                (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome")
-            }
+            CallError::Timeout { .. }
+            | CallError::Lost { .. }
+            | CallError::Failed { .. }
+            | CallError::Reply { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
             CallError::Stopped(stopped) => return (*stopped).into(),
             CallError::OtherKind { .. } | _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
         };

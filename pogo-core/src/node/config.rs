@@ -3,7 +3,12 @@
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
 use super::Only;
-use crate::{id::Kind, membership::MemberMetadata, placement::MaxLoad, spec::Exclusivity};
+use crate::{
+    id::{Kind, SetName},
+    membership::MemberMetadata,
+    placement::MaxLoad,
+    spec::Exclusivity,
+};
 
 /// The settings of a node.
 #[derive(Debug, Clone)]
@@ -52,6 +57,8 @@ pub struct Config {
     pub retention: Duration,
     /// The kinds that override what their children do if a checkpoint is missing (R9).
     pub missing_state: BTreeMap<Kind, MissingState>,
+    /// The digest of the list that this member declares for each set (R36).
+    pub declared_lists: BTreeMap<SetName, u64>,
 }
 
 /// What a child does if it has had a checkpoint and none can be found, for example after a store has lost data.
@@ -88,6 +95,7 @@ impl Default for Config {
             request_timeout: Duration::from_secs(5),
             retention: Duration::from_secs(24 * 60 * 60),
             missing_state: BTreeMap::new(),
+            declared_lists: BTreeMap::new(),
         }
     }
 }

@@ -56,6 +56,8 @@ features! {
     DeployRecords => "deploy-records",
     /// Holders agree on which child of a `spread` group stops next, and a drained member publishes its result.
     SafeStops => "safe-stops",
+    /// Children can set a durable alarm, which wakes them if they are idle.
+    Alarms => "alarms",
 }
 
 impl std::fmt::Display for Feature {

@@ -13,7 +13,7 @@ use super::{
     cluster::{Child, Desired},
     history::Delivery,
     session::{Lookup, Open},
-    wire::{SharedKey, crashes_key, spec_key, state_key},
+    wire::{SharedKey, alarm_key, crashes_key, spec_key, state_key},
 };
 use crate::{
     id::ChildId,
@@ -192,7 +192,11 @@ impl Node {
     fn list_garbage(&self, id: &ChildId, batch: &mut Vec<(Key, Stamp)>) {
         let child = self.children.get(id).filter(|_| !self.collector.unreadable.contains(id));
         let Some(child) = child else { return };
-        let [state, crashes, spec] = stamps(child);
+        let [state, crashes, spec, alarm] = stamps(child);
+        // A rollback may declare a removed child again at any time (R36).
+        if child.desired().is_some_and(|it| it.is_pruned() && it.stamp().stage == Stage::Done) {
+            return;
+        }
         let is_permanent = |it: &Stamp| {
             (is_stopped(child) && it.stage == Stage::Done)
                 || (!is_stopped(child) && it.version.is_declared())
@@ -201,6 +205,7 @@ impl Node {
         };
         batch.extend(state.map(|it| (state_key(id), it)));
         batch.extend(crashes.map(|it| (crashes_key(id), it)));
+        batch.extend(alarm.map(|it| (alarm_key(id), it)));
         batch.extend(spec.filter(|it| !is_permanent(it)).map(|it| (spec_key(id), it)));
     }
 
@@ -258,6 +263,7 @@ impl Node {
             SharedKey::State(id) => (id, 0),
             SharedKey::Crashes(id) => (id, 1),
             SharedKey::Spec(id) => (id, 2),
+            SharedKey::Alarm(id) => (id, 3),
             SharedKey::Fork(..) | SharedKey::Member(_) | SharedKey::Set(_) | SharedKey::Foreign => {
                 return None;
             }
@@ -271,11 +277,12 @@ fn is_stopped(child: &Child) -> bool {
     child.desired().is_some_and(|it| it.written_spec().is_none())
 }
 
-/// Returns the stamps of a child's state, crash and spec records.
-fn stamps(child: &Child) -> [Option<Stamp>; 3] {
+/// Returns the stamps of a child's state, crash, spec and alarm records.
+fn stamps(child: &Child) -> [Option<Stamp>; 4] {
     [
         child.detail().state.stamp(),
         child.detail().crashes.stamp(),
         child.desired().map(Desired::stamp),
+        child.alarm().map(|it| it.stamp),
     ]
 }

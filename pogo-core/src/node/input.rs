@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Only, request::Request};
+use super::{AlarmChange, Only, request::Request};
 use crate::{
     id::{BootId, ChildId, Kind, MemberId, RequestId, RunId},
     membership::{Answer, Capabilities, Event},
@@ -162,6 +162,33 @@ pub enum Input {
         number: u64,
         /// Whether a caller is still waiting. If so, another response follows.
         are_open: bool,
+    },
+    /// A run that is about to fail has served requests, so its failure is not part of a series.
+    ChildServed {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
+    /// A run sets or cancels its alarm. The node responds with [`super::Output::AlarmStored`].
+    ChildSetsAlarm {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The change's sequence number within the run.
+        number: u64,
+        /// The change, which replaces the previous alarm.
+        change: AlarmChange,
+    },
+    /// A run has handled [`super::Output::AlarmDue`].
+    ChildHandledAlarm {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The number of that output.
+        number: u64,
     },
 }
 

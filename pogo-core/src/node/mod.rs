@@ -29,6 +29,7 @@
 //! | `requests` | User requests |
 //! | `sets` | Declared sets and their revisions |
 //! | `session` | Communication with the backend |
+//! | `alarms` | Durable alarms |
 //! | `signals` | Notifications for children |
 //! | `garbage_collection` | Removal of ended children's records |
 //! | `snapshot` | Snapshot format and restore rules |
@@ -41,6 +42,7 @@ pub mod inspect;
 pub mod output;
 pub mod request;
 
+mod alarms;
 mod balance;
 mod balancing;
 mod claim;
@@ -67,22 +69,9 @@ mod wire;
 
 use std::{collections::VecDeque, time::Duration};
 
-#[cfg(feature = "runtime")]
-pub(crate) use self::cluster::http_text;
 pub(crate) use self::wire::claim_of_state;
-use self::{
-    balance::Balancer,
-    cluster::{Children, Members},
-    decision::{Gates, LostMembers, Moves, Validity},
-    disruption::Disruptions,
-    garbage_collection::Collector,
-    requests::{Departure, Requests},
-    runs::OwnRejections,
-    session::{Outbox, Publisher, Session},
-    timers::{Timer, Timers},
-    updates::MemberFailures,
-};
 pub use self::{
+    alarms::AlarmChange,
     cluster::{AllowListError, Only},
     config::{Config, MissingState, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
@@ -101,6 +90,23 @@ pub use self::{
     },
     requests::Inspect,
     signals::Signal,
+};
+use self::{
+    balance::Balancer,
+    cluster::{Children, Members},
+    decision::{Gates, LostMembers, Moves, Validity},
+    disruption::Disruptions,
+    garbage_collection::Collector,
+    requests::{Departure, Requests},
+    runs::OwnRejections,
+    session::{Outbox, Publisher, Session},
+    timers::{Timer, Timers},
+    updates::MemberFailures,
+};
+#[cfg(feature = "runtime")]
+pub(crate) use self::{
+    cluster::http_text,
+    wire::{alarm_key, fuzz as record_fuzz},
 };
 #[doc(hidden)]
 pub use self::{
@@ -130,6 +136,7 @@ pub struct Node {
     failures: MemberFailures,
     children: Children,
     forks: transfer::Forks,
+    alarms: alarms::Alarms,
     moves: Moves,
     disruptions: Disruptions,
     rejections: OwnRejections,
@@ -177,6 +184,7 @@ impl Node {
             failures: MemberFailures::default(),
             children: Children::default(),
             forks: transfer::Forks::default(),
+            alarms: alarms::Alarms::default(),
             moves: Moves::default(),
             disruptions: Disruptions::default(),
             rejections: OwnRejections::new(),
@@ -234,6 +242,13 @@ impl Node {
             Input::ChildSuspends { child, run } => self.on_idle_timeout(&child, run),
             Input::ChildChecked { spec, result } => self.on_checked(&spec, result),
             Input::ChildExtendsStart { child, run, by } => self.extend_start(&child, run, by),
+            Input::ChildServed { child, run } => self.on_served(&child, run),
+            Input::ChildSetsAlarm { child, run, number, change } => {
+                self.on_alarm_change(&child, run, number, change);
+            }
+            Input::ChildHandledAlarm { child, run, number } => {
+                self.on_alarm_handled(&child, run, number);
+            }
             Input::AllowLists(lists) => self.on_allow_lists(lists),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
@@ -295,6 +310,7 @@ impl Node {
                 Timer::Rebalance => self.on_rebalance_due(),
                 // `confirm_stops` runs after every input.
                 Timer::Stops => {}
+                Timer::Alarms => self.check_alarms(),
                 Timer::Leaving => self.on_departure_due(),
             }
         }
@@ -307,6 +323,7 @@ impl Node {
         self.timers.arm(Timer::Sync, self.now.mono + pause);
         self.failures.invalidate();
         self.sweep();
+        self.check_alarms();
         self.collect_garbage();
         self.children.unblock();
     }

@@ -15,6 +15,7 @@ use crate::{
     id::{ChildId, FencingToken, RequestId, RunId},
     membership::MembershipRequest,
     spec::{ChildSpec, Shutdown},
+    time::WallTime,
 };
 
 /// An effect for the driver to execute.
@@ -118,6 +119,28 @@ pub enum Output {
         child: ChildId,
         /// The id of the run.
         run: RunId,
+    },
+    /// Acknowledge or reject a run's alarm changes up to `number`, and withdraw any earlier [`Output::AlarmDue`].
+    AlarmStored {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The sequence number of the latest change.
+        number: u64,
+        /// The error, if the change was not stored.
+        refusal: Option<String>,
+    },
+    /// Notify a run that its alarm is due. Respond with [`super::Input::ChildHandledAlarm`] once it has handled that.
+    AlarmDue {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The number to repeat in the response.
+        number: u64,
+        /// The due time.
+        at: WallTime,
     },
 }
 

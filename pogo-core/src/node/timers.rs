@@ -35,6 +35,8 @@ pub(super) enum Timer {
     Stops,
     /// Times out a drain, the final state writes or the leave request.
     Leaving,
+    /// Queues the children whose alarm has become due (R35).
+    Alarms,
 }
 
 /// The node's timer queue. Each child also stores its own deadline.

@@ -1,6 +1,14 @@
 //! The supervisor builder. It validates all settings before it starts anything.
 
-use std::{fmt, future::Future, marker::PhantomData, num::NonZeroU32, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    future::Future,
+    marker::PhantomData,
+    num::NonZeroU32,
+    sync::Arc,
+    time::Duration,
+};
 
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -9,6 +17,7 @@ use super::{
     child::{Child, Exit},
     clock::SystemClock,
     context::ChildContext,
+    declared::DeclaredSet,
     driver_startup::{Plan, launch},
     error::StartError,
     kind::{Closure, Kinds, Runnable, Typed},
@@ -52,6 +61,7 @@ pub struct Builder<B> {
     source: Option<Source>,
     kinds: Vec<(String, Arc<dyn Runnable>)>,
     children: Vec<ChildSpec>,
+    sets: BTreeMap<String, Vec<ChildSpec>>,
     config: Config,
     restarts: Restarts,
     min_members: u32,
@@ -106,6 +116,7 @@ impl<B: Backends> Builder<B> {
             source: None,
             kinds: Vec::new(),
             children: Vec::new(),
+            sets: BTreeMap::new(),
             min_members: config.min_members.get(),
             max_moves: config.max_moves.get(),
             max_load: None,
@@ -189,8 +200,32 @@ impl<B: Backends> Builder<B> {
         self
     }
 
+    /// Declares the children of the set `set`. Every member makes the same call, and the cluster runs each child once.
+    ///
+    /// A list takes effect once all live members that declare the set have the same one. During a rolling deploy, the
+    /// children therefore keep their old arguments until the last old member has left. A rollback works the same way.
+    /// A new set starts immediately. A lasting disagreement is logged, and [`Supervisor::disagreements`] returns it.
+    /// The arguments must serialize identically on every member, so use a `BTreeSet` instead of a `HashSet`.
+    ///
+    /// A changed child restarts with its state. A child that the list no longer has is stopped, and its state is kept
+    /// until you declare it again or [terminate](Supervisor::terminate_child) it. Each member applies the list again
+    /// when it starts, which undoes manual terminations and replacements. A [pause](Supervisor::pause_child) lasts.
+    ///
+    /// The children start in the background; [`Supervisor::wait_running`] waits for one. Several calls with the same
+    /// name add to one list, which can have up to [`limits::SET_CHILDREN`] children.
+    pub fn declare(
+        mut self,
+        set: impl Into<String>,
+        specs: impl IntoIterator<Item = ChildSpec>,
+    ) -> Self {
+        self.sets.entry(set.into()).or_default().extend(specs);
+        self
+    }
+
     /// Adds initial children. Each is started only if the cluster has no record of it, so
     /// terminated and completed children are not started again.
+    ///
+    /// An existing child keeps its spec, and a difference is logged. To follow changes, use [`declare`](Self::declare).
     pub fn children(mut self, specs: impl IntoIterator<Item = ChildSpec>) -> Self {
         self.children.extend(specs);
         self
@@ -226,15 +261,15 @@ impl<B: Backends> Builder<B> {
     }
 
     /// Sets the exponential backoff for restarting a failed child. The delay doubles from `first`
-    /// up to `longest`, and resets after the child has run for a minute. Defaults to 100 ms and 30
-    /// s.
+    /// up to `longest`, and resets after the child has run for a minute or has served a request. Defaults to 100 ms
+    /// and 30 s.
     pub const fn restart_delays(mut self, first: Duration, longest: Duration) -> Self {
         self.restarts.delays = Some((first, longest));
         self
     }
 
     /// Quarantines a child that keeps failing for the duration `after` without ever running for a
-    /// minute. A quarantined child is retried every `retry`. Defaults to 10 min and 2 min.
+    /// minute or serving a request. A quarantined child is retried every `retry`. Defaults to 10 min and 2 min.
     pub const fn quarantine(mut self, after: Duration, retry: Duration) -> Self {
         self.restarts.quarantine = Some((after, retry));
         self
@@ -319,7 +354,7 @@ impl<B: Backends> Builder<B> {
 
     /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
     ///
-    /// With gossip and libp2p, the timeout restarts whenever part of the cluster's state arrives.
+    /// With the built-in backends, the timeout restarts whenever part of the cluster's state arrives.
     pub const fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
         self
@@ -363,9 +398,10 @@ impl<B: Backends> Builder<B> {
         let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
         self.check_settings()?;
         let kinds = self.checked_kinds()?;
+        let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
         let backend = self.open()?;
-        self.check_exclusivity(&*backend.membership)?;
+        self.check_exclusivity(&*backend.membership, &sets)?;
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -401,6 +437,7 @@ impl<B: Backends> Builder<B> {
             config: self.config,
             kinds,
             children: self.children,
+            sets,
             clock,
             runtime,
             abort_past_deadline: self.abort_past_deadline,
@@ -455,6 +492,17 @@ impl<B: Backends> Builder<B> {
         Ok(kinds)
     }
 
+    /// Validates the declared lists, and publishes their digests (R36).
+    fn checked_sets(&mut self, kinds: &Kinds) -> Result<Vec<Arc<DeclaredSet>>, StartError> {
+        let (mut sets, mut seen) = (Vec::new(), BTreeSet::new());
+        for (name, specs) in std::mem::take(&mut self.sets) {
+            let set = DeclaredSet::new(&name, specs, (kinds, self.config.exclusivity), &mut seen)?;
+            self.config.declared_lists.insert(set.name.clone(), set.digest);
+            sets.push(Arc::new(set));
+        }
+        Ok(sets)
+    }
+
     /// Sets the kinds, allow-lists and HTTP URL that this member publishes (R28).
     fn advertise(&mut self, kinds: &Kinds) -> Result<(), StartError> {
         let allow_lists = kinds.allow_lists();
@@ -485,8 +533,12 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    /// Checks that the backend supports the exclusivity of the scope and of each initial child.
-    fn check_exclusivity(&self, membership: &dyn Membership) -> Result<(), StartError> {
+    /// Checks that the backend supports the exclusivity of the scope and of each initial or declared child.
+    fn check_exclusivity(
+        &self,
+        membership: &dyn Membership,
+        sets: &[Arc<DeclaredSet>],
+    ) -> Result<(), StartError> {
         let claims = membership.capabilities().claims;
         let enough = match claims {
             Guarantee::Linearizable => true,
@@ -494,8 +546,9 @@ impl<B: Backends> Builder<B> {
             Guarantee::None => false,
         };
         let (backend, capabilities) = (membership.name(), membership.capabilities());
+        let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
         let wanted = std::iter::once(self.config.exclusivity)
-            .chain(self.children.iter().filter_map(|child| child.exclusivity));
+            .chain(children.filter_map(|child| child.exclusivity));
         for exclusivity in wanted {
             match (exclusivity, capabilities.lease_ttl) {
                 (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !capabilities.contacts => {

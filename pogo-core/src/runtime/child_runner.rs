@@ -26,7 +26,7 @@ use crate::{
     membership::Incoming,
     node::{Input, MissingState, StartChild, StopReason},
     spec::{ChildSpec, Shutdown},
-    time::{Clock, Timestamp},
+    time::{Clock, Timestamp, WallTime},
 };
 
 /// The registry of child kinds that a member can run.
@@ -186,6 +186,16 @@ impl ChildRunner {
         self.runs.resume_requests(run);
     }
 
+    /// Executes [`Output::AlarmDue`](crate::node::Output::AlarmDue).
+    pub fn alarm_due(&self, run: RunId, number: u64, at: WallTime) {
+        self.runs.alarm_due(run, number, at);
+    }
+
+    /// Executes [`Output::AlarmStored`](crate::node::Output::AlarmStored).
+    pub fn alarm_stored(&self, run: RunId, number: u64, refusal: Option<&str>) {
+        self.runs.alarm_stored(run, number, refusal);
+    }
+
     /// Executes [`Output::CheckChild`](crate::node::Output::CheckChild).
     pub fn check(&self, spec: Arc<ChildSpec>) {
         self.runs.check(spec);
@@ -220,7 +230,7 @@ impl ChildRunner {
     /// Returns the next timer deadline, at which [`take_inputs`](Self::take_inputs) should be
     /// called.
     pub fn next_alarm(&self) -> Option<Timestamp> {
-        self.runs.next_alarm()
+        self.runs.next_timer()
     }
 
     /// Returns `Poll::Ready` when a run has sent a notice for [`take_inputs`](Self::take_inputs) to
@@ -241,7 +251,7 @@ impl ChildRunner {
 
     /// Returns the pending inputs for the node, in order.
     pub fn take_inputs(&mut self, now: Timestamp) -> Vec<Input> {
-        let mut inputs = self.runs.fire_alarms(now);
+        let mut inputs = self.runs.fire_timers(now);
         let first = self.next.take();
         let rest = std::iter::from_fn(|| self.notices.try_recv().ok());
         for notice in first.into_iter().chain(rest) {

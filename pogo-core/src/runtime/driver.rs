@@ -137,7 +137,7 @@ impl Driver {
     pub(super) async fn run(mut self) -> watch::Sender<bool> {
         let mut stopped = self.joined();
         while !stopped {
-            stopped = self.fire_alarms(self.clock.now().mono)
+            stopped = self.fire_timers(self.clock.now().mono)
                 || match self.wait().await {
                     Wake::Session(session_input) => {
                         self.process_burst(session_input, Self::session_input, Self::on_session)
@@ -165,7 +165,7 @@ impl Driver {
         self.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
         self.problems.flush(now);
-        let timers = [self.node.poll_timeout(), self.runs.next_alarm(), self.problems.next_flush()];
+        let timers = [self.node.poll_timeout(), self.runs.next_timer(), self.problems.next_flush()];
         let due = timers.into_iter().flatten().min();
         let timer = async {
             match due {
@@ -184,9 +184,9 @@ impl Driver {
 
     /// Fires expired timers. Called between inputs, because under load a timer that is recreated
     /// for every wait would never win the `select!`.
-    fn fire_alarms(&mut self, now: Timestamp) -> bool {
+    fn fire_timers(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
-        for input in self.runs.fire_alarms(now) {
+        for input in self.runs.fire_timers(now) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
@@ -234,7 +234,7 @@ impl Driver {
         let mut stopped = take(self, first);
         while !stopped {
             let now = self.clock.now().mono;
-            stopped = self.fire_alarms(now);
+            stopped = self.fire_timers(now);
             let next = if stopped || now >= until { None } else { try_next(self) };
             let Some(next) = next else { break };
             stopped = take(self, next);
@@ -288,6 +288,7 @@ impl Driver {
                 let now = self.clock.now().mono;
                 let mut metrics = self.collector.read(now, self.node.inspect());
                 metrics.backend_requests = self.sessions.times().clone();
+                metrics.calls = self.router.metrics();
                 metrics.storage = self.sessions.presence().and_then(|it| it.storage());
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
@@ -402,6 +403,10 @@ impl Driver {
             Output::BusyGranted { run, number, .. } => self.runs.grant_busy(run, number),
             Output::AwaitRequests { run, number, .. } => self.runs.await_requests(run, number),
             Output::ResumeRequests { run, .. } => self.runs.resume_requests(run),
+            Output::AlarmDue { run, number, at, .. } => self.runs.alarm_due(run, number, at),
+            Output::AlarmStored { run, number, refusal, .. } => {
+                self.runs.alarm_stored(run, number, refusal.as_deref());
+            }
             Output::CheckChild(spec) => self.runs.check(spec),
             Output::Reply(id, mut reply) => {
                 if matches!(reply, Reply::Drained(_)) {

@@ -12,6 +12,7 @@ use tokio::{
 use super::{
     calls::{CallTimer, DriverDirectory, Router},
     clock::SystemClock,
+    declared::DeclaredSet,
     driver::{Command, Driver, Inbox},
     error::StartError,
     events::Observers,
@@ -39,6 +40,7 @@ pub(super) struct Plan {
     pub(super) config: Config,
     pub(super) kinds: Kinds,
     pub(super) children: Vec<ChildSpec>,
+    pub(super) sets: Vec<Arc<DeclaredSet>>,
     pub(super) clock: Arc<SystemClock>,
     /// The runtime on which children are spawned.
     pub(super) runtime: Handle,
@@ -118,9 +120,14 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         kinds: plan.kinds,
         router: Arc::clone(&router),
         drain_timeout: capabilities.drain_timeout,
+        declared: plan.sets,
         shuts_down_on_drop: false,
     };
-    let runs = runs.with_supervisor(Supervisor::new(Arc::new(inner.clone())));
+    let supervisor = Supervisor::new(Arc::new(inner.clone()));
+    for set in &inner.declared {
+        tokio::spawn(Arc::clone(set).maintain(supervisor.clone(), seed));
+    }
+    let runs = runs.with_supervisor(supervisor);
     inner.shuts_down_on_drop = true;
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),

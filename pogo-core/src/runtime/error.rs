@@ -34,7 +34,7 @@ pub enum StartError {
         /// The duplicate kind.
         kind: Kind,
     },
-    /// An initial child is invalid.
+    /// An initial or declared child is invalid.
     #[error("initial child {id:?}: {source}")]
     Child {
         /// The child's id.

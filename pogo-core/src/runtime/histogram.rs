@@ -76,6 +76,11 @@ impl Histogram {
     }
 
     pub(super) fn to_family(&self, name: &str, help: &str) -> MetricFamily {
+        family(MetricType::HISTOGRAM, name, help, vec![self.to_series(proto::Metric::default())])
+    }
+
+    /// Adds the samples to a series that has only its labels.
+    pub(super) fn to_series(&self, mut series: proto::Metric) -> proto::Metric {
         let mut total = 0;
         let buckets = self.buckets.iter().zip(BOUNDS).map(|(count, bound)| {
             total += count;
@@ -88,9 +93,8 @@ impl Histogram {
         histogram.set_bucket(buckets.collect());
         histogram.set_sample_count(self.count);
         histogram.set_sample_sum(self.sum.as_secs_f64());
-        let mut series = proto::Metric::default();
         series.set_histogram(histogram);
-        family(MetricType::HISTOGRAM, name, help, vec![series])
+        series
     }
 }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use rustc_hash::FxHashMap;
 
 use super::{
+    calls::CallMetrics,
     histogram::Histogram,
     registry::{
         MetricKind::{Counter, Gauge},
@@ -70,6 +71,8 @@ pub struct Metrics {
     pub overlaps: Histogram,
     /// Latency of this member's backend requests.
     pub backend_requests: Histogram,
+    /// The calls and casts that this member has sent, by the kind of the child. The kind is empty if it is unknown.
+    pub calls: BTreeMap<String, CallMetrics>,
 }
 
 /// Collects metrics from the node's events.
@@ -202,6 +205,14 @@ impl Metrics {
         registry.add_histogram("pogo_overlap_seconds", help, &self.overlaps);
         let help = "Latency of this member's backend requests.";
         registry.add_histogram("pogo_backend_request_seconds", help, &self.backend_requests);
+        let outcomes = self.calls.iter().flat_map(|(kind, calls)| {
+            calls.outcomes.iter().map(|(outcome, count)| ([kind.as_str(), *outcome], *count))
+        });
+        let help = "Calls and casts that this member has sent.";
+        registry.add_counts(Counter, "pogo_calls_total", help, ["kind", "outcome"], outcomes);
+        let latencies = self.calls.iter().map(|(kind, calls)| (kind.as_str(), &calls.latency));
+        let help = "Duration of the calls and casts that this member has sent.";
+        registry.add_histograms("pogo_call_seconds", help, "kind", latencies);
     }
 
     fn register_gauges(&self, registry: &MetricsRegistry) {

@@ -13,6 +13,7 @@
 //! [`crate::node`] decides where and when each child runs, and this module executes that. Calls, idle timers, child
 //! sets and snapshots are built on top of it here.
 
+mod alarm;
 mod allow_lists;
 mod apply;
 mod batch;
@@ -25,6 +26,7 @@ mod child_runner;
 mod clock;
 mod context;
 mod deadline;
+mod declared;
 mod deploy_records;
 mod driver;
 mod driver_startup;
@@ -43,6 +45,7 @@ mod preflight;
 mod problem_log;
 mod registry;
 mod run;
+mod run_condition;
 mod runs;
 mod session;
 mod signals;
@@ -66,16 +69,19 @@ pub use crate::backend::{
 };
 
 pub use self::{
+    alarm::AlarmError,
     apply::{ApplyError, ApplyOptions, ApplyReport},
     builder::Builder,
     busy::BusyGuard,
     calls::{
-        Asker, CallError, Callable, Calling, ChildRef, ClusterView, PendingStream, Replied, ReplyTo,
+        Asker, CallError, CallMetrics, Callable, Calling, ChildRef, ClusterView, PendingStream,
+        Replied, ReplyTo,
     },
     child::{Child, ChildError, Exit},
     child_runner::{ChildKinds, ChildRunner},
     clock::SystemClock,
     context::{ChildContext, HandOverError, KeepError, StateError},
+    declared::Disagreement,
     error::{StartError, Stopped, WaitError},
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,

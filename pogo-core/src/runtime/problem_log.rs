@@ -27,6 +27,8 @@ pub(super) enum Topic {
     Rejected,
     TaskFailed,
     CastsDropped,
+    Hung,
+    InitialDiffers,
 }
 
 impl Topic {
@@ -51,6 +53,13 @@ impl Topic {
                 ("this member cannot run the child", "this member rejected more children")
             }
             Self::TaskFailed => ("a task of the child failed", "more tasks of children failed"),
+            Self::Hung => {
+                ("child does not read its requests", "more children do not read their requests")
+            }
+            Self::InitialDiffers => (
+                "the spec of an initial child was ignored",
+                "the specs of more initial children were ignored",
+            ),
             Self::CastsDropped => ("casts were dropped", "more casts were dropped"),
         }
     }
@@ -116,6 +125,9 @@ impl ProblemLog {
             (Topic::StateLost, id, Some(reason.clone()))
         } else if let Event::StopUndone { id, reason } = event {
             (Topic::StopUndone, id, Some(reason.clone()))
+        } else if let Event::InitialDiffers { id } = event {
+            let reason = "the child exists with another spec; to update children in a deploy, use `Builder::declare`";
+            (Topic::InitialDiffers, id, Some(reason.to_owned()))
         } else if let Event::Rejected { id, reason } = event {
             (Topic::Rejected, id, Some(reason.clone()))
         } else if let Event::RunExited { id, run, reason, .. } = event {

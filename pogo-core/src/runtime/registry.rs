@@ -90,6 +90,19 @@ impl MetricsRegistry {
         self.register(histogram.to_family(name, help), &[]);
     }
 
+    /// Registers a histogram of durations for each value of `label`.
+    pub(super) fn add_histograms<'a>(
+        &self,
+        name: &str,
+        help: &str,
+        label: &str,
+        series: impl IntoIterator<Item = (&'a str, &'a Histogram)>,
+    ) {
+        let series =
+            series.into_iter().map(|(value, it)| it.to_series(labelled(&[label], &[value])));
+        self.register(family(MetricType::HISTOGRAM, name, help, series.collect()), &[label]);
+    }
+
     /// Returns all metrics, sorted by name.
     pub fn gather(&self) -> Vec<MetricFamily> {
         self.0.gather()
@@ -131,14 +144,18 @@ pub(super) fn family(
     family
 }
 
-fn sample(kind: MetricKind, labels: &[&str], values: &[&str], number: f64) -> proto::Metric {
+fn labelled(labels: &[&str], values: &[&str]) -> proto::Metric {
     let pairs = labels.iter().zip(values).map(|(&label, &value)| {
         let mut pair = proto::LabelPair::default();
         pair.set_name(label.to_owned());
         pair.set_value(value.to_owned());
         pair
     });
-    let mut sample = proto::Metric::from_label(pairs.collect());
+    proto::Metric::from_label(pairs.collect())
+}
+
+fn sample(kind: MetricKind, labels: &[&str], values: &[&str], number: f64) -> proto::Metric {
+    let mut sample = labelled(labels, values);
     match kind {
         MetricKind::Counter => {
             let mut counter = proto::Counter::default();

@@ -28,19 +28,21 @@ use tokio::{
 use tracing::{Instrument, Span};
 
 use super::{
+    alarm::AlarmState,
     busy::Guards,
     calls::Mailbox,
     checkpoints::{self, Checkpoints},
     fence::{Fence, Fenced},
     kind::Runnable,
     problem_log::{Problem, Topic},
+    run_condition::{Condition, Explanations},
     simulated_pause::Gate,
     subtasks::Subtasks,
     supervisor::Supervisor,
 };
 use crate::{
     id::{MemberName, RunId},
-    node::{ExitReason, RunEnd, StartChild, StateUsage, StopReason},
+    node::{AlarmChange, ExitReason, RunEnd, StartChild, StateUsage, StopReason},
     spec::{ChildSpec, Finding, Handover, limits},
 };
 
@@ -70,6 +72,12 @@ pub(super) enum Notice {
     Requests { run: RunId, number: u64, are_open: bool },
     /// The child has closed its mailbox for lack of requests, and waits to be stopped.
     Suspends(RunId),
+    /// The child sets or cancels its alarm, with a sequence number.
+    AlarmChange(RunId, u64, AlarmChange),
+    /// The child has handled the alarm with this number.
+    AlarmHandled(RunId, u64),
+    /// The run has failed, but had served requests.
+    Served(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
     Checked(Arc<ChildSpec>, Result<(), String>),
     /// A problem that does not end the run.
@@ -119,7 +127,15 @@ pub(super) struct Control {
     stage: Stage,
     pub(super) tasks: Option<Box<Subtasks>>,
     /// Whether the child's future and all its tasks have been dropped.
-    is_over: bool,
+    pub(super) is_over: bool,
+    rare: Option<Box<Rare>>,
+}
+
+/// The state that few runs need. It is allocated on first use.
+#[derive(Debug, Default)]
+pub(super) struct Rare {
+    pub(super) alarm: AlarmState,
+    pub(super) condition: Condition,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,6 +173,14 @@ impl Control {
     /// Returns whether the child's future has ended.
     pub(super) fn has_ended(&self) -> bool {
         self.stage == Stage::Ended
+    }
+
+    pub(super) const fn has_rare(&self) -> bool {
+        self.rare.is_some()
+    }
+
+    pub(super) fn rare(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
     }
 
     pub(super) fn states(&mut self) -> &mut States {
@@ -335,10 +359,6 @@ impl Run {
         self.notify(Notice::Status(self.start.run, finding));
     }
 
-    pub(super) fn report_health(&self, unhealthy: Option<String>) {
-        self.notify(Notice::Health(self.start.run, unhealthy.map(shorten)));
-    }
-
     /// Logs a warning, once per run, if a state of `len` bytes is close to the limit.
     pub(super) fn warn_if_large(&self, len: usize) {
         let limit = limits::STATE_BYTES;
@@ -379,7 +399,14 @@ impl Run {
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut control = self.control();
         control.task.get_or_insert_with(|| task.clone()).clone_from(task);
-        control.abort || control.tasks.as_ref().is_some_and(|it| it.failure.is_some())
+        if control.abort || control.tasks.as_ref().is_some_and(|it| it.failure.is_some()) {
+            return true;
+        }
+        // The run has survived the poll in which it dropped these requests.
+        let explanations = Explanations::take(&mut control, None);
+        drop(control);
+        explanations.deliver();
+        false
     }
 
     /// Polls the child to completion. This is not an `async fn` because that would make every run's
@@ -471,7 +498,8 @@ struct ExitNotice {
 
 impl Drop for ExitNotice {
     fn drop(&mut self) {
-        let (finished, state) = {
+        let has_failed = matches!(self.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        let (explanations, finished, state) = {
             let mut control = self.run.control();
             control.stage = Stage::Ended;
             control.is_over = true;
@@ -481,11 +509,17 @@ impl Drop for ExitNotice {
                 self.run.report_usage(usage);
             }
             (
+                Explanations::take(&mut control, has_failed.then(|| self.reason.to_string())),
                 control.finished,
                 control.states.as_mut().and_then(|it| it.checkpoints.take_handover()),
             )
         };
         self.run.mailbox.close(&self.run);
+        self.run.changed.notify_waiters();
+        explanations.deliver();
+        if has_failed && self.run.mailbox.has_served() {
+            self.run.notify(Notice::Served(self.run.start.run));
+        }
         let reason = self.reason.clone();
         self.run.notify(Notice::Exited(self.run.start.run, RunEnd { reason, finished, state }));
     }

@@ -27,7 +27,7 @@ use crate::{
     id::{MemberName, RunId},
     node::{Input, StartChild, StopReason},
     spec::{ChildSpec, Shutdown},
-    time::Timestamp,
+    time::{Timestamp, WallTime},
 };
 
 /// How long an aborted run may take before it counts as stuck.
@@ -52,7 +52,7 @@ pub(super) struct Runs {
     abort_past_deadline: bool,
     live: BTreeMap<RunId, Live>,
     prepared: Vec<Prepared>,
-    alarms: BTreeSet<(Timestamp, RunId)>,
+    timers: BTreeSet<(Timestamp, RunId)>,
     /// The latest run that starts without its state.
     without_state: Option<RunId>,
 }
@@ -60,13 +60,13 @@ pub(super) struct Runs {
 #[derive(Debug)]
 struct Live {
     run: Arc<Run>,
-    alarm: Option<(Timestamp, Alarm)>,
+    timer: Option<(Timestamp, StopTimer)>,
     /// The end of the grace period, or `Timestamp::MAX` if none is running.
     stops_until: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Alarm {
+enum StopTimer {
     Abort,
     Stuck,
     /// Checks whether a stuck run has passed its lease deadline (R16).
@@ -85,7 +85,7 @@ impl Runs {
             abort_past_deadline: false,
             live: BTreeMap::new(),
             prepared: Vec::new(),
-            alarms: BTreeSet::new(),
+            timers: BTreeSet::new(),
             without_state: None,
         }
     }
@@ -127,7 +127,7 @@ impl Runs {
         }
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
-        self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });
+        self.live.insert(id, Live { run, timer: None, stops_until: Timestamp::MAX });
         if self.prepared.len() >= SPAWN_BATCH {
             self.launch();
         }
@@ -186,7 +186,7 @@ impl Runs {
         match live.bound() {
             Timestamp::MAX => {}
             bound if bound <= now => self.abort(now, id),
-            bound => self.set_alarm(id, bound, Alarm::Abort),
+            bound => self.set_timer(id, bound, StopTimer::Abort),
         }
     }
 
@@ -214,6 +214,20 @@ impl Runs {
     fn finish_checkpoint(&self, id: RunId, number: u64, result: Result<(), KeepError>) {
         if let Some(live) = self.live.get(&id) {
             live.run.update(|control| control.states().checkpoints.finish(number, result));
+        }
+    }
+
+    /// Notifies a run that its alarm is due.
+    pub(super) fn alarm_due(&self, id: RunId, number: u64, at: WallTime) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.alarm_due(number, at);
+        }
+    }
+
+    /// Delivers the result of a run's changes to its alarm.
+    pub(super) fn alarm_stored(&self, id: RunId, number: u64, refusal: Option<&str>) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.alarm_stored(number, refusal);
         }
     }
 
@@ -260,76 +274,81 @@ impl Runs {
     /// Handles a notice from a run and returns the resulting node input, if any.
     pub(super) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
         let child_of = |run| Some(self.live.get(&run)?.run.start.child.clone());
-        match notice {
+        Some(match notice {
             Notice::Ready(run, endpoint) => {
-                Some(Input::ChildReady { child: child_of(run)?, run, endpoint })
+                Input::ChildReady { child: child_of(run)?, run, endpoint }
             }
             Notice::Status(run, finding) => {
-                Some(Input::ChildFound { child: child_of(run)?, run, finding })
+                Input::ChildFound { child: child_of(run)?, run, finding }
             }
             Notice::Health(run, unhealthy) => {
-                Some(Input::ChildHealth { child: child_of(run)?, run, unhealthy })
+                Input::ChildHealth { child: child_of(run)?, run, unhealthy }
             }
             Notice::Checkpoint(run, number, state) => {
-                Some(Input::ChildKeeps { child: child_of(run)?, run, number, state })
+                Input::ChildKeeps { child: child_of(run)?, run, number, state }
             }
             Notice::UsesState(run, usage) => {
-                Some(Input::ChildUsesState { child: child_of(run)?, run, usage })
+                Input::ChildUsesState { child: child_of(run)?, run, usage }
             }
-            Notice::Busy(run, number) => {
-                Some(Input::ChildBusy { child: child_of(run)?, run, number })
-            }
-            Notice::Idle(run) => Some(Input::ChildIdle { child: child_of(run)?, run }),
+            Notice::Busy(run, number) => Input::ChildBusy { child: child_of(run)?, run, number },
+            Notice::Idle(run) => Input::ChildIdle { child: child_of(run)?, run },
             Notice::Requests { run, number, are_open } => {
-                Some(Input::ChildRequests { child: child_of(run)?, number, are_open })
+                Input::ChildRequests { child: child_of(run)?, number, are_open }
             }
-            Notice::Suspends(run) => Some(Input::ChildSuspends { child: child_of(run)?, run }),
+            Notice::Suspends(run) => Input::ChildSuspends { child: child_of(run)?, run },
             Notice::ExtendStart(run, by) => {
-                Some(Input::ChildExtendsStart { child: child_of(run)?, run, by })
+                Input::ChildExtendsStart { child: child_of(run)?, run, by }
             }
-            Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
+            Notice::AlarmChange(run, number, change) => {
+                Input::ChildSetsAlarm { child: child_of(run)?, run, number, change }
+            }
+            Notice::AlarmHandled(run, number) => {
+                Input::ChildHandledAlarm { child: child_of(run)?, run, number }
+            }
+            Notice::Served(run) => Input::ChildServed { child: child_of(run)?, run },
+            Notice::Checked(spec, result) => Input::ChildChecked { spec, result },
             // A driver handles these itself, with a rate limit.
             Notice::Problem(problem) => {
                 problem.log();
-                None
+                return None;
             }
             Notice::Ending(run) => {
                 let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);
-                self.set_alarm(run, now + stuck_timeout, Alarm::Stuck);
-                None
+                self.set_timer(run, now + stuck_timeout, StopTimer::Stuck);
+                return None;
             }
             Notice::Exited(run, end) => {
                 let live = self.live.remove(&run)?;
                 self.registry.end(&live.run);
-                if let Some((at, _)) = live.alarm {
-                    self.alarms.remove(&(at, run));
+                if let Some((at, _)) = live.timer {
+                    self.timers.remove(&(at, run));
                 }
-                Some(Input::ChildExited { child: live.run.start.child.clone(), run, end })
+                Input::ChildExited { child: live.run.start.child.clone(), run, end }
             }
-        }
+        })
     }
 
     /// Returns the earliest timer deadline.
-    pub(super) fn next_alarm(&self) -> Option<Timestamp> {
-        self.alarms.first().map(|(at, _)| *at)
+    pub(super) fn next_timer(&self) -> Option<Timestamp> {
+        self.timers.first().map(|(at, _)| *at)
     }
 
     /// Fires expired timers and returns the resulting node inputs.
-    pub(super) fn fire_alarms(&mut self, now: Timestamp) -> Vec<Input> {
+    pub(super) fn fire_timers(&mut self, now: Timestamp) -> Vec<Input> {
         let mut stuck = Vec::new();
-        while let Some(&(_, run)) = self.alarms.first().filter(|(at, _)| *at <= now) {
-            self.alarms.pop_first();
+        while let Some(&(_, run)) = self.timers.first().filter(|(at, _)| *at <= now) {
+            self.timers.pop_first();
             let Some(live) = self.live.get_mut(&run) else { continue };
-            match live.alarm.take() {
-                Some((_, Alarm::Abort)) => self.bound(now, run),
+            match live.timer.take() {
+                Some((_, StopTimer::Abort)) => self.bound(now, run),
                 // The run has exited, but its notice has not been processed yet.
-                Some((_, Alarm::Stuck)) if live.run.is_over() => {}
-                Some((_, Alarm::Stuck)) => {
+                Some((_, StopTimer::Stuck)) if live.run.is_over() => {}
+                Some((_, StopTimer::Stuck)) => {
                     let child = live.run.start.child.clone();
                     self.watch_deadline(run);
                     stuck.push(Input::ChildStuck { child, run });
                 }
-                Some((_, Alarm::Deadline)) => self.watch_deadline(run),
+                Some((_, StopTimer::Deadline)) => self.watch_deadline(run),
                 None => {}
             }
         }
@@ -343,7 +362,7 @@ impl Runs {
         }
         live.run.update(|control| control.abort = true);
         let stuck_timeout = live.stuck_timeout(now);
-        self.set_alarm(id, now + stuck_timeout, Alarm::Stuck);
+        self.set_timer(id, now + stuck_timeout, StopTimer::Stuck);
     }
 
     /// Enforces `abort_past_deadline` for a stuck run. If the deadline is still ahead, sets a timer
@@ -353,26 +372,26 @@ impl Runs {
             return;
         }
         if let Some(deadline) = self.live.get(&id).and_then(|live| enforce(&live.run)) {
-            self.set_alarm(id, deadline, Alarm::Deadline);
+            self.set_timer(id, deadline, StopTimer::Deadline);
         }
     }
 
     /// Sets a run's timer. Never replaces a `Stuck` or `Deadline` timer, and never postpones an
     /// abort.
-    fn set_alarm(&mut self, id: RunId, at: Timestamp, alarm: Alarm) {
+    fn set_timer(&mut self, id: RunId, at: Timestamp, timer: StopTimer) {
         let Some(live) = self.live.get_mut(&id) else { return };
-        let keep = match live.alarm {
-            Some((_, Alarm::Stuck | Alarm::Deadline)) => true,
-            Some((set, Alarm::Abort)) => alarm == Alarm::Abort && set <= at,
+        let keep = match live.timer {
+            Some((_, StopTimer::Stuck | StopTimer::Deadline)) => true,
+            Some((set, StopTimer::Abort)) => timer == StopTimer::Abort && set <= at,
             None => false,
         };
         if keep {
             return;
         }
-        if let Some((set, _)) = live.alarm.replace((at, alarm)) {
-            self.alarms.remove(&(set, id));
+        if let Some((set, _)) = live.timer.replace((at, timer)) {
+            self.timers.remove(&(set, id));
         }
-        self.alarms.insert((at, id));
+        self.timers.insert((at, id));
     }
 }
 

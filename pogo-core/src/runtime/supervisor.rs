@@ -5,8 +5,8 @@ use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    builder::Builder, calls::Router, driver::Command, error::Stopped, events::Events, kind::Kinds,
-    metrics::Metrics,
+    builder::Builder, calls::Router, declared::DeclaredSet, driver::Command, error::Stopped,
+    events::Events, kind::Kinds, metrics::Metrics,
 };
 use crate::{
     LOG,
@@ -78,6 +78,7 @@ pub(super) struct Inner {
     pub(super) kinds: Kinds,
     pub(super) router: Arc<Router>,
     pub(super) drain_timeout: Duration,
+    pub(super) declared: Vec<Arc<DeclaredSet>>,
     /// True for the application's handles, and false for those of children.
     pub(super) shuts_down_on_drop: bool,
 }

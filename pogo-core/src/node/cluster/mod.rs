@@ -2,6 +2,7 @@
 //!
 //! This is data with its indexes, and has no access to the node. `updates` changes it.
 
+mod alarm;
 mod allow_list;
 mod child;
 mod child_columns;
@@ -16,6 +17,7 @@ mod optional_child_fields;
 mod rejections;
 mod reports;
 
+pub(super) use self::alarm::Alarm;
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
 pub use self::allow_list::{AllowListError, Only};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{crash_attribution::Crashes, reports::RemoteReport};
+use super::{alarm::Alarm, crash_attribution::Crashes, reports::RemoteReport};
 use crate::{
     id::BootId,
     node::{
@@ -107,6 +107,7 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,
+    pub(in crate::node) alarm: Option<Box<Alarm>>,
 }
 
 impl Rare {
@@ -116,12 +117,20 @@ impl Rare {
         not_before: None,
         passed_on: None,
         rejections: Vec::new(),
+        alarm: None,
     };
 
     pub(super) const fn is_empty(&self) -> bool {
         matches!(
             self,
-            Self { terminated: None, former: None, not_before: None, passed_on: None, .. }
+            Self {
+                terminated: None,
+                former: None,
+                not_before: None,
+                passed_on: None,
+                alarm: None,
+                ..
+            }
         ) && self.rejections.is_empty()
     }
 }

@@ -28,7 +28,7 @@ pub(in crate::node) struct PlanContext<'a> {
     pub(super) members: &'a Members,
     /// Why this member cannot start children that have no holder, if there is a reason (R6, R12,
     /// R22).
-    pub(super) orphan_gate: Option<PendingReason>,
+    pub(in crate::node) orphan_gate: Option<PendingReason>,
     /// Why this member cannot take over any child, if there is a reason.
     pub(in crate::node) takeover_gate: Option<PendingReason>,
     balancer: &'a Balancer,

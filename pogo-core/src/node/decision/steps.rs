@@ -30,6 +30,7 @@ impl Node {
             self.update_group(&id);
             self.track_arrival(&id);
             self.track_successor(&id);
+            self.serve_alarm(&id);
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.context());
             if !self.is_noop(&id, child, &step) {
@@ -117,7 +118,7 @@ impl Node {
             Step::Prepare | Step::StartFirst => self.prepare_or_forward(id),
             Step::Launch => self.launch(id),
             Step::AwaitOperator => self.await_operator(id),
-            Step::Retry => self.prepare_again(id),
+            Step::Retry => self.retry(id),
             Step::MarkDone => self.complete(id),
             Step::Conclude => self.conclude(id),
             Step::Stop(cause) => self.stop(id, cause),

@@ -158,7 +158,9 @@ impl Inspect<'_> {
             group: None,
             requests: Requests::Answered,
         };
-        node.members.all_support(Feature::Suspension) && decide(&facts).stage == Stage::Stopping
+        node.members.all_support(Feature::Suspension)
+            && node.children.get(id).is_some_and(|it| !it.is_alarm_due(node.now.wall))
+            && decide(&facts).stage == Stage::Stopping
     }
 }
 

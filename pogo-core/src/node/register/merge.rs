@@ -114,7 +114,10 @@ impl Context<'_> {
         (Some(revision) > listed_by.max(Some(written_by))).then(|| {
             let after = incoming.version.written_at().max(incoming.version.hlc);
             let version = Version::pruned(after.saturating_add(1), set, revision);
-            Record { stamp: Stamp { version, stage: Stage::Live }, value: None }
+            // A permanent tombstone protects the child's state (R36).
+            let stage =
+                known.filter(|it| it.is_pruned()).map_or(Stage::Live, |it| it.stamp().stage);
+            Record { stamp: Stamp { version, stage }, value: None }
         })
     }
 

@@ -20,5 +20,5 @@ mod write;
 pub(in crate::node) use self::{
     merge::{Context, merge},
     version::Form,
-    write::{Intent, Put, Transition, Writer, finished, idle, write},
+    write::{Intent, Put, Transition, Writer, finished, idle, woken, write},
 };

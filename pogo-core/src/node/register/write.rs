@@ -62,7 +62,7 @@ pub(in crate::node) struct Writer {
     pub(in crate::node) boot: BootId,
     /// A hybrid clock time above every stamp that the member has seen.
     pub(in crate::node) time: u64,
-    /// Whether the child is on the member's list of initial children.
+    /// Whether the child is one of the member's initial children, or is pruned from a set that the member declares.
     pub(in crate::node) lists_child: bool,
     /// Whether the backend holds a newer record that cannot be decoded. Only a plain version is certain to replace it.
     pub(in crate::node) is_outranked: bool,
@@ -193,9 +193,23 @@ pub(in crate::node) fn idle(
     boot: BootId,
     time: u64,
 ) -> Option<Record> {
-    let value = known.value()?;
-    let activation = Activation { suspension: Some(Suspension::Idle), state, ..value.activation };
-    let bytes = SpecRecord { activation, ..value }.write(Encoding::Short).ok()?;
+    let activation = Activation {
+        suspension: Some(Suspension::Idle),
+        state,
+        ..known.activation().unwrap_or_default()
+    };
+    succeeding(known, activation, boot, time)
+}
+
+/// Returns the record that wakes an idle child. It equals the record that a call writes (R35).
+pub(in crate::node) fn woken(known: &Desired, boot: BootId, time: u64) -> Option<Record> {
+    let current = known.activation()?;
+    let suspension = Transition::Wake.apply(current.suspension);
+    succeeding(known, Activation { suspension, ..current }, boot, time)
+}
+
+fn succeeding(known: &Desired, activation: Activation, boot: BootId, time: u64) -> Option<Record> {
+    let bytes = SpecRecord { activation, ..known.value()? }.write(Encoding::Short).ok()?;
     let version = Version::of(time, boot, Some(&bytes)).succeeding(known.version);
     Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) })
 }

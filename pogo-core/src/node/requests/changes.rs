@@ -239,10 +239,12 @@ impl Node {
         let child = &id.child;
         let (time, known) = (self.hlc.tick(self.now.wall), self.known_stamp(child));
         let (open, entry) = (self.first_change(child)?, self.children.get(child));
+        let is_declared = matches!(&open.change, Change::Prune(list)
+            if list.set.as_ref().is_some_and(|set| self.config.declared_lists.contains_key(set)));
         let writer = Writer {
             boot: self.boot,
             time,
-            lists_child: self.requests.initial.contains(child),
+            lists_child: self.requests.initial.contains(child) || is_declared,
             is_outranked: open.found.is_some_and(|Found(found)| found > known),
             prior_grace: spec.and_then(|spec| self.prior_grace(child, Some(spec))),
             previous_end: entry.and_then(|it| self.previous_end(it)),

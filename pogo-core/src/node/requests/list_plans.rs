@@ -8,6 +8,7 @@ use crate::{
         Declaration, Feature, Inspect, StartMode,
         sets::{
             Manifest,
+            agreement::Agreement,
             plan::{Removal, Step},
         },
     },
@@ -28,6 +29,19 @@ impl Inspect<'_> {
 
     pub(crate) fn manifest(self, set: &SetName) -> Option<Manifest> {
         self.node().stored().manifest(set).cloned()
+    }
+
+    /// Compares this member's list for a set with the others (R36). Returns `None` while its view may be incomplete.
+    pub(crate) fn agreement(
+        self,
+        set: &SetName,
+        digest: u64,
+        ours: &Manifest,
+    ) -> Option<Agreement> {
+        let node = self.node();
+        let is_complete =
+            self.is_ready() && !node.is_leaving() && node.context().orphan_gate.is_none();
+        node.stored().agreement(node.boot, set, digest, ours).filter(|_| is_complete)
     }
 
     /// Returns the manifest records of all sets, sorted by name.

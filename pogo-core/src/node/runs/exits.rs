@@ -27,6 +27,9 @@ const COMPLETION_DELAY: Duration = Duration::from_secs(1);
 /// restart the child (R4).
 const COMPLETION_REPORTED_FOR: Duration = Duration::from_secs(60);
 
+/// The minimum time between a failed start of an on-demand child and the next call that can retry it.
+const ON_DEMAND_RETRY: Duration = Duration::from_secs(1);
+
 impl Node {
     pub(in crate::node) fn on_exited(&mut self, id: &ChildId, run: RunId, end: RunEnd) {
         let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
@@ -168,11 +171,18 @@ impl Node {
     fn after_failure(&mut self, id: &ChildId, reason: &ExitReason) {
         let now = self.now.mono;
         let policy = self.config.restart;
+        let may_await_caller = self.may_await_caller(id);
         let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
         };
         local.set_endpoint(None);
-        if local.failures.record(&policy, now, reason) {
+        local.awaits_caller = may_await_caller
+            && matches!(local.phase, Phase::Starting { .. } | Phase::Stopping { .. });
+        let is_excessive = local.failures.record(&policy, now, reason);
+        if local.awaits_caller {
+            let until = now + ON_DEMAND_RETRY.max(policy.first_delay);
+            self.set_phase(id, Phase::Backoff { until }, "failed to start");
+        } else if is_excessive {
             let until = self.quarantine_until();
             self.set_phase(id, Phase::Quarantined { until }, "quarantined");
         } else {
@@ -180,6 +190,30 @@ impl Node {
             self.set_phase(id, Phase::Backoff { until }, "failed");
         }
         self.reject_after_failure(id, reason);
+    }
+
+    /// Returns whether a child that cannot start may become idle, so that only the next call retries it.
+    fn may_await_caller(&self, id: &ChildId) -> bool {
+        let is_unneeded = |child: &Child| {
+            child.activation().is_on_demand
+                && !child.is_held_elsewhere()
+                && child.local().is_some_and(|it| !it.state.is_retained())
+        };
+        self.children.get(id).is_some_and(is_unneeded)
+            && !self.is_leaving()
+            && self.inspect().may_go_idle(id)
+    }
+
+    /// Ends a backoff or quarantine. A caller that is still waiting wakes a child that becomes idle instead.
+    pub(in crate::node) fn retry(&mut self, id: &ChildId) {
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
+        if local.is_some_and(|it| std::mem::take(&mut it.awaits_caller))
+            && self.may_await_caller(id)
+        {
+            self.export(id, None, AfterExport::Idle);
+        } else {
+            self.prepare_again(id);
+        }
     }
 
     /// Decides what happens to a stopped child and its state, based on why it was stopped.

@@ -138,8 +138,15 @@ impl Failures {
 
     /// Resets the failure history after a healthy period.
     pub(in crate::node) fn clear(&mut self) {
+        self.end_series();
+        if let Some(counted) = &mut self.0 {
+            counted.recent.clear();
+        }
+    }
+
+    /// Resets the backoff and the time towards quarantine. The failures still count towards a restart intensity.
+    pub(super) fn end_series(&mut self) {
         let Some(counted) = &mut self.0 else { return };
-        counted.recent.clear();
         counted.backoff.reset();
         counted.since = None;
         counted.fails_long = false;

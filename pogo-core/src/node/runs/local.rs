@@ -32,6 +32,8 @@ pub(in crate::node) struct Local {
     pub(in crate::node) stop: PendingStop,
     /// Whether the child moved here and has not yet run stably (R31).
     pub(super) is_on_probation: bool,
+    /// Whether an on-demand child has failed to start, so that it becomes idle when its backoff ends (R11).
+    pub(super) awaits_caller: bool,
     /// Optional report fields, allocated on first use.
     extras: Option<Box<ReportExtras>>,
     /// The application state that its next attempt inherits.
@@ -274,6 +276,7 @@ impl Local {
             is_busy: false,
             stop: PendingStop::default(),
             is_on_probation: false,
+            awaits_caller: false,
             extras: None,
             state: InstanceState::default(),
             beside: None,

@@ -75,6 +75,14 @@ impl Node {
         self.publisher.report_changed(id);
     }
 
+    /// Counts served requests as health, so that a rare bad request does not delay the others (R11).
+    pub(in crate::node) fn on_served(&mut self, id: &ChildId, run: RunId) {
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
+        if let Some(local) = local.filter(|it| it.run == Some(run)) {
+            local.failures.end_series();
+        }
+    }
+
     pub(in crate::node) fn on_stuck(&mut self, id: &ChildId, run: RunId) {
         let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;

@@ -85,6 +85,8 @@ pub(in crate::node) enum Purpose {
     Repair(ChildId),
     /// The member crashes attributed to a starting child (R11).
     Crashes(ChildId),
+    /// A run's change to its alarm (R35).
+    Alarm(ChildId),
     /// A client's cordon, uncordon or drain request.
     MemberChange(RequestId),
     /// A background write that is retried until it succeeds.
@@ -120,6 +122,7 @@ impl Purpose {
             | Self::Repair(_)
             | Self::Forward(_)
             | Self::Crashes(_)
+            | Self::Alarm(_)
             | Self::Fact => None,
         }
     }

@@ -133,6 +133,7 @@ impl Node {
             Purpose::Crashes(id) => self.on_crashes_stored(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
             Purpose::Forward(id) => self.on_fork_sent(&id, record),
+            Purpose::Alarm(id) => self.on_alarm_written(&id, record.stamp, None),
             Purpose::Fact => {}
         }
     }
@@ -150,6 +151,7 @@ impl Node {
             Purpose::Repair(id) => self.on_repair_conflict(&id, put, found),
             Purpose::Crashes(id) => self.put_crashes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
+            Purpose::Alarm(id) => self.on_alarm_conflict(&id, put.record.stamp),
             Purpose::Forward(_) | Purpose::Fact => {}
         }
     }
@@ -179,7 +181,7 @@ impl Node {
                         self.note_change_failure(&purpose, Some(error));
                         self.outbox.failed.puts.push(Write { put, purpose, since });
                     } else {
-                        self.on_put_refused(purpose, error);
+                        self.on_put_refused(purpose, put.record.stamp, error);
                     }
                 }
             }
@@ -210,8 +212,9 @@ impl Node {
     }
 
     /// Handles a write that the backend rejected permanently.
-    fn on_put_refused(&mut self, purpose: Purpose, error: &MembershipError) {
+    fn on_put_refused(&mut self, purpose: Purpose, stamp: Stamp, error: &MembershipError) {
         match purpose {
+            Purpose::Alarm(id) => self.on_alarm_written(&id, stamp, Some(error.to_string())),
             Purpose::Change(id) => self.on_change_refused(&id, error),
             Purpose::State { id, sequence, .. } => self.on_state_refused(&id, sequence, error),
             Purpose::Forward(id) => self.report_state_lost(&id, error.to_string()),

@@ -3,6 +3,8 @@
 //! `runtime::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
 //! only compares lists with the cluster state that it is given.
 
+#[cfg(feature = "runtime")]
+pub(crate) mod agreement;
 mod manifest;
 #[cfg(feature = "runtime")]
 pub(crate) mod plan;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use xxhash_rust::xxh3::Xxh3Default;
+
 use super::{
     Action, Manifest, Stored,
     manifest::{entry, id_digest},
@@ -44,6 +46,16 @@ impl Manifest {
         entries.sort_unstable();
         entries.dedup();
         Self { revision, prunes: false, entries }
+    }
+
+    /// Returns a digest of the children, which does not depend on their order or on the revision.
+    pub(crate) fn digest(&self) -> u64 {
+        let mut hasher = Xxh3Default::new();
+        for (id, spec) in &self.entries {
+            hasher.update(id);
+            hasher.update(spec);
+        }
+        hasher.digest()
     }
 
     /// Returns whether both manifests describe the same revision and children.

@@ -1,16 +1,16 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
-//! The manifests of declared sets follow the other content, if there are any.
+//! The manifests of declared sets and then the alarms follow the other content, if there are any.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SavedChild, is_runnable};
 use crate::{
-    id::{MemberName, SetName},
+    id::{ChildId, MemberName, SetName},
     membership::TokenEpoch,
     node::wire::{SpecRecord, StateRecord},
     record::Record,
@@ -20,7 +20,7 @@ use crate::{
 pub(crate) const MAGIC: &[u8] = b"pogo snapshot ";
 pub(crate) const VERSION: &[u8] = b"1\n";
 
-/// A backend-independent copy of one scope: specs, child state, marks of stopped and finished
+/// A backend-independent copy of one scope: specs, child state, alarms, marks of stopped and finished
 /// children, declared sets, cordons and the fencing epoch.
 ///
 /// It contains the children's arguments and state, which may include secrets.
@@ -34,6 +34,7 @@ pub struct ClusterSnapshot {
     pub(crate) children: Vec<SavedChild>,
     /// The manifest of each set that has a revision.
     pub(crate) sets: Vec<(SetName, Record)>,
+    pub(crate) alarms: BTreeMap<ChildId, Record>,
 }
 
 /// The number of items in a [`ClusterSnapshot`].
@@ -74,20 +75,27 @@ pub enum SnapshotFormatError {
     #[error("cannot decode the records of {id:?}: use the release of Pogo that started this child")]
     Unreadable {
         /// The child's id.
-        id: crate::id::ChildId,
+        id: ChildId,
     },
 }
 
 impl ClusterSnapshot {
     /// Encodes the snapshot in a versioned format with a checksum. It is not encrypted.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let Self { epoch, running, cordons, children, sets } = self;
+        let Self { epoch, running, cordons, children, .. } = self;
         let mut bytes = [MAGIC, VERSION, &encode(&(epoch, running, cordons, children))].concat();
-        if !sets.is_empty() {
-            bytes.extend(encode(sets));
-        }
+        bytes.extend(self.appendix());
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
         bytes
+    }
+
+    /// Encodes the parts that follow the children. Earlier releases skip those that they do not know.
+    pub(crate) fn appendix(&self) -> Vec<u8> {
+        match (self.sets.is_empty(), self.alarms.is_empty()) {
+            (true, true) => Vec::new(),
+            (false, true) => encode(&self.sets),
+            (_, false) => encode(&(&self.sets, &self.alarms)),
+        }
     }
 
     /// Decodes and verifies the result of [`to_bytes`](Self::to_bytes).
@@ -107,11 +115,16 @@ impl ClusterSnapshot {
         let mut decoder = postcard::Deserializer::from_bytes(content.ok_or(UnknownVersion)?);
         let (epoch, running, cordons, children) =
             Deserialize::deserialize(&mut decoder).or(Err(Damaged))?;
-        let sets = match decoder.finalize().or(Err(Damaged))? {
-            [] => Vec::new(),
-            rest => postcard::from_bytes(rest).or(Err(Damaged))?,
+        let (sets, rest) = match decoder.finalize().or(Err(Damaged))? {
+            [] => (Vec::new(), [].as_slice()),
+            rest => postcard::take_from_bytes(rest).or(Err(Damaged))?,
         };
-        let snapshot = Self { epoch, running, cordons, children, sets };
+        let alarms = if rest.is_empty() {
+            BTreeMap::new()
+        } else {
+            postcard::from_bytes(rest).or(Err(Damaged))?
+        };
+        let snapshot = Self { epoch, running, cordons, children, sets, alarms };
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });
         }

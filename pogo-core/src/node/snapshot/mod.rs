@@ -13,8 +13,6 @@ pub(crate) use self::format::{MAGIC, VERSION, is_readable};
 pub(crate) use self::restore_plan::{RestorePlan, Stored};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
-#[cfg(feature = "runtime")]
-pub(crate) use super::wire::fuzz as record_fuzz;
 use super::{
     Inspect, StartChildError,
     history::{Content, Entry, Life, SpecPosition},

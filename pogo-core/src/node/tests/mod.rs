@@ -267,7 +267,11 @@ impl TestNode {
                 }
                 Output::AwaitRequests { child, number, .. } => self.quiescing.push((child, number)),
                 Output::ResumeRequests { child, .. } => self.quiescing.retain(|it| it.0 != child),
-                Output::Rejoin | Output::SignalsChanged | Output::ProbeAll(_) => {}
+                Output::Rejoin
+                | Output::SignalsChanged
+                | Output::ProbeAll(_)
+                | Output::AlarmStored { .. }
+                | Output::AlarmDue { .. } => {}
             }
         }
     }

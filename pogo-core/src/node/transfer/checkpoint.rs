@@ -68,7 +68,7 @@ impl Node {
     }
 
     /// Returns why the instance may not write a new checkpoint, if there is a reason.
-    fn checkpoint_refusal(&self, local: &Local) -> Option<&'static str> {
+    pub(in crate::node) fn checkpoint_refusal(&self, local: &Local) -> Option<&'static str> {
         // A checkpoint from the losing duplicate would make the survivor outdated.
         let is_loser =
             matches!(local.phase, Phase::Stopping { cause: StopCause::Superseded { .. } })

@@ -16,6 +16,7 @@ impl Node {
             features: Feature::ALL.iter().map(ToString::to_string).collect(),
             http: self.config.http.clone(),
             max_load: self.config.max_load,
+            lists: self.config.declared_lists.clone(),
             allow: allow_lists.map(|(kind, only)| only.to_record(kind)).collect(),
         }
     }

@@ -28,6 +28,7 @@ impl Node {
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
             Ok(SharedKey::Fork(id, branch)) => self.merge_fork(&id, branch, &record),
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
+            Ok(SharedKey::Alarm(id)) => self.merge_alarm(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
             Ok(SharedKey::Set(name)) => sets::merge(&mut self.sets, name, record),
             Ok(SharedKey::Foreign) => Ok(()),
@@ -202,6 +203,7 @@ impl Node {
             Ok(SharedKey::Crashes(id)) => {
                 self.children.clear_detail(&id, |detail| detail.crashes = Crashes::NONE);
             }
+            Ok(SharedKey::Alarm(id)) => self.replace_alarm(&id, None),
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
                 self.failures.invalidate();
@@ -227,6 +229,7 @@ impl Node {
                 // Even if the store has the record, a restored backup may have an older version.
                 self.restore_spec(&id);
             }
+            self.sweep_alarm(&id, gone);
             if gone.shared(&crashes_key(&id)) {
                 self.drop_shared(&crashes_key(&id));
             }

@@ -1,11 +1,14 @@
 //! The record in which a member describes itself (R28).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::{RecordError, from_json};
-use crate::{id::Kind, placement::MaxLoad};
+use crate::{
+    id::{Kind, SetName},
+    placement::MaxLoad,
+};
 
 /// The value of the owned record `m`. Only the allow-lists change during the life of a process.
 ///
@@ -25,6 +28,9 @@ pub(in crate::node) struct MetadataRecord {
     /// The member's load bound, in thousandths (R21).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) max_load: Option<MaxLoad>,
+    /// The digest of the list that the member declares for each set (R36).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::node) lists: BTreeMap<SetName, u64>,
 }
 
 /// The values that a member allows for one argument of a kind.

@@ -5,6 +5,7 @@
 //! Callers report and drop records that cannot be decoded.
 
 mod activation;
+mod alarm_record;
 mod declaration;
 mod drain_record;
 mod failures_record;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::activation::{Activation, Suspension};
+pub(super) use self::alarm_record::AlarmRecord;
 pub use self::declaration::Declaration;
 pub(super) use self::drain_record::DrainRecord;
 pub(super) use self::failures_record::FailuresRecord;
@@ -71,6 +73,8 @@ pub(super) enum SharedKey {
     Fork(ChildId, Branch),
     /// `strikes/<id>`: members that crashed while starting the child (R11).
     Crashes(ChildId),
+    /// `alarm/<id>`: the time at which the child wants to run (R35).
+    Alarm(ChildId),
     /// `member/<name>`: cordon, drain and forget requests for a member.
     Member(MemberName),
     /// `set/<name>`: the manifest of a declared set (R33).
@@ -90,6 +94,7 @@ impl SharedKey {
                 Self::Fork(id.parse()?, Branch::parse(branch).ok_or(RecordError::Key)?)
             }
             "strikes" => Self::Crashes(rest.parse()?),
+            "alarm" => Self::Alarm(rest.parse()?),
             "deploy" => Self::Foreign,
             _ if key.as_str() == EPOCH_KEY => Self::Foreign,
             "set" => Self::Set(rest.parse()?),
@@ -123,6 +128,10 @@ pub(crate) fn claim_of_state(key: &Key) -> Option<Key> {
 
 pub(super) fn crashes_key(id: &ChildId) -> Key {
     Key::joined("strikes/", id.as_str())
+}
+
+pub(crate) fn alarm_key(id: &ChildId) -> Key {
+    Key::joined("alarm/", id.as_str())
 }
 
 pub(super) fn member_key(name: &MemberName) -> Key {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::{Stopped, Supervisor};
 use crate::{
+    LOG,
     id::{ChildId, IdError, SetName},
     membership::MembershipError,
     node::{RequestError, StartChildError},
@@ -149,11 +150,29 @@ impl<B> Supervisor<B> {
             }
             _ => {}
         }
-        let report = steps::run(self.over(), specs, options).await?;
-        if report.failed.is_empty() {
-            Ok(report)
-        } else {
-            Err(ApplyError::Incomplete(report.into()))
+        let report = run(self.over(), specs, options).await?;
+        if let (Some(set), Some(current), false) =
+            (&options.set, report.superseded_by, options.dry_run)
+        {
+            tracing::warn!(
+                target: LOG,
+                %set,
+                revision = options.revision,
+                current,
+                "the list was ignored, because the set has a newer revision; to roll back, use a higher revision or \
+                 `Builder::declare`"
+            );
         }
+        Ok(report)
     }
+}
+
+/// Applies a list whose options are valid.
+pub(super) async fn run(
+    supervisor: Supervisor<()>,
+    specs: Vec<ChildSpec>,
+    options: &ApplyOptions,
+) -> Result<ApplyReport, ApplyError> {
+    let report = steps::run(supervisor, specs, options).await?;
+    if report.failed.is_empty() { Ok(report) } else { Err(ApplyError::Incomplete(report.into())) }
 }

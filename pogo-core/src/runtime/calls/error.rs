@@ -110,6 +110,27 @@ pub enum CallError {
         /// The reason why the start failed.
         error: Box<StartChildError>,
     },
+    /// The child panicked or returned an error before it replied. The request may have been executed.
+    #[error("{id:?} {reason}; it may have executed the request")]
+    Failed {
+        /// The child that was called.
+        id: ChildId,
+        /// The child's error or panic message, after `failed: ` or `panicked: `.
+        reason: String,
+    },
+    /// The call timed out because the child fails to start, or waits for a restart. The request was not executed.
+    #[error(
+        "{id:?} {}, so the request was not delivered; its last run: {reason}",
+        if *.is_quarantined { "is quarantined" } else { "is waiting for a restart" }
+    )]
+    Failing {
+        /// The child that was called.
+        id: ChildId,
+        /// The child's last failure.
+        reason: String,
+        /// Whether the child is quarantined, and is therefore retried only at long intervals.
+        is_quarantined: bool,
+    },
     /// The calling supervisor has stopped, or is leaving and no member is left to run the child. The request was not
     /// executed.
     #[error(transparent)]
@@ -121,7 +142,7 @@ impl CallError {
     pub const fn may_have_run(&self) -> bool {
         match self {
             Self::Timeout { may_have_run, .. } => *may_have_run,
-            Self::Lost { .. } | Self::Reply { .. } => true,
+            Self::Lost { .. } | Self::Failed { .. } | Self::Reply { .. } => true,
             Self::NotFound { .. }
             | Self::OtherKind { .. }
             | Self::TooLarge { .. }
@@ -130,6 +151,7 @@ impl CallError {
             | Self::NoWay { .. }
             | Self::Paused { .. }
             | Self::NotStarted { .. }
+            | Self::Failing { .. }
             | Self::Stopped(_) => false,
         }
     }
@@ -147,6 +169,8 @@ impl CallError {
                 | Self::Timeout { .. }
                 | Self::NoWay { .. }
                 | Self::Lost { .. }
+                | Self::Failed { .. }
+                | Self::Failing { .. }
         )
     }
 }

@@ -40,6 +40,10 @@ impl InProgress {
         self.read.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.read.len()
+    }
+
     /// Returns whether a stop is waiting.
     pub(super) const fn is_awaited(&self) -> bool {
         self.wait.is_some()

@@ -49,8 +49,17 @@ struct PendingRequests {
 #[derive(Debug)]
 struct PendingRequest {
     bytes: usize,
-    /// The run that has the request in its mailbox, and the sequence number there.
-    envelope: Option<(Arc<Run>, u64)>,
+    run: Arc<Run>,
+    /// The sequence number of the request in the run's mailbox.
+    envelope: Option<u64>,
+}
+
+impl PendingRequest {
+    fn withdraw(self) {
+        if let Some(envelope) = self.envelope {
+            self.run.mailbox.withdraw(&self.run, envelope);
+        }
+    }
 }
 
 /// A guard that closes the connection and withdraws its unread requests, even if the task is
@@ -62,9 +71,7 @@ impl Drop for CloseGuard {
         self.0.out.close();
         // Withdrawing a request sends a response, which takes this lock again.
         let open = std::mem::take(&mut *self.0.lock());
-        for (run, envelope) in open.requests.into_values().filter_map(|pending| pending.envelope) {
-            run.mailbox.withdraw(envelope);
-        }
+        open.requests.into_values().for_each(PendingRequest::withdraw);
     }
 }
 
@@ -122,9 +129,8 @@ impl Inbound {
                         drop(self.out.send(&alive, &[], true));
                     }
                     RequestHeader::Cancel { number } => {
-                        let envelope = self.close(number).and_then(|pending| pending.envelope);
-                        if let Some((run, envelope)) = envelope {
-                            run.mailbox.withdraw(envelope);
+                        if let Some(pending) = self.close(number) {
+                            pending.withdraw();
                         }
                     }
                 }
@@ -153,7 +159,7 @@ impl Inbound {
         if !kind.is_empty() && run.start.spec.kind.as_str() != kind {
             return refuse(Unread::OtherKind);
         }
-        if !self.open(number, request.len()) {
+        if !self.open(number, request.len(), &run) {
             return refuse(Unread::Busy);
         }
         let responder = if replies {
@@ -165,7 +171,7 @@ impl Inbound {
             Ok(envelope) if replies => {
                 // The child may have replied already.
                 if let Some(pending) = self.lock().requests.get_mut(&number) {
-                    pending.envelope = Some((run, envelope));
+                    pending.envelope = Some(envelope);
                 }
             }
             Ok(_) => self.answer(number, Outcome::Taken, &[]),
@@ -177,14 +183,15 @@ impl Inbound {
 
     /// Registers a pending request. Returns false if the connection is at its limit or the number
     /// is in use.
-    fn open(&self, number: u64, bytes: usize) -> bool {
+    fn open(&self, number: u64, bytes: usize, run: &Arc<Run>) -> bool {
         let mut open = self.lock();
         let is_full = open.requests.len() >= limits::CALLS_OPEN
             || open.bytes + bytes > 4 * limits::CALL_BYTES_WAITING
             || open.requests.contains_key(&number);
         if !is_full {
             open.bytes += bytes;
-            open.requests.insert(number, PendingRequest { bytes, envelope: None });
+            open.requests
+                .insert(number, PendingRequest { bytes, run: Arc::clone(run), envelope: None });
         }
         !is_full
     }
@@ -212,6 +219,16 @@ impl Inbound {
                 &[],
                 true,
             ));
+        }
+    }
+
+    /// Responds to a request that its run has dropped, with the run's failure if that is the cause.
+    pub(super) fn answer_lost(self: Arc<Self>, number: u64) {
+        let run = self.lock().requests.get(&number).map(|it| Arc::clone(&it.run));
+        if let Some(run) = run {
+            run.explain_loss(move |cause| {
+                self.answer(number, Outcome::Lost, cause.unwrap_or_default().as_bytes());
+            });
         }
     }
 

@@ -21,6 +21,7 @@ use super::{
     idle::IdleTimer,
     in_progress::{InProgress, Progress},
     inbound::Inbound,
+    responsiveness::Responsiveness,
     wire::Outcome,
 };
 use crate::{
@@ -51,6 +52,7 @@ struct Queue {
     bytes: usize,
     last: u64,
     in_progress: InProgress,
+    responsiveness: Responsiveness,
     is_closed: bool,
     /// Whether the run reads with `next_request`.
     closes_at_stop: bool,
@@ -123,6 +125,7 @@ impl Mailbox {
             } else {
                 queue.last += 1;
                 queue.bytes += bytes;
+                queue.responsiveness.on_arrival(Instant::now);
                 let number = queue.last;
                 queue.waiting.push_back((number, envelope));
                 self.unlock(queue);
@@ -139,6 +142,14 @@ impl Mailbox {
         self.lock().last
     }
 
+    pub(in crate::runtime) fn is_hung(&self) -> bool {
+        self.lock().responsiveness.is_hung
+    }
+
+    pub(in crate::runtime) fn has_served(&self) -> bool {
+        self.lock().responsiveness.has_served
+    }
+
     /// Closes the mailbox if it has received exactly `received` requests, and all are answered. Returns whether it did.
     pub(super) fn close_if_unused(&self, received: u64) -> bool {
         let mut queue = self.lock();
@@ -149,16 +160,20 @@ impl Mailbox {
     }
 
     /// Removes a request whose caller has stopped waiting. Returns false if it is no longer queued.
-    pub(super) fn withdraw(&self, number: u64) -> bool {
-        let taken = {
+    pub(super) fn withdraw(&self, run: &Run, number: u64) -> bool {
+        let (taken, is_hung) = {
             let mut queue = self.lock();
             let at = queue.waiting.binary_search_by_key(&number, |(number, _)| *number);
             let taken = at.ok().and_then(|at| queue.waiting.remove(at));
             queue.bytes -= taken.as_ref().map_or(0, |(_, envelope)| envelope.bytes());
             queue.in_progress.abandon(number);
+            let is_hung = !queue.is_closed && queue.responsiveness.on_withdrawal(Instant::now());
             self.unlock(queue);
-            taken
+            (taken, is_hung)
         };
+        if is_hung {
+            run.report_hang();
+        }
         // Dropping a request sends a response, so it must happen outside the lock.
         taken.is_some()
     }
@@ -308,18 +323,27 @@ impl Mailbox {
 
     fn take(&self, run: &Arc<Run>) -> Option<(Ticket, Envelope)> {
         let mut queue = self.lock();
-        if !queue.in_progress.allows_read(Instant::now) {
-            return None;
+        let (may_read, unfinished) =
+            (queue.in_progress.allows_read(Instant::now), queue.in_progress.len());
+        let next = if may_read { queue.waiting.pop_front() } else { None };
+        let has_recovered =
+            queue.responsiveness.on_read(unfinished, next.is_some().then(Instant::now));
+        if let Some((number, envelope)) = &next {
+            queue
+                .in_progress
+                .begin(*number, Some(envelope.deadline).filter(|_| !envelope.is_cast()));
+            queue.bytes -= envelope.bytes();
+            if !queue.waiting.is_empty() {
+                // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
+                // reading.
+                self.arrived.notify_one();
+            }
         }
-        let (number, envelope) = queue.waiting.pop_front()?;
-        queue.in_progress.begin(number, Some(envelope.deadline).filter(|_| !envelope.is_cast()));
-        queue.bytes -= envelope.bytes();
-        if !queue.waiting.is_empty() {
-            // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
-            // reading.
-            self.arrived.notify_one();
+        drop(queue);
+        if has_recovered {
+            run.publish_health();
         }
-        Some((Ticket { run: Arc::clone(run), number }, envelope))
+        next.map(|(number, envelope)| (Ticket { run: Arc::clone(run), number }, envelope))
     }
 
     /// Locks the state and ignores poisoning, because no update can be left half done.
@@ -423,7 +447,7 @@ impl Envelope {
 }
 
 /// A handle for replying to one request. Dropping it fails the call with
-/// [`CallError::Lost`](super::CallError::Lost).
+/// [`CallError::Lost`](super::CallError::Lost), or with [`CallError::Failed`](super::CallError::Failed) if the run fails.
 pub struct ReplyTo<R> {
     to: ReplyChannel<R>,
     ticket: Ticket,
@@ -516,10 +540,6 @@ impl Responder {
         Self(Some(Destination::Local(caller)))
     }
 
-    pub(super) fn answer(mut self, outcome: Outcome, body: &[u8]) {
-        self.send_once(outcome, body);
-    }
-
     fn is_wanted(&self) -> bool {
         match &self.0 {
             None => false,
@@ -528,7 +548,7 @@ impl Responder {
         }
     }
 
-    fn send_once(&mut self, outcome: Outcome, body: &[u8]) {
+    pub(super) fn answer(mut self, outcome: Outcome, body: &[u8]) {
         match self.0.take() {
             None => {}
             Some(Destination::Remote(inbound, number)) => inbound.answer(number, outcome, body),
@@ -541,6 +561,9 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.send_once(Outcome::Lost, &[]);
+        // A local caller looks for the cause itself, once its channel has closed.
+        if let Some(Destination::Remote(inbound, number)) = self.0.take() {
+            inbound.answer_lost(number);
+        }
     }
 }

@@ -11,6 +11,7 @@
 mod activation;
 mod api;
 mod backlog;
+mod call_metrics;
 mod child_ref;
 mod error;
 mod frame_writer;
@@ -24,6 +25,7 @@ mod mailbox;
 mod outbound;
 mod raw_streams;
 mod request;
+mod responsiveness;
 mod router;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
     api::Calling,
+    call_metrics::CallMetrics,
     child_ref::ChildRef,
     error::CallError,
     mailbox::ReplyTo,
@@ -43,7 +46,7 @@ pub use self::{
 };
 pub(super) use self::{
     api::DriverDirectory, listener::Listener, local_runs::LocalRuns, mailbox::Mailbox,
-    router::Router, timer::CallTimer,
+    responsiveness::HUNG_AFTER, router::Router, timer::CallTimer,
 };
 use super::child::Child;
 use crate::id::FencingToken;

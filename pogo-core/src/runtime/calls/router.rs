@@ -14,11 +14,16 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use tokio::{runtime::Handle, sync::watch, time::Instant};
+use tokio::{
+    runtime::Handle,
+    sync::{oneshot, watch},
+    time::Instant,
+};
 
 use super::{
     CallError, Replied, Unread,
     activation::Target,
+    call_metrics::{CallCounter, CallMetrics},
     local_runs::LocalRuns,
     outbound::{Outbound, SendError},
     request::{CallRequest, PendingReply},
@@ -26,10 +31,13 @@ use super::{
     wire::{Outcome, RequestHeader},
 };
 use crate::{
-    id::{ChildId, FencingToken, MemberName},
+    id::{ChildId, FencingToken, Kind, MemberName},
     membership::{DownReason, Health, MemberStatus, MembershipError, Stream},
     node::{ChildInfo, Event, PendingReason, Reply, Request, Status},
-    runtime::{error::Stopped, run::Run},
+    runtime::{
+        error::Stopped,
+        run::{Run, shorten},
+    },
     spec::limits,
 };
 
@@ -79,6 +87,7 @@ pub(in crate::runtime) struct Router {
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
     timer: CallTimer,
+    counter: CallCounter,
     /// Whether this member is draining or shutting down.
     is_leaving: AtomicBool,
     /// Whether the backend is degraded. An owner may then run a child that it cannot report.
@@ -124,6 +133,8 @@ struct Progress {
     may_be_delivered: AtomicBool,
     /// The error that prevented delivery in the latest attempt.
     last_error: Mutex<Option<CallError>>,
+    /// The child's latest failure during the call, unless it has been running since.
+    failure: Mutex<Option<CallError>>,
 }
 
 /// The reason why one delivery attempt returned no reply.
@@ -156,6 +167,7 @@ impl Router {
             statuses,
             connections,
             timer,
+            counter: CallCounter::default(),
             is_leaving,
             is_degraded,
             runtime,
@@ -189,10 +201,10 @@ impl Router {
         call: &E,
         within: Duration,
     ) -> Result<Replied<E::Reply>, CallError> {
-        let progress = Progress::default();
+        let (progress, began) = (Progress::default(), Instant::now());
         let ended = {
             let timed_out = pin!(self.timer.sleep(within));
-            let deadline = Instant::now() + within.min(MAX_TIMEOUT);
+            let deadline = began + within.min(MAX_TIMEOUT);
             let tries = pin!(self.try_until(target, call, deadline, &progress));
             tokio::select! {
                 biased;
@@ -201,7 +213,21 @@ impl Router {
             }
             // Dropping the unfinished attempt here withdraws its request.
         };
-        ended.unwrap_or_else(|| Err(progress.timed_out(target.id, within)))
+        let result = ended.unwrap_or_else(|| Err(progress.timed_out(target.id, within)));
+        let known = if E::KIND.is_none() { self.known_kind(target.id) } else { None };
+        let kind = E::KIND.or_else(|| known.as_ref().map(Kind::as_str)).unwrap_or_default();
+        self.counter.record(kind, result.as_ref().err(), began.elapsed());
+        result
+    }
+
+    fn known_kind(&self, id: &ChildId) -> Option<Kind> {
+        let local = self.local_runs.run(id).map(|run| run.start.spec.kind.clone());
+        local.or_else(|| Some(lock(&self.statuses).get(id)?.borrow().as_ref()?.kind.clone()))
+    }
+
+    /// Returns the calls of this member, by the kind of their child.
+    pub(in crate::runtime) fn metrics(&self) -> BTreeMap<String, CallMetrics> {
+        self.counter.read()
     }
 
     async fn try_until<E: CallRequest>(
@@ -219,7 +245,7 @@ impl Router {
             // Mark the status as seen first, so that a change during the attempt triggers an
             // immediate retry.
             if let Some(status) = &mut status {
-                status.mark_unchanged();
+                progress.note_status(status.borrow_and_update().as_ref());
                 drop(lock(&progress.last_error).take());
             }
             let tried = match self.local_runs.run(id) {
@@ -304,15 +330,18 @@ impl Router {
         progress.may_be_delivered.store(true, Ordering::Relaxed);
         let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
         let response = match queued.answer {
-            PendingReply::Value(answer) => answer.await.map_err(|_dropped| AttemptError::lost(id)),
-            PendingReply::Json(answer) => {
-                let answer = answer.await.map_err(|_dropped| AttemptError::lost(id));
-                answer.and_then(|answer| decode_response::<E>(id, answer)).map(Ok)
+            PendingReply::Value(answer) => {
+                answer.await.map(|it| it.map_err(|why| rejection::<E>(id, why)))
             }
+            PendingReply::Json(answer) => answer.await.map(|it| decode_response::<E>(id, it)),
             PendingReply::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
         };
         open.is_over = true;
-        let replied = response.and_then(|response| response.map_err(|why| rejection::<E>(id, why)));
+        let Ok(replied) = response else {
+            let (sender, cause) = oneshot::channel();
+            run.explain_loss(move |it| drop(sender.send(it.unwrap_or_default().to_owned())));
+            return Err(AttemptError::unanswered(id, cause.await.unwrap_or_default()));
+        };
         if matches!(replied, Err(AttemptError::Retry)) {
             progress.may_be_delivered.store(false, Ordering::Relaxed);
         }
@@ -541,12 +570,25 @@ async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
 }
 
 impl Progress {
+    /// Remembers why the child is not running. A child that keeps failing is also seen as starting or idle.
+    fn note_status(&self, child: Option<&ChildInfo>) {
+        let Some(ChildInfo { id, status, .. }) = child else { return };
+        if let Status::Backoff { last } | Status::Quarantined { last } = status {
+            let is_quarantined = matches!(status, Status::Quarantined { .. });
+            let error = CallError::Failing { id: id.clone(), reason: last.clone(), is_quarantined };
+            *lock(&self.failure) = Some(error);
+        } else if *status == Status::Running {
+            *lock(&self.failure) = None;
+        }
+    }
+
     /// Returns the error for a call that has timed out.
     fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
         let may_have_run = self.may_be_delivered.into_inner();
         let last_error = self.last_error.into_inner().unwrap_or_else(PoisonError::into_inner);
         let timeout = || CallError::Timeout { id: id.clone(), within, may_have_run };
-        last_error.filter(|_| !may_have_run).unwrap_or_else(timeout)
+        let failure = self.failure.into_inner().unwrap_or_else(PoisonError::into_inner);
+        last_error.or(failure).filter(|_| !may_have_run).unwrap_or_else(timeout)
     }
 }
 
@@ -556,6 +598,14 @@ impl AttemptError {
             (self, target.spec),
             (Self::Idle, _) | (Self::Fatal(CallError::NotFound { .. }), Some(_))
         )
+    }
+
+    /// Returns the error for a request that the child has dropped. `reason` is empty unless its run has failed.
+    fn unanswered(id: &ChildId, reason: String) -> Self {
+        if reason.is_empty() {
+            return Self::lost(id);
+        }
+        Self::Fatal(CallError::Failed { id: id.clone(), reason })
     }
 
     fn lost(id: &ChildId) -> Self {
@@ -573,7 +623,12 @@ fn decode_response<E: CallRequest>(
         Outcome::Replied { token } => token.map(FencingToken::new),
         Outcome::Taken => None,
         Outcome::Unread(why) => return Err(rejection::<E>(id, why)),
-        Outcome::Lost => return Err(AttemptError::lost(id)),
+        Outcome::Lost => {
+            return Err(AttemptError::unanswered(
+                id,
+                shorten(String::from_utf8_lossy(&body).into()),
+            ));
+        }
         Outcome::Unsaid(why) => return Err(reply(why)),
     };
     let read = E::read(&body).map_err(|error| reply(error.to_string()))?;
@@ -604,7 +659,7 @@ struct WithdrawGuard<'a> {
 
 impl Drop for WithdrawGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_over && self.run.mailbox.withdraw(self.envelope) {
+        if !self.is_over && self.run.mailbox.withdraw(self.run, self.envelope) {
             self.progress.may_be_delivered.store(false, Ordering::Relaxed);
         }
     }

@@ -59,9 +59,10 @@ impl Encoder {
         bytes
     }
 
-    /// Returns the sets and the checksum.
+    /// Returns the sets, the alarms and the checksum.
     pub(super) fn finish(mut self, outline: &ClusterSnapshot) -> Vec<u8> {
-        let mut tail = if outline.sets.is_empty() { Vec::new() } else { self.item(&outline.sets) };
+        let mut tail = outline.appendix();
+        self.0.update(&tail);
         tail.extend(self.0.digest().to_le_bytes());
         tail
     }

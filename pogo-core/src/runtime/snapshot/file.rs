@@ -66,12 +66,15 @@ impl<R: Read + Seek> SnapshotFile<R> {
             children.push(IndexedChild::new(child, extent));
         }
         let sets = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
+        let alarms = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
+        let alarms = alarms.into_iter().collect();
         // Damage is reported first, because it also makes records unreadable.
         decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
         }
-        let outline = ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets };
+        let outline =
+            ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets, alarms };
         Ok(Self { source, outline, children })
     }
 

@@ -12,7 +12,7 @@ use crate::{
     id::ChildId,
     membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
     node::{
-        Inspect,
+        Inspect, alarm_key,
         sets::plan::set_key,
         snapshot::{ClusterSnapshot, RestorePlan, SavedChild, cordon_key, epoch_write},
     },
@@ -92,7 +92,7 @@ impl<B> Supervisor<B> {
             snapshot.children.iter().map(|it| (it, it.largest_value())).collect();
         let mut report = self.begin_restore(snapshot, &children, options, &mut progress).await?;
         for batch in batches(&snapshot.children, |it| it.state.is_some()) {
-            self.restore_batch(batch, options, &mut report).await?;
+            self.restore_batch(batch, snapshot, options, &mut report).await?;
             progress(&report);
         }
         Ok(report)
@@ -126,7 +126,7 @@ impl<B> Supervisor<B> {
             let (returned, loaded) =
                 result.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
             source = returned;
-            self.restore_batch(&loaded, options, &mut report).await?;
+            self.restore_batch(&loaded, &outline, options, &mut report).await?;
             progress(&report);
         }
         Ok(report)
@@ -161,17 +161,25 @@ impl<B> Supervisor<B> {
     async fn restore_batch(
         &self,
         batch: &[SavedChild],
+        snapshot: &ClusterSnapshot,
         options: RestoreOptions,
         report: &mut RestoreReport,
     ) -> Result<(), SnapshotError> {
         let mut open: Vec<_> = batch.iter().collect();
+        let skipped_before = report.skipped.len();
         for _ in 0..ATTEMPTS {
             if !open.is_empty() {
                 open = self.restore_children(open, options, report).await?;
             }
         }
         report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
-        Ok(())
+        let (_, skipped) = report.skipped.split_at(skipped_before);
+        let alarms = batch.iter().filter_map(|it| snapshot.alarms.get_key_value(&it.id));
+        let puts: Vec<_> = alarms
+            .filter(|(id, _)| !options.dry_run && !skipped.contains(id))
+            .map(|(id, it)| Put { key: alarm_key(id), record: it.clone(), expect: Expect::Newer })
+            .collect();
+        self.retrying(|| self.put_records(&puts)).await.map(drop)
     }
 
     async fn check_runnable(

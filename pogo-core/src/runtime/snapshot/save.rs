@@ -1,5 +1,7 @@
 //! Reads a snapshot from the backend.
 
+use std::collections::BTreeMap;
+
 use super::{SnapshotError, batches};
 use crate::{
     id::ChildId,
@@ -23,7 +25,7 @@ impl<B> Supervisor<B> {
         Ok(record.as_ref().and_then(state_json))
     }
 
-    /// Copies this scope's specs, child state, marks of stopped and finished children, sets, cordons and
+    /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons and
     /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///
     /// Children keep running. The snapshot covers the children that this member knows when the call
@@ -48,6 +50,7 @@ impl<B> Supervisor<B> {
             let children = ids.into_iter().zip(stored);
             snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
         }
+        self.add_alarms(&mut snapshot).await?;
         snapshot.epoch = self.read_epoch(claims).await?;
         Ok(snapshot)
     }
@@ -74,7 +77,24 @@ impl<B> Supervisor<B> {
         };
         let cordons =
             names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        Ok((ClusterSnapshot { epoch: None, running, cordons, children: Vec::new(), sets }, listed))
+        let (children, alarms) = (Vec::new(), BTreeMap::new());
+        let mut outline = ClusterSnapshot { epoch: None, running, cordons, children, sets, alarms };
+        self.add_alarms(&mut outline).await?;
+        Ok((outline, listed))
+    }
+
+    /// Adds the current alarms. A save does this before and after it reads the states, so that no saved state lacks the
+    /// alarm that belongs to it.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
+    pub(super) async fn add_alarms(
+        &self,
+        snapshot: &mut ClusterSnapshot,
+    ) -> Result<(), SnapshotError> {
+        snapshot.alarms.extend(self.read(|node| node.alarm_records()).await?);
+        Ok(())
     }
 
     pub(super) async fn read_epoch(

@@ -1,5 +1,7 @@
 //! Reduces a snapshot to some of its children.
 
+use std::collections::BTreeSet;
+
 use super::SnapshotFile;
 use crate::{id::ChildId, node::snapshot::ClusterSnapshot, spec::ChildSpec};
 
@@ -11,12 +13,13 @@ impl ClusterSnapshot {
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|child| select(&child.id, child.runnable_spec().as_ref()));
-        self.keep_only_the_epoch(self.children.len());
+        self.keep_only(&self.children.iter().map(|it| it.id.clone()).collect());
         self
     }
 
-    fn keep_only_the_epoch(&mut self, selected: usize) {
-        self.running = self.running.min(selected);
+    fn keep_only(&mut self, selected: &BTreeSet<ChildId>) {
+        self.running = self.running.min(selected.len());
+        self.alarms.retain(|id, _| selected.contains(id));
         self.cordons.clear();
         self.sets.clear();
     }
@@ -27,7 +30,7 @@ impl<R> SnapshotFile<R> {
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|it| select(&it.stateless.id, it.stateless.runnable_spec().as_ref()));
-        self.outline.keep_only_the_epoch(self.children.len());
+        self.outline.keep_only(&self.children.iter().map(|it| it.stateless.id.clone()).collect());
         self
     }
 }

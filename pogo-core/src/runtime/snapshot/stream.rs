@@ -105,6 +105,7 @@ impl SnapshotStream {
         if epoch.map(|it| it.number) > self.outline.epoch.map(|it| it.number) {
             return Err(unavailable("the fencing epoch rose during the save").into());
         }
+        self.supervisor.add_alarms(&mut self.outline).await?;
         Ok(self.encoder.take().map(|it| it.finish(&self.outline).into()))
     }
 }

@@ -56,17 +56,17 @@ async fn stuck_run_is_watched_until_its_renewed_deadline() {
     fixture.start_strict(fence);
     assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     fixture.stop(Shutdown::Immediate);
-    let stuck = fixture.runs.fire_alarms(at(1_000));
+    let stuck = fixture.runs.fire_timers(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
-    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)));
+    assert_eq!(fixture.runs.next_timer(), Some(at(9_000)));
 
     fixture.stop(Shutdown::Grace(Duration::from_secs(1)));
-    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)), "the run was already aborted");
+    assert_eq!(fixture.runs.next_timer(), Some(at(9_000)), "the run was already aborted");
 
     renew(&manual_clock, at(5_000));
     manual_clock.now.store(at(9_000).as_nanos(), Ordering::SeqCst);
-    assert!(fixture.runs.fire_alarms(at(9_000)).is_empty(), "a stuck run is reported only once");
-    assert_eq!(fixture.runs.next_alarm(), Some(at(14_000)));
+    assert!(fixture.runs.fire_timers(at(9_000)).is_empty(), "a stuck run is reported only once");
+    assert_eq!(fixture.runs.next_timer(), Some(at(14_000)));
 
     let_go.send(()).unwrap();
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
@@ -86,11 +86,11 @@ async fn stopping_strict_run_is_aborted_by_its_deadline_regardless_of_grace_peri
         fixture.start_strict(fence);
         assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
         fixture.stop(shutdown);
-        assert_eq!(fixture.runs.next_alarm(), Some(at(8_900)));
+        assert_eq!(fixture.runs.next_timer(), Some(at(8_900)));
         renew(&manual_clock, at(5_000));
-        assert!(fixture.runs.fire_alarms(at(8_900)).is_empty());
-        assert_eq!(fixture.runs.next_alarm(), Some(at(13_900)), "a renewal extends the deadline");
-        assert!(fixture.runs.fire_alarms(at(13_900)).is_empty());
+        assert!(fixture.runs.fire_timers(at(8_900)).is_empty());
+        assert_eq!(fixture.runs.next_timer(), Some(at(13_900)), "a renewal extends the deadline");
+        assert!(fixture.runs.fire_timers(at(13_900)).is_empty());
         assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     }
 }
@@ -110,7 +110,7 @@ async fn exited_run_with_a_pending_notice_is_not_stuck() {
         }
     };
     manual_clock.now.store(at(20_000).as_nanos(), Ordering::SeqCst);
-    assert!(fixture.runs.fire_alarms(at(20_000)).is_empty());
+    assert!(fixture.runs.fire_timers(at(20_000)).is_empty());
     let next_input = fixture.runs.notice(at(20_000), exited);
     assert!(matches!(next_input, Some(Input::ChildExited { .. })), "{next_input:?}");
 }
@@ -133,12 +133,12 @@ async fn blocked_task_of_a_strict_run_is_reported_stuck_by_its_deadline() {
     });
     let (_hands, fence) = fence();
     fixture.start_strict(fence);
-    while fixture.runs.next_alarm().is_none() {
+    while fixture.runs.next_timer().is_none() {
         let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
         fixture.runs.notice(at(8_500), notice);
     }
-    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)));
-    let stuck = fixture.runs.fire_alarms(at(9_000));
+    assert_eq!(fixture.runs.next_timer(), Some(at(9_000)));
+    let stuck = fixture.runs.fire_timers(at(9_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
     let_go.send(()).unwrap();
     assert_eq!(fixture.end().await.reason, ExitReason::Normal);

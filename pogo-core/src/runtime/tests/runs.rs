@@ -117,7 +117,7 @@ impl Fixture {
     }
 
     pub(super) fn is_idle(&mut self) -> bool {
-        self.notices.try_recv().is_err() && self.runs.next_alarm().is_none()
+        self.notices.try_recv().is_err() && self.runs.next_timer().is_none()
     }
 }
 
@@ -261,11 +261,11 @@ async fn child_that_ignores_a_stop_is_aborted_after_its_grace_period() {
     fixture.start();
     assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
-    assert_eq!(fixture.runs.next_alarm(), Some(at(5_000)));
-    assert!(fixture.runs.fire_alarms(at(4_999)).is_empty());
+    assert_eq!(fixture.runs.next_timer(), Some(at(5_000)));
+    assert!(fixture.runs.fire_timers(at(4_999)).is_empty());
     tokio::task::yield_now().await;
     assert!(!dropped.load(Ordering::SeqCst));
-    assert!(fixture.runs.fire_alarms(at(5_000)).is_empty());
+    assert!(fixture.runs.fire_timers(at(5_000)).is_empty());
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     assert!(dropped.load(Ordering::SeqCst));
     assert!(fixture.is_idle());
@@ -277,9 +277,9 @@ async fn second_stop_can_only_shorten_the_grace_period() {
     fixture.start();
     fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
     fixture.stop(Shutdown::Grace(Duration::from_secs(9)));
-    assert_eq!(fixture.runs.next_alarm(), Some(at(5_000)));
+    assert_eq!(fixture.runs.next_timer(), Some(at(5_000)));
     fixture.stop(Shutdown::Grace(Duration::from_secs(2)));
-    assert_eq!(fixture.runs.next_alarm(), Some(at(2_000)));
+    assert_eq!(fixture.runs.next_timer(), Some(at(2_000)));
     fixture.stop(Shutdown::Immediate);
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
 }
@@ -299,11 +299,11 @@ async fn blocked_child_is_stuck_a_second_after_its_abort_and_exits_when_unblocke
     fixture.start();
     assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     fixture.stop(Shutdown::Immediate);
-    assert!(fixture.runs.fire_alarms(at(999)).is_empty());
-    let stuck = fixture.runs.fire_alarms(at(1_000));
+    assert!(fixture.runs.fire_timers(at(999)).is_empty());
+    let stuck = fixture.runs.fire_timers(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
     fixture.stop(Shutdown::Immediate);
-    assert_eq!(fixture.runs.next_alarm(), None);
+    assert_eq!(fixture.runs.next_timer(), None);
     let_go.send(()).unwrap();
     assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     assert!(fixture.is_idle());
@@ -348,11 +348,11 @@ async fn blocked_spawned_task_makes_its_run_stuck() {
         }
     });
     fixture.start();
-    while fixture.runs.next_alarm().is_none() {
+    while fixture.runs.next_timer().is_none() {
         let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
         fixture.runs.notice(at(0), notice);
     }
-    let stuck = fixture.runs.fire_alarms(at(1_000));
+    let stuck = fixture.runs.fire_timers(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
     let_go.send(()).unwrap();
     assert_eq!(fixture.end().await.reason, ExitReason::Normal);

@@ -1,0 +1,61 @@
+//! Counts the calls that a member makes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use super::CallError;
+use crate::runtime::Histogram;
+
+/// The calls and casts that one member has sent to the children of one kind.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CallMetrics {
+    /// The number of calls by outcome: `ok`, `timeout`, `failed`, `unavailable`, `lost`, `busy`, `not-found`, `paused`
+    /// or `invalid`. Calls that the caller cancelled are not counted.
+    pub outcomes: BTreeMap<&'static str, u64>,
+    /// The duration of those calls.
+    pub latency: Histogram,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct CallCounter(Mutex<BTreeMap<String, CallMetrics>>);
+
+impl CallCounter {
+    pub(super) fn record(&self, kind: &str, error: Option<&CallError>, latency: Duration) {
+        let add = |metrics: &mut CallMetrics| {
+            *metrics.outcomes.entry(error.map_or("ok", outcome)).or_default() += 1;
+            metrics.latency.take(latency);
+        };
+        let mut kinds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match kinds.get_mut(kind) {
+            Some(metrics) => add(metrics),
+            None => add(kinds.entry(kind.to_owned()).or_default()),
+        }
+    }
+
+    pub(super) fn read(&self) -> BTreeMap<String, CallMetrics> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+const fn outcome(error: &CallError) -> &'static str {
+    match error {
+        CallError::Timeout { .. } => "timeout",
+        CallError::Failed { .. } => "failed",
+        CallError::Failing { .. }
+        | CallError::NoWay { .. }
+        | CallError::NotStarted { .. }
+        | CallError::Stopped(_) => "unavailable",
+        CallError::Lost { .. } => "lost",
+        CallError::Busy { .. } => "busy",
+        CallError::NotFound { .. } => "not-found",
+        CallError::Paused { .. } => "paused",
+        CallError::OtherKind { .. }
+        | CallError::TooLarge { .. }
+        | CallError::Illegible { .. }
+        | CallError::Reply { .. } => "invalid",
+    }
+}

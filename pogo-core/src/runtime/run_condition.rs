@@ -1,0 +1,94 @@
+//! What a run tells others about itself: its health, and why it left a request unanswered (R37).
+
+use std::fmt;
+
+use super::{
+    calls::HUNG_AFTER,
+    problem_log::Topic,
+    run::{Control, Notice, Run, shorten},
+};
+
+/// Receives the failure that ended a run, or `None` if the run continues or ended normally.
+type CauseCallback = Box<dyn FnOnce(Option<&str>) + Send>;
+
+#[derive(Default)]
+pub(super) struct Condition {
+    /// The reason that the child gave to `set_unhealthy`.
+    unhealthy: Option<String>,
+    failure: Option<String>,
+    callbacks: Vec<CauseCallback>,
+}
+
+impl fmt::Debug for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Condition").field("failure", &self.failure).finish_non_exhaustive()
+    }
+}
+
+/// Callbacks that must be invoked after the run's lock is released.
+#[derive(Default)]
+#[must_use = "callers are waiting"]
+pub(super) struct Explanations(Vec<CauseCallback>, Option<String>);
+
+impl Explanations {
+    /// Takes the waiting callbacks, and records the `failure` that has ended the run, if any.
+    pub(super) fn take(control: &mut Control, failure: Option<String>) -> Self {
+        if failure.is_none() && !control.has_rare() {
+            return Self::default();
+        }
+        let condition = &mut control.rare().condition;
+        condition.failure.clone_from(&failure);
+        Self(std::mem::take(&mut condition.callbacks), failure)
+    }
+
+    pub(super) fn deliver(self) {
+        for callback in self.0 {
+            callback(self.1.as_deref());
+        }
+    }
+}
+
+impl Run {
+    /// Finds out why the run has dropped a reply handle. A panic or an error drops the handle before its message is
+    /// known, so `callback` waits for the end of the run's current poll.
+    pub(super) fn explain_loss(&self, callback: impl FnOnce(Option<&str>) + Send + 'static) {
+        let mut known = Explanations::default();
+        self.update(|control| {
+            let is_over = control.is_over;
+            let condition = &mut control.rare().condition;
+            if is_over {
+                known = Explanations(vec![Box::new(callback)], condition.failure.clone());
+            } else {
+                condition.callbacks.push(Box::new(callback));
+            }
+        });
+        known.deliver();
+    }
+
+    pub(super) fn report_health(&self, unhealthy: Option<String>) {
+        self.control().rare().condition.unhealthy = unhealthy.map(shorten);
+        self.publish_health();
+    }
+
+    /// Logs and publishes that the run hangs.
+    pub(super) fn report_hang(&self) {
+        self.report(Topic::Hung, 1, hang_reason());
+        self.publish_health();
+    }
+
+    pub(super) fn publish_health(&self) {
+        let mut control = self.control();
+        let own = control.rare().condition.unhealthy.clone();
+        let unhealthy = self.mailbox.is_hung().then(hang_reason).or(own);
+        // Send while holding the lock, so that the latest state arrives last.
+        self.notify(Notice::Health(self.start.run, unhealthy));
+        drop(control);
+    }
+}
+
+fn hang_reason() -> String {
+    format!(
+        "calls time out, and the child has not read a request for over {HUNG_AFTER:?}: a handler hangs, or waits for a \
+         child that waits for this one"
+    )
+}
