@@ -6,6 +6,7 @@ use std::{
     path::Path,
 };
 
+use pogo_core::{membership::Storage, runtime::Metrics};
 use serde_json::{Value, json};
 
 use super::{
@@ -70,8 +71,13 @@ fn shown() -> BTreeMap<String, Labels> {
     let page = wait_for("the monitor has probed", || {
         Some(agent.get("/metrics").body).filter(|page| page.contains("pogo_service_latency"))
     });
+    // Only a store reports its size.
+    let mut on_store = Metrics::default();
+    on_store.storage = Some(Storage::new(1, 2));
+    let on_store = on_store.to_string();
+    let of_store = on_store.lines().filter(|line| line.starts_with("pogo_store_"));
     let mut shown: BTreeMap<String, Labels> = BTreeMap::new();
-    for line in page.lines().filter(|line| !line.starts_with('#')) {
+    for line in page.lines().chain(of_store).filter(|line| !line.starts_with('#')) {
         for (name, labels) in metrics(line) {
             let known = shown.entry(name).or_default();
             for (label, values) in labels {

@@ -16,6 +16,8 @@ mod owned_record_log;
 #[cfg(feature = "runtime")]
 mod paging;
 mod records;
+#[cfg(test)]
+mod tests;
 #[cfg(feature = "runtime")]
 mod value_sizes;
 

@@ -49,7 +49,7 @@ async fn bulk_state_delays_no_small_write_on_redis() {
 async fn small_writes_overtake(store: &Arc<impl Membership>, route: &Route) {
     let member = Member::join(store, "flow", "ash").await;
     route.set_rate_limit(BYTES_PER_SECOND);
-    let keys: Vec<_> = (0..STATES).map(|n| format!("state/{n}")).collect();
+    let keys: Vec<_> = (0..STATES).map(|n| format!("fork/0/{n}")).collect();
     let write = async |keys: &[String], value: &str| {
         let puts = keys.iter().map(|key| member.record(key, value)).collect();
         assert_eq!(member.records.put(puts).await.unwrap(), vec![PutOutcome::Applied; keys.len()]);
@@ -69,7 +69,7 @@ async fn small_writes_overtake(store: &Arc<impl Membership>, route: &Route) {
     assert_eq!(member.observed().reasons, [""; 0], "the connection never failed");
 }
 
-/// The watch delivers the states of all members.
+/// The watch delivers forks in full, and all states while an older member is live.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bulk_state_of_another_member_delays_no_renewal_on_etcd() {
     let server = EtcdServer::start().await;
@@ -79,7 +79,7 @@ async fn bulk_state_of_another_member_delays_no_renewal_on_etcd() {
     route.set_rate_limit(BYTES_PER_SECOND / 10);
     let state = "v".repeat(STATE_BYTES);
     for n in 0..STATES {
-        writer.writes(&format!("state/{n}"), &state).await;
+        writer.writes(&format!("fork/0/{n}"), &state).await;
     }
     throughout("the connection works", TTL * 2, || match reader.observed().reasons {
         reasons if reasons.is_empty() => Ok(()),

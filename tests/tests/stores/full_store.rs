@@ -1,15 +1,17 @@
-//! Tests a full etcd store, which rejects writes but still renews leases.
+//! Tests a filling etcd store, and a full one, which rejects writes but still serves reads and renews leases.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pogo::{ChildId, Health, Supervisor};
+use pogo::{ChildContext, ChildId, Health, Supervisor, membership::Storage};
 
 use crate::{
-    etcd::{EtcdCluster, Settings},
+    etcd::{EtcdCluster, EtcdServer, Settings},
     fenced_writers::{Table, writing},
     members::{TTL, WITHIN},
-    supervisors::{accepted, health, owned_by, started, wait_for_members},
+    supervisors::{
+        KIND, Ledger, accepted, bare, health, member_at, owned_by, started, wait_for_members,
+    },
     wait::{eventually, throughout},
 };
 
@@ -62,4 +64,84 @@ async fn leases_survive_reconnects_to_a_full_store() {
     accepted(members[1], &late).await;
     eventually("the child writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
     table.runs_on(&ids).expect("no child should stop");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
+    const CHECKPOINT: u32 = 7;
+    let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
+    let (server, ledger) = (EtcdServer::start_with(settings).await, Ledger::default());
+    let member = |endpoints: &[String], name: &str| {
+        let ledger = ledger.clone();
+        let child = move |(): (), cx: ChildContext<u32>| {
+            let ledger = ledger.clone();
+            async move {
+                let inherited = cx.inherited()?;
+                if inherited.is_none() {
+                    cx.keep(&CHECKPOINT).await?;
+                }
+                // The ledger shows the inherited state in place of arguments.
+                let span = ledger.open(&cx, inherited.unwrap_or(0));
+                span.record_stop(cx.stopping().await);
+                Ok(())
+            }
+        };
+        bare(endpoints, "full", name).kind_fn(KIND, child)
+    };
+    let route = server.route().await;
+    let ash = started(member(&route.endpoints(), "ash")).await;
+    let birch = started(member(&[server.endpoint()], "birch")).await;
+    wait_for_members(&[&ash, &birch]).await;
+    let ids = owned_by::<1>("ash", &["ash", "birch"]);
+    accepted(&ash, &ids).await;
+    eventually("the checkpoint is stored", WITHIN, || async { ledger.runs_each_once(&ids) }).await;
+    birch.wait_running(&ids[0], WITHIN).await.expect("the child is reported");
+
+    server.fill().await;
+    route.cut_off();
+    let run = eventually("the child fails over", WITHIN, || async {
+        let runs = ledger.of(&ids[0]);
+        runs.iter().find(|it| it.member.as_str() == "birch").cloned().ok_or(runs)
+    })
+    .await;
+    assert_eq!(run.args, CHECKPOINT);
+    let health = health(&birch).await;
+    assert!(matches!(&health, Health::Degraded { reason } if reason.contains("NOSPACE")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn filling_store_is_reported_and_compacted_only_on_request() {
+    // Newer servers report their quota, so the URL must give the same one.
+    let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
+    let (server, ledger) = (EtcdServer::start_with(settings).await, Ledger::default());
+    let url = format!("etcd://{}/filling?ttl=3s&quota=16MiB", server.endpoint());
+    let ash = started(member_at(&url, "ash", &ledger)).await;
+    let measure = async || {
+        // A member measures only after a write, and etcd counts freed pages only then.
+        server.advance_revision(1).await;
+        ash.metrics().await.expect("metrics failed").storage
+    };
+    let empty = eventually("the store is measured", WITHIN, || async { measure().await.ok_or(()) });
+    let empty = empty.await;
+    assert_eq!((empty.quota_bytes, empty.warning()), (QUOTA, None));
+    let first = format!("--rev={}", server.revision().await);
+
+    server.grow_history(QUOTA / 10 * 7).await;
+    eventually("the member warns", WITHIN, || async {
+        let storage = measure().await;
+        storage.and_then(Storage::warning).ok_or(storage)
+    })
+    .await;
+    let text = ash.metrics().await.expect("metrics failed").to_string();
+    assert!(text.contains(&format!("\npogo_store_quota_bytes {QUOTA}\n")), "{text}");
+    server.etcdctl(&["get", "any", &first]).await.expect("the history should be intact");
+
+    let _birch = started(member_at(&format!("{url}&compact=1s"), "birch", &ledger)).await;
+    eventually("the warning ends", RECOVERED_WITHIN, || async {
+        let storage = measure().await;
+        storage.filter(|it| it.warning().is_none()).ok_or(storage)
+    })
+    .await;
+    let error = server.etcdctl(&["get", "any", &first]).await.expect_err("it was compacted");
+    assert!(error.contains("compacted"), "{error}");
 }

@@ -72,7 +72,10 @@ async fn churn(url: &str, records: impl AsyncFn() -> usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn etcd_forgets_stopped_children() {
     let server = EtcdServer::start().await;
-    let records = async || server.keys("/pogo/c/v1/s/s/").await.len();
+    let records = async || {
+        let mirrors = server.keys("/pogo/c/v1/s/d/").await;
+        server.keys("/pogo/c/v1/s/s/").await.len() + mirrors.len()
+    };
     churn(&format!("etcd://{}/c", server.endpoint()), records).await;
 }
 

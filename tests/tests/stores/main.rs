@@ -70,6 +70,8 @@ mod server_host;
 #[cfg(test)]
 mod slow_link;
 #[cfg(test)]
+mod state_summaries;
+#[cfg(test)]
 mod strict;
 #[cfg(test)]
 mod supervisors;

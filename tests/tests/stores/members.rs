@@ -65,6 +65,10 @@ pub(crate) struct Observed {
     /// Members that were missing from a later snapshot.
     pub(crate) vanished: Vec<BootId>,
     pub(crate) shared: BTreeMap<Key, Record>,
+    /// The stamp of each record that arrived as a summary.
+    pub(crate) summaries: BTreeMap<Key, Stamp>,
+    /// The keys of the garbage-collected records.
+    pub(crate) gone: Vec<Key>,
     pub(crate) health: Option<Health>,
     /// The reason of each `Degraded` health event.
     pub(crate) reasons: Vec<String>,
@@ -112,6 +116,10 @@ impl Observed {
                 self.down.push((member.name, reason));
             }
             Event::Shared(records) => self.shared.extend(records),
+            Event::Summaries(summaries) => {
+                self.summaries.extend(summaries.into_iter().map(|(key, it)| (key, it.stamp())));
+            }
+            Event::SharedGone(keys) => self.gone.extend(keys),
             Event::Evicted => self.evicted = true,
             Event::Health(health) => {
                 if let Health::Degraded { reason } = &health {
@@ -234,11 +242,15 @@ impl Member {
 
     /// Writes a shared record, retrying until it is applied.
     pub(crate) async fn writes(&self, key: &str, value: &str) {
-        let put = self.record(key, value);
-        let what = format!("{} writes {key}", self.me.name);
+        self.applies(vec![self.record(key, value)]).await;
+    }
+
+    /// Writes a batch that is not empty, retrying until all of it is applied.
+    pub(crate) async fn applies(&self, puts: Vec<Put>) {
+        let what = format!("{} writes {}", self.me.name, puts[0].key);
         eventually(&what, WITHIN, || async {
-            match self.records.put(vec![put.clone()]).await {
-                Ok(outcomes) if outcomes == [PutOutcome::Applied] => Ok(()),
+            match self.records.put(puts.clone()).await {
+                Ok(outcomes) if outcomes == vec![PutOutcome::Applied; puts.len()] => Ok(()),
                 other => Err(other),
             }
         })

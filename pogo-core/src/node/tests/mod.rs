@@ -24,6 +24,7 @@ mod move_limits;
 mod moving;
 mod name_conflicts;
 mod outcomes;
+mod read_only;
 mod replaced_members;
 mod requests;
 mod safe_stops;
@@ -33,6 +34,7 @@ mod signals;
 mod starting;
 mod state_loss;
 mod stopping;
+mod summaries;
 mod suspension;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -100,6 +102,10 @@ struct TestNode {
     replies: Vec<(RequestId, Reply)>,
     events: Vec<Event>,
     puts: Vec<membership::Put>,
+    /// The key of each read.
+    reads: Vec<Key>,
+    /// The size of each read from a quorum.
+    read_quorums: Vec<u32>,
     next_request: u64,
     /// The number of leave requests.
     leaves: usize,
@@ -195,6 +201,8 @@ impl TestNode {
             replies: Vec::new(),
             events: Vec::new(),
             puts: Vec::new(),
+            reads: Vec::new(),
+            read_quorums: Vec::new(),
             next_request: 0,
             leaves: 0,
             stops: 0,
@@ -290,7 +298,8 @@ impl TestNode {
             MembershipRequest::PutToQuorum(batch, _) => {
                 return self.answer(MembershipRequest::Put(batch));
             }
-            MembershipRequest::GetFromQuorum(keys, _) => {
+            MembershipRequest::GetFromQuorum(keys, size) => {
+                self.read_quorums.push(size.get());
                 return self.answer(MembershipRequest::Get(keys));
             }
             MembershipRequest::Put(_) if !self.answers_put => return None,
@@ -300,10 +309,11 @@ impl TestNode {
             MembershipRequest::Put(batch) => {
                 Answer::Put(batch.into_iter().map(|put| self.apply_put(put)).collect())
             }
-            MembershipRequest::Get(keys) => match self.get_error.clone() {
-                Some(error) => Answer::Failed(error),
-                None => Answer::Got(keys.iter().map(|key| self.store.get(key).cloned()).collect()),
-            },
+            MembershipRequest::Get(keys) => {
+                let found = keys.iter().map(|key| self.store.get(key).cloned()).collect();
+                self.reads.extend(keys);
+                self.get_error.clone().map_or(Answer::Got(found), Answer::Failed)
+            }
             MembershipRequest::Release(_) if !self.answers_claims => return None,
             MembershipRequest::Acquire(_) if !self.answers_claims => {
                 let reason = "no answer".to_owned();

@@ -141,6 +141,25 @@ fn woken_child_waits_for_late_state_and_reports_lost_state() {
 }
 
 #[test]
+fn wake_reads_only_the_local_replica_if_that_has_the_announced_state() {
+    for is_current in [true, false] {
+        let (mut left, mut right) = replicas();
+        right.node.session.capabilities.as_mut().unwrap().quorum_records = true;
+        wake(&mut left);
+        go_idle(&mut left, b"2");
+        deliver(&left, &mut right, SPEC);
+        if is_current {
+            deliver(&left, &mut right, STATE);
+        }
+        // A read finds the state on another member.
+        right.store = left.store;
+        wake(&mut right);
+        assert_eq!(right.read_quorums, Vec::from_iter(is_current.then_some(1)));
+        assert_eq!(inherited(&right), Some(&b"2"[..]));
+    }
+}
+
+#[test]
 fn request_during_the_idle_stop_takes_effect() {
     let cases = [
         (Request::Terminate(id("x")), None),

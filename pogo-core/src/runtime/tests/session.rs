@@ -21,6 +21,7 @@ use crate::{
         clock::SystemClock,
         session::{Joiner, SessionInput, SessionManager},
     },
+    store::JoinProgress,
     time::Timestamp,
 };
 
@@ -175,6 +176,39 @@ async fn join_times_out_only_after_it_stops_progressing() {
         matches!(error, StartError::JoinTimeout { waited, .. } if waited.as_secs() == 100),
         "{error}"
     );
+}
+
+/// A backend whose every join reads a page and then fails.
+#[derive(Debug, Default)]
+struct FailsAfterAPage(JoinProgress);
+
+#[async_trait]
+impl Membership for FailsAfterAPage {
+    fn name(&self) -> &'static str {
+        "failing"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::least(Duration::from_secs(1), Duration::ZERO)
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.0.is_progressing()
+    }
+
+    async fn join(&self, _join: Join) -> Result<Session, MembershipError> {
+        self.0.note();
+        Err(unavailable())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn progress_of_failed_attempts_does_not_extend_the_join_timeout() {
+    let membership = Arc::new(FailsAfterAPage::default());
+    let joiner = Joiner { membership, ..joiner(&Fake::new(vec![])) };
+    let joined = tokio::time::timeout(Duration::from_secs(30), joiner.first()).await;
+    let error = joined.expect("the join should time out").unwrap_err();
+    assert!(matches!(error, StartError::JoinTimeout { last: Some(_), .. }), "{error}");
 }
 
 fn unavailable() -> MembershipError {

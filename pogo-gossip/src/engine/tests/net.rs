@@ -67,6 +67,8 @@ enum NetEvent {
 pub(super) struct Net {
     pub(super) now: Timestamp,
     pub(super) hosts: Vec<Host>,
+    /// The preset of the processes that start from now on.
+    pub(super) timing: Timing,
     queue: BTreeMap<(Timestamp, u64), NetEvent>,
     /// Maps each link end to its host and the opposite end.
     ends: BTreeMap<LinkId, (usize, LinkId)>,
@@ -149,6 +151,7 @@ impl Net {
         Self {
             now: Timestamp::ZERO,
             hosts: (0..count).map(host).collect(),
+            timing: Timing::LOCAL,
             queue: BTreeMap::new(),
             ends: BTreeMap::new(),
             cuts: BTreeSet::new(),
@@ -209,7 +212,7 @@ impl Net {
             addr: at,
             seeds: it.seeds.len(),
             form: it.form,
-            timing: Timing::LOCAL,
+            timing: self.timing.clone(),
             mesh: FULL_MESH,
             trust: Trust::default(),
         };

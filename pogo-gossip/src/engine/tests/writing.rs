@@ -106,6 +106,26 @@ fn quorum_reads_and_writes_need_a_full_quorum_even_after_peers_fail() {
 }
 
 #[test]
+fn frozen_peer_delays_a_quorum_read_by_a_second_and_a_local_read_not_at_all() {
+    let mut net = Net::new(3);
+    net.timing = crate::timing::Timing::WAN;
+    for host in 0..3 {
+        net.join(host, &format!("m{host}"));
+        net.run(Duration::from_secs(5));
+    }
+    assert_eq!(net.sees(0).len(), 3);
+    assert!(is_applied(&net.ask(1, put("state/a", record(1, "v"))).1));
+    net.pause(2, true);
+    for (size, seconds) in [(1, 0), (2, 1)] {
+        let size = std::num::NonZeroU32::new(size).unwrap();
+        let (took, answer) =
+            net.ask(0, MembershipRequest::GetFromQuorum(vec![Key::new("state/a")], size));
+        assert!(matches!(&answer, Answer::Got(it) if *it == [Some(record(1, "v"))]), "{answer:?}");
+        assert_eq!(took, Duration::from_secs(seconds));
+    }
+}
+
+#[test]
 fn start_marker_waits_up_to_a_detection_window_for_a_silent_peer() {
     for (is_back, least, most) in [(true, 300, 400), (false, 400, 1_000)] {
         let mut net = Net::formed(3);

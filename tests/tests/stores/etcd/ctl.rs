@@ -30,8 +30,18 @@ impl EtcdServer {
 
     /// Changes the password of [`USER`]. `etcdctl` reads it only from standard input.
     pub(crate) async fn change_password(&self, password: &str) {
-        let command = self.etcdctl_command(&["user", "passwd", USER, "--interactive=false"]);
-        self.machine.write("input", format!("{password}\n").as_bytes());
+        let args = ["user", "passwd", USER, "--interactive=false"];
+        self.admin_with_input(&args, format!("{password}\n").as_bytes()).await;
+    }
+
+    /// Writes a value that cannot be a command line argument.
+    pub(crate) async fn put_bytes(&self, key: &str, value: &[u8]) {
+        self.admin_with_input(&["put", key], value).await;
+    }
+
+    async fn admin_with_input(&self, args: &[&str], input: &[u8]) {
+        let command = self.etcdctl_command(args);
+        self.machine.write("input", input);
         let input = File::open(self.machine.dir().join("input")).expect("the file was written");
         let mut command = self.machine.command(&command);
         let output = command.stdin(input).output().await.expect("etcdctl runs");

@@ -28,6 +28,15 @@ impl EtcdServer {
         .await;
     }
 
+    /// Adds at least `bytes` of history, which a compaction discards once the filler is overwritten.
+    pub(crate) async fn grow_history(&self, bytes: u64) {
+        // Large values would leave many free pages, which count towards the quota.
+        const VALUE_BYTES: usize = 20_000;
+        let writes = usize::try_from(bytes).expect("value out of range").div_ceil(VALUE_BYTES);
+        let accepted = burst(self.operators_address(), writes, VALUE_BYTES).await;
+        assert_eq!(accepted, writes, "the store is full");
+    }
+
     /// Returns the database size in bytes.
     async fn bytes(&self) -> u64 {
         let status = self.json(&["endpoint", "status"]).await;

@@ -1,0 +1,189 @@
+//! Feeds and joins carry summaries instead of the children's state, unless a member of 0.2.0 is live.
+
+use std::{cell::Cell, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use pogo_core::{
+    id::BootId,
+    membership::{Membership, Put},
+    record::Key,
+    store::encode,
+};
+use tokio::time::timeout;
+
+use crate::{
+    etcd::EtcdServer,
+    members::{Member, Observed, WITHIN, joining, process},
+    proxy::Route,
+    redis::{self, RedisServer},
+};
+
+const CLUSTER: &str = "states";
+const ETCD_SCOPE: &str = "/pogo/states/v1/test/";
+/// Enough records that a join on etcd splits their range.
+const STATES: usize = 9_000;
+const STATE_BYTES: usize = 2_000;
+const WRITERS: usize = 8;
+
+/// Returns the writes of one checkpoint per key.
+fn checkpoints(by: &Member, keys: impl Iterator<Item = String>) -> Vec<Put> {
+    let state = "v".repeat(STATE_BYTES);
+    let value = Bytes::from(encode(&(1_u8, "kind", 1_u64, None::<BootId>, state, true)));
+    let put = |key: String| {
+        let mut put = by.record(&key, "");
+        put.record.value = Some(value.clone());
+        put
+    };
+    keys.map(put).collect()
+}
+
+fn checkpoint(by: &Member, key: &str) -> Put {
+    checkpoints(by, std::iter::once(key.to_owned())).remove(0)
+}
+
+/// Waits until `member` receives `put`. Returns whether it received the state.
+async fn receives_state(member: &Member, put: &Put) -> bool {
+    let is_whole = |it: &Observed| it.shared.get(&put.key) == Some(&put.record);
+    let is_summarized = |it: &Observed| it.summaries.get(&put.key) == Some(&put.record.stamp);
+    member.sees(put.key.as_str(), |it| is_whole(it) || is_summarized(it)).await;
+    is_whole(&member.observed())
+}
+
+async fn pair<M: Membership>(process: impl Fn() -> Arc<M>) -> (Member, Member) {
+    let writer = Member::join(&process(), CLUSTER, "writer").await;
+    (writer, Member::join(&process(), CLUSTER, "reader").await)
+}
+
+/// `set_older` registers or removes a member as 0.2.0 does.
+async fn feed_has_state_only_for_older_members(
+    (writer, reader): (Member, Member),
+    set_older: impl AsyncFn(bool),
+) {
+    let is_sent = async |key: &str| {
+        let put = checkpoint(&writer, key);
+        writer.applies(vec![put.clone()]).await;
+        let is_sent = receives_state(&reader, &put).await;
+        let read = reader.records.get(&[Key::new(key)]).await.expect("get failed");
+        assert_eq!(read, [Some(put.record)], "{key} is stored in full");
+        is_sent
+    };
+    assert!(!is_sent("state/before").await);
+    set_older(true).await;
+    assert!(is_sent("state/during").await);
+    set_older(false).await;
+    // An etcd watch is narrowed only after the next change.
+    is_sent("state/next").await;
+    assert!(!is_sent("state/after").await);
+}
+
+#[tokio::test]
+async fn etcd_feed_has_state_only_for_older_members() {
+    let server = EtcdServer::start().await;
+    let members = pair(|| process(&[server.endpoint()])).await;
+    feed_has_state_only_for_older_members(members, async |is_live| {
+        set_older_on_etcd(&server, is_live).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn redis_feed_has_state_only_for_older_members() {
+    let server = RedisServer::start().await;
+    let members = pair(|| redis::process(&[server.endpoint()])).await;
+    feed_has_state_only_for_older_members(members, async |is_live| {
+        // The connection id of 0.2.0 ends with its number.
+        let links = "{pogo:states}:v1:test:links";
+        let command: &[&str] =
+            if is_live { &["hset", links, "older", "0-1"] } else { &["hdel", links, "older"] };
+        server.admin(command).await;
+    })
+    .await;
+}
+
+/// Writes or deletes a registration that has no `k/NAME` mark.
+async fn set_older_on_etcd(server: &EtcdServer, is_live: bool) {
+    let key = format!("{ETCD_SCOPE}m/older");
+    if is_live {
+        server.put(&key, "registered").await;
+    } else {
+        server.delete(&key).await;
+    }
+}
+
+#[tokio::test]
+async fn etcd_records_without_a_valid_mirror_reach_feeds_and_joins_and_are_collected() {
+    let server = EtcdServer::start().await;
+    let (writer, reader) = pair(|| process(&[server.endpoint()])).await;
+    writer.applies(vec![checkpoint(&writer, "state/replaced")]).await;
+
+    set_older_on_etcd(&server, true).await;
+    let older = ["state/replaced", "state/new"].map(|key| checkpoint(&reader, key));
+    for put in &older {
+        server.put_bytes(&format!("{ETCD_SCOPE}s/{}", put.key), &encode(&put.record)).await;
+        assert!(receives_state(&reader, put).await);
+    }
+    set_older_on_etcd(&server, false).await;
+
+    let joiner = Member::join(&process(&[server.endpoint()]), CLUSTER, "joiner").await;
+    for put in &older {
+        assert_eq!(joiner.observed().summaries.get(&put.key), Some(&put.record.stamp));
+    }
+    let garbage = older.iter().map(|it| (it.key.clone(), it.record.stamp)).collect();
+    assert_eq!(writer.records.collect(garbage).await.expect("collect failed"), [None, None]);
+    joiner.sees("both removals", |it| older.iter().all(|put| it.gone.contains(&put.key))).await;
+    assert_eq!(server.keys(&format!("{ETCD_SCOPE}d/")).await, [""; 0]);
+
+    // This record has no summary, and is too large for a mirror.
+    let large = checkpoint(&writer, "strikes/large");
+    writer.applies(vec![large.clone()]).await;
+    assert!(receives_state(&joiner, &large).await);
+}
+
+/// `direct` creates backends. Only the backend `routed` connects through `route`.
+async fn join_finishes_under_writes<M: Membership>(
+    direct: impl Fn() -> Arc<M>,
+    routed: Arc<M>,
+    route: &Route,
+) {
+    let writer = Member::join(&direct(), CLUSTER, "writer").await;
+    for puts in checkpoints(&writer, (0..STATES).map(|n| format!("state/{n}"))).chunks(500) {
+        writer.applies(puts.to_vec()).await;
+    }
+
+    route.break_after(u64::try_from(STATES * STATE_BYTES / 2).expect("value out of range"));
+    let frugal = routed.join(joining(CLUSTER, "frugal")).await;
+    drop(frugal.expect("a join should receive less than half of the state"));
+
+    let (has_joined, written) = (Cell::new(false), Cell::new(0));
+    let write = async || {
+        while !has_joined.get() {
+            let number = written.replace(written.get() + 1);
+            writer.applies(vec![checkpoint(&writer, &format!("state/busy/{number}"))]).await;
+        }
+    };
+    let join = async {
+        let joiner = timeout(WITHIN, Member::join(&direct(), CLUSTER, "joiner")).await;
+        has_joined.set(true);
+        joiner.expect("the join should not wait for a pause in the writes")
+    };
+    let (joiner, _) = tokio::join!(join, join_all((0..WRITERS).map(|_| write())));
+    joiner.sees("every summary", |it| it.summaries.len() == STATES + written.get()).await;
+    assert!(joiner.observed().shared.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_join_omits_state_and_finishes_under_continuous_writes() {
+    let server = EtcdServer::start().await;
+    let route = server.route().await;
+    let direct = || process(&[server.endpoint()]);
+    Box::pin(join_finishes_under_writes(direct, process(&route.endpoints()), &route)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_join_omits_state_and_finishes_under_continuous_writes() {
+    let server = RedisServer::start().await;
+    let route = server.route().await;
+    let direct = || redis::process(&[server.endpoint()]);
+    Box::pin(join_finishes_under_writes(direct, redis::process(&route.endpoints()), &route)).await;
+}
