@@ -260,13 +260,13 @@ impl Feed {
         }
         let mut shared_records = Vec::new();
         for change in response.events() {
-            if let Some(kv) =
-                change.kv().filter(|it| !is_wide && self.lacks_mirrors(shared, change, it))
-            {
-                self.flush(&mut shared_records);
-                self.wide_until = kv.mod_revision();
-                self.up_to(kv.mod_revision() - 1);
-                return Err(Ended::Resized);
+            if let Some(kv) = change.kv().filter(|it| self.lacks_mirrors(shared, change, it)) {
+                self.wide_until = self.wide_until.max(kv.mod_revision());
+                if !is_wide {
+                    self.flush(&mut shared_records);
+                    self.up_to(kv.mod_revision() - 1);
+                    return Err(Ended::Resized);
+                }
             }
             self.apply(shared, change, is_wide, &mut shared_records)?;
         }

@@ -112,6 +112,8 @@ async fn compact(
 async fn expire_names(shared: &Shared, connection: &Connection) -> Result<(), Failure> {
     let keys = &shared.keys;
     let list = |kind: &str| list_keys(connection, format!("{}{kind}", keys.scope()));
+    // In this order, a member that rejoins meanwhile is either listed as live or has a newer key.
+    let mut departed = list("n/").await?;
     let members = list("m/").await?;
     if members.first().is_none_or(|it| it.lease() != shared.lease)
         || list("k/").await?.len() < members.len()
@@ -119,7 +121,6 @@ async fn expire_names(shared: &Shared, connection: &Connection) -> Result<(), Fa
         return Ok(());
     }
     let name = |kv: &KeyValue| kv.key().get(keys.scope().len() + "n/".len()..).map(<[u8]>::to_vec);
-    let mut departed = list("n/").await?;
     departed.retain(|it| it.lease() == 0 && members.iter().all(|member| name(member) != name(it)));
     if departed.is_empty() {
         return Ok(());

@@ -183,16 +183,25 @@ pub(crate) async fn collect(
     let mut remaining = Vec::with_capacity(batch.len());
     for batch in batch.chunks(MAX_BATCH) {
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
-        let mut operations = Vec::new();
+        let (mut mirrors, mut operations) = (Vec::new(), Vec::new());
         for ((key, stamp), stored) in batch.iter().zip(Table::read(shared, &keys).await?) {
             if stored.has(*stamp) {
                 let (mirror, key) = (shared.keys.mirror(key), shared.keys.shared(key));
                 let is_unchanged =
                     Compare::mod_revision(key.clone(), CompareOp::Equal, stored.revision);
+                mirrors.extend(mirror.iter().map(|mirror| {
+                    let is_absent = Compare::create_revision(mirror.clone(), CompareOp::Equal, 0);
+                    let put = TxnOp::put(mirror.clone(), "", None);
+                    TxnOp::txn(Txn::new().when([is_unchanged.clone(), is_absent]).and_then([put]))
+                }));
                 let deletes: Vec<_> =
                     mirror.into_iter().chain([key]).map(|it| TxnOp::delete(it, None)).collect();
                 operations.push(TxnOp::txn(Txn::new().when([is_unchanged]).and_then(deletes)));
             }
+        }
+        // A record from an older release has no mirror whose deletion a watch could report.
+        if !mirrors.is_empty() {
+            shared.change(Vec::new(), mirrors, 0).await?;
         }
         if !operations.is_empty() {
             operations.push(TxnOp::put(shared.keys.collected(), "", None));

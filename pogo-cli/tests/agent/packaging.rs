@@ -75,9 +75,9 @@ fn shown() -> BTreeMap<String, Labels> {
     let mut on_store = Metrics::default();
     on_store.storage = Some(Storage::new(1, 2));
     let on_store = on_store.to_string();
-    let of_store = on_store.lines().filter(|line| line.starts_with("pogo_store_"));
+    let store_lines = on_store.lines().filter(|line| line.starts_with("pogo_store_"));
     let mut shown: BTreeMap<String, Labels> = BTreeMap::new();
-    for line in page.lines().chain(of_store).filter(|line| !line.starts_with('#')) {
+    for line in page.lines().chain(store_lines).filter(|line| !line.starts_with('#')) {
         for (name, labels) in metrics(line) {
             let known = shown.entry(name).or_default();
             for (label, values) in labels {

@@ -45,13 +45,17 @@ impl Joiner {
     pub(super) async fn first(&self) -> Result<Session, StartError> {
         let mut last = None;
         let tries = async {
-            let mut backoff = Self::backoff();
+            let (mut backoff, began) = (Self::backoff(), Instant::now());
             loop {
                 match self.membership.join(self.join.clone()).await {
                     Err(error) if error.is_retryable() => last = Some(error),
                     outcome => return outcome,
                 }
                 sleep(backoff.next_delay(self.seed)).await;
+                // Progress extends only the current attempt. Attempts that keep failing must time out.
+                if !self.membership.waits_for_others() && began.elapsed() > self.join.within {
+                    std::future::pending::<()>().await;
+                }
             }
         };
         let joined = self.with_join_timeout(self.join.within, tries).await;

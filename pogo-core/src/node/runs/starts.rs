@@ -143,7 +143,7 @@ impl Node {
             // without waiting.
             report: self.session.is_live() && self.session.health == Health::Healthy,
             claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
-            state: child.must_read_again(),
+            state: child.must_read_again() || self.may_have_unread_state(child),
             crashes: false,
         };
         self.set_phase(id, Phase::Preparing(needs), "retrying");

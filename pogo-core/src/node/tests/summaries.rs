@@ -16,7 +16,7 @@ fn key() -> Key {
 fn deliver(solo: &mut TestNode, key: &Key, record: &Record) {
     solo.store.insert(key.clone(), record.clone());
     let delivered = FeedRecord::of(key, record.clone());
-    assert_eq!(matches!(delivered, FeedRecord::Summary(_)), wire::is_state_key(key));
+    assert_eq!(matches!(delivered, FeedRecord::Summary(_)), is_state_key(key));
     for event in FeedRecord::events([(key.clone(), delivered)], 1) {
         solo.event(event);
     }

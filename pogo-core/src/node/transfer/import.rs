@@ -39,9 +39,13 @@ impl Child {
 impl Node {
     /// Returns whether the backend may have state that a new instance would inherit.
     pub(in crate::node) fn may_have_state(&self, child: &Child) -> bool {
-        // A store's feed may deliver the state only after its author's report has disappeared.
         child.released_state().max(child.unused_state()).is_some()
-            || (child.detail().state.may_be_unannounced() && self.session.has_compare_and_set())
+            || self.may_have_unread_state(child)
+    }
+
+    /// Returns whether a store may have state that its feed has not delivered, or has only summarized.
+    pub(in crate::node) fn may_have_unread_state(&self, child: &Child) -> bool {
+        child.detail().state.may_be_unannounced() && self.session.has_compare_and_set()
     }
 
     /// Returns how many replicas a start must read, or `None` for all that are reachable.

@@ -8,7 +8,7 @@ use crate::{
     node::{
         Node, StateSummary,
         cluster::Child,
-        history::{Entry, Replica},
+        history::{Entry, Observer, Replica},
         runs::Phase,
         session::Lookup,
         wire::{SharedKey, state_key},
@@ -33,16 +33,26 @@ impl Node {
             Ok(entry) => entry,
             Err(garbage) => return self.drop_garbage(key, &garbage),
         };
-        let needs_value = |child: &Child| {
-            let unknown = Replica::default();
-            child.detail().state.replica().unwrap_or(&unknown).needs_value(&entry, child.observer())
+        let needs_value = |keeps_value: bool| {
+            child.is_some_and(|child| {
+                let (unknown, observer) = (Replica::default(), child.observer());
+                let observer =
+                    Observer { keeps_value: keeps_value && observer.keeps_value, ..observer };
+                child.detail().state.replica().unwrap_or(&unknown).needs_value(&entry, observer)
+            })
         };
-        if child.is_some_and(needs_value) {
+        let must_read = needs_value(true);
+        // A run must be fenced before its member has rejoined. Afterwards it could pass for a start-first overlap.
+        let has_run = child.and_then(Child::local).is_some_and(|it| it.run.is_some());
+        let is_urgent = has_run && !self.session.is_live() && !needs_value(false);
+        if !must_read || is_urgent {
+            self.observe_stamp(stamp);
+            self.observe_stored(&id, stamp, (Some(entry), summary.bytes()), false);
+            self.fence_if_outdated(&id);
+        }
+        if must_read {
             return self.read_value(&id, summary.bytes());
         }
-        self.observe_stamp(stamp);
-        self.observe_stored(&id, stamp, (Some(entry), summary.bytes()), false);
-        self.fence_if_outdated(&id);
         self.repair_state(&id);
         if self.children.get(&id).is_some_and(|it| it.local().is_some() && it.must_read_again()) {
             self.read_again_before_launch(&id);

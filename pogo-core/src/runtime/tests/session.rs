@@ -206,8 +206,8 @@ impl Membership for FailsAfterAPage {
 async fn progress_of_failed_attempts_does_not_extend_the_join_timeout() {
     let membership = Arc::new(FailsAfterAPage::default());
     let joiner = Joiner { membership, ..joiner(&Fake::new(vec![])) };
-    let joined = tokio::time::timeout(Duration::from_secs(30), joiner.first()).await;
-    let error = joined.expect("the join should time out").unwrap_err();
+    let result = tokio::time::timeout(Duration::from_secs(30), joiner.first()).await;
+    let error = result.expect("the join should time out").unwrap_err();
     assert!(matches!(error, StartError::JoinTimeout { last: Some(_), .. }), "{error}");
 }
 
