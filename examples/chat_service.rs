@@ -20,7 +20,6 @@ use axum::{
     routing::{get, put},
 };
 use pogo::{
-    Callable,
     http::{Settings, Token},
     prelude::*,
     schedule::{Schedule, ScheduleState},
@@ -28,7 +27,10 @@ use pogo::{
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, signal, sync::oneshot, time::timeout};
 
-/// A chat room. It starts on its first request and stops when it is idle.
+/// How long a room lasts without a message.
+const ROOM_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+/// A chat room. It starts on its first request, stops when it is idle, and deletes itself when its alarm is due.
 struct Room;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -49,17 +51,29 @@ impl Child for Room {
 
     async fn run(&self, (): (), cx: ChildContext<History>) -> Exit {
         let mut history = cx.inherited()?.unwrap_or_default();
+        if cx.alarm_time().await?.is_none() {
+            cx.set_alarm(ROOM_LIFETIME).await?; // A room that is only read expires too.
+        }
         cx.stop_when_idle(Duration::from_secs(30));
         cx.ready();
-        while let Some((message, reply)) = cx.next_request::<Self>().await {
+        loop {
+            let next = tokio::select! {
+                biased;
+                _ = cx.alarm() => {
+                    cx.finished();
+                    return Ok(());
+                }
+                next = cx.next_request::<Self>() => next,
+            };
+            let Some((message, reply)) = next else { return Ok(()) };
             if let Some(message) = message {
                 history.messages.push_front(message);
                 history.messages.truncate(20);
-                cx.keep(&history).await?; // An acknowledged message survives a crash.
+                cx.set_alarm(ROOM_LIFETIME).await?;
+                cx.checkpoint(&history).await?; // An acknowledged message survives a crash.
             }
             reply.send(history.clone());
         }
-        Ok(())
     }
 }
 
@@ -94,12 +108,6 @@ async fn chat(
     body: String,
 ) -> Response<Json<History>> {
     let room = member.on_demand::<Room>(name.0, &()).map_err(status(StatusCode::BAD_REQUEST))?;
-    // An idle room is never deleted, so limit the number that clients can create.
-    if matches!(member.lookup(room.id()).await, Ok(None))
-        && member.count_children().await.is_ok_and(|count| count >= 10_000)
-    {
-        return Err((StatusCode::INSUFFICIENT_STORAGE, "too many rooms\n".to_owned()));
-    }
     let message = Some(body).filter(|text| !text.is_empty());
     room.call(&message).await.map(Json).map_err(status(StatusCode::SERVICE_UNAVAILABLE))
 }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use pogo::{Callable, Child, ChildContext, ChildSpec, Exit, Supervisor};
+use pogo::prelude::*;
 use tokio::{signal, time};
 
 struct Counter;
@@ -42,12 +42,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Both addresses are seeds, so either member can start or restart first.
     let port = if name == "one" { 7946 } else { 7947 };
     let backend = format!("gossip://127.0.0.1:{port}?seeds=127.0.0.1:7946,127.0.0.1:7947");
-    let member = Supervisor::builder("counters").backend(backend).name(name).kind(Counter);
-    let member = member.start().await?;
-
     let spec = ChildSpec::new::<Counter>("visits", &())?;
     let visits = spec.id.clone();
-    member.start_child(spec).await?;
+    let member = Supervisor::builder("counters").backend(backend).name(name).kind(Counter);
+    let member = member.declare("counters", [spec]).start().await?;
+    member.wait_running(&visits, Duration::from_secs(30)).await?;
+
     let mut tick = time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
@@ -58,6 +58,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             _ = signal::ctrl_c() => break,
         }
     }
-    member.shutdown().await;
+    member.drain_and_shutdown(member.drain_timeout()).await;
     Ok(())
 }

@@ -8,10 +8,13 @@
 
 use std::{error::Error, time::Duration};
 
-use pogo::{Args, ChildContext, ChildSpec, Supervisor};
+use pogo::prelude::*;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // Arguments are stored as JSON, so any member can start the child.
+    let world: ChildId = "greeter/world".parse()?;
+    let spec = ChildSpec::of_kind(world.clone(), "greeter".parse()?, Args::new("world")?);
     let supervisor = Supervisor::builder("hello")
         .backend("memory://hello")
         .name("here")
@@ -21,21 +24,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
             println!("{}: goodbye, {name} ({reason:?})", cx.id());
             Ok(())
         })
+        .declare("greeters", [spec])
         .start()
         .await?;
 
-    // Arguments are stored as JSON, so any member can start the child.
-    let world = "greeter/world".parse()?;
-    let spec =
-        ChildSpec::of_kind("greeter/world".parse()?, "greeter".parse()?, Args::new("world")?);
-    supervisor.start_child(spec).await?;
-
-    // `start_child` returns once the spec is stored. The child starts shortly afterwards.
+    // The child starts in the background.
     let child = supervisor.wait_running(&world, Duration::from_secs(5)).await?;
     println!("{} is {:?} on {:?}", child.id, child.status, child.member);
 
-    supervisor.terminate_child(&world).await?;
-    supervisor.wait_gone(&world, Duration::from_secs(5)).await?;
-    supervisor.shutdown().await;
+    supervisor.drain_and_shutdown(supervisor.drain_timeout()).await;
     Ok(())
 }

@@ -19,7 +19,7 @@ use std::{
 };
 
 use futures_util::future::{join_all, try_join_all};
-use pogo::{Child, ChildContext, ChildId, ChildSpec, Exit, Listing, Supervisor};
+use pogo::prelude::*;
 use tokio::{
     net::{TcpListener, TcpStream},
     time::{Interval, interval, timeout},

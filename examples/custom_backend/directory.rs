@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use pogo::{
+use pogo::backend::{
     id::{MemberId, MemberName},
     membership::{
         Capabilities, Durability, Guarantee, Join, MemberInfo, MemberStatus, Membership,

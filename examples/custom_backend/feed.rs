@@ -1,7 +1,7 @@
 //! The event feed, which polls the directory and emits the changes.
 //!
 //! The first poll, and the first after a read error, emits a full snapshot from `Reset` to
-//! `Synced`. The supervisor computes the difference with [`pogo::membership::ViewDiff`], so the
+//! `Synced`. The supervisor computes the difference with [`pogo::backend::membership::ViewDiff`], so the
 //! backend need not remember what it emitted before the error.
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{Stream, stream};
-use pogo::{
+use pogo::backend::{
     id::{MemberId, MemberName},
     membership::{Backoff, DownReason, Event, Health, OwnedUpdate},
     record::{Key, Record},

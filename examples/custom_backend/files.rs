@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use pogo::{
+use pogo::backend::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Backoff, MemberInfo, MembershipError},
     record::{Key, Record},

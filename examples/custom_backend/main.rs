@@ -15,7 +15,7 @@ mod files;
 
 use std::{error::Error, path::Path, sync::Arc, time::Duration};
 
-use pogo::{Args, ChildContext, ChildId, ChildInfo, ChildSpec, Status, Supervisor};
+use pogo::{ChildInfo, Status, prelude::*};
 use tokio::time::timeout;
 
 use self::directory::Directory;

@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::{Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken, Supervisor};
+use pogo::prelude::*;
 use tokio::{
     task::spawn_blocking,
     time::{interval, timeout},

@@ -38,7 +38,7 @@ fn run(example: &str) -> String {
 fn hello_greets_and_says_goodbye() {
     let output = run("hello");
     assert!(output.contains("greeter/world: hello, world, from member here"), "{output}");
-    assert!(output.contains("greeter/world: goodbye, world (Terminated)"), "{output}");
+    assert!(output.contains("greeter/world: goodbye, world (Draining)"), "{output}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-use pogo::{Child, ChildContext, ChildError, ChildId, Exit, Only};
+use pogo::{Child, ChildContext, ChildError, ChildId, Exit, child::AllowList};
 use serde::Serialize;
 
 use crate::clock::monotonic;
@@ -102,8 +102,8 @@ impl<C: Child> Child for Recorded<C> {
     type Args = C::Args;
     type State = C::State;
 
-    fn only(&self) -> Option<Only> {
-        self.child.only()
+    fn allow_list(&self) -> Option<AllowList> {
+        self.child.allow_list()
     }
 
     fn accepts(&self, args: &C::Args) -> Result<(), ChildError> {

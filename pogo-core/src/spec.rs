@@ -268,13 +268,17 @@ impl<'de> Deserialize<'de> for Args {
 /// An application-defined status published by a child. It can be any JSON value, and is stored with
 /// sorted keys and no white space.
 #[derive(Clone, PartialEq, Eq, Hash)]
-#[doc(alias = "status")]
-pub struct Finding(Arc<str>);
+#[doc(alias = "Finding")]
+pub struct AppStatus(Arc<str>);
+
+// The names in 0.2.0.
+#[doc(hidden)]
+pub use self::{AppStatus as Finding, AppStatusError as FindingError};
 
 /// An application-defined status was rejected. The previous status is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum FindingError {
+pub enum AppStatusError {
     /// The status exceeds [`limits::FINDING_BYTES`].
     #[error("the published status has {len} bytes as JSON, at most {max} are allowed")]
     TooLong {
@@ -299,33 +303,33 @@ pub enum FindingError {
     },
 }
 
-impl Finding {
+impl AppStatus {
     /// Serializes `finding` as canonical JSON.
     ///
     /// # Errors
-    /// Returns [`FindingError`] if it exceeds a limit or cannot be serialized.
-    pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, FindingError> {
+    /// Returns [`AppStatusError`] if it exceeds a limit or cannot be serialized.
+    pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, AppStatusError> {
         let value = serde_json::to_value(finding)
-            .map_err(|error| FindingError::NotJson { reason: error.to_string() })?;
+            .map_err(|error| AppStatusError::NotJson { reason: error.to_string() })?;
         let (finding, max) = (Self::of(&value)?, limits::FINDING_DEPTH);
         if let Some(depth) = excessive_depth(&finding.0, max) {
-            return Err(FindingError::TooDeep { depth, max });
+            return Err(AppStatusError::TooDeep { depth, max });
         }
         // Other members would fail to decode the whole report and assume that the child is not
         // running.
         if may_be_misread(&finding.0) && finding.decode::<Value>().ok() != Some(value) {
             let reason = "it has a key that serde_json reserves".to_owned();
-            return Err(FindingError::NotJson { reason });
+            return Err(AppStatusError::NotJson { reason });
         }
         Ok(finding)
     }
 
     /// Checks the size but not the depth, so that a received report is never rejected for depth
     /// alone.
-    fn of(value: &Value) -> Result<Self, FindingError> {
+    fn of(value: &Value) -> Result<Self, AppStatusError> {
         let text = canonical_json(value);
         if text.len() > limits::FINDING_BYTES {
-            return Err(FindingError::TooLong { len: text.len(), max: limits::FINDING_BYTES });
+            return Err(AppStatusError::TooLong { len: text.len(), max: limits::FINDING_BYTES });
         }
         Ok(Self(text.into()))
     }
@@ -344,14 +348,14 @@ impl Finding {
     }
 }
 
-impl fmt::Debug for Finding {
+impl fmt::Debug for AppStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
 /// Serializes as a JSON value in human-readable formats, and as a string in binary formats.
-impl Serialize for Finding {
+impl Serialize for AppStatus {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
             return serializer.serialize_str(&self.0);
@@ -361,7 +365,7 @@ impl Serialize for Finding {
     }
 }
 
-impl<'de> Deserialize<'de> for Finding {
+impl<'de> Deserialize<'de> for AppStatus {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = if deserializer.is_human_readable() {
             Value::deserialize(deserializer)?

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use pogo_core::{
     node::{ChildInfo, Status},
-    spec::Finding,
+    spec::AppStatus,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -38,12 +38,12 @@ struct LastRun {
 }
 
 /// Summarizes a child's application-defined status in one line.
-pub fn finding(finding: &Finding) -> String {
+pub fn finding(finding: &AppStatus) -> String {
     built_in(finding).unwrap_or_else(|| shorten(&fields(&finding.decode().unwrap_or_default())))
 }
 
 /// Summarizes the status of a monitor or schedule.
-fn built_in(finding: &Finding) -> Option<String> {
+fn built_in(finding: &AppStatus) -> Option<String> {
     // Decode only objects: serde would also accept an array as positional struct fields.
     if !finding.as_json().starts_with('{') {
         return None;
@@ -143,9 +143,9 @@ mod tests {
             (json!({"next": "T", "last": {"outcome": "ok"}}), "next T, last: ok"),
             (json!(["else"]), "else"),
         ] {
-            assert_eq!(finding(&Finding::new(&published).unwrap()), expected);
+            assert_eq!(finding(&AppStatus::new(&published).unwrap()), expected);
         }
-        assert!(finding(&Finding::new(&"x".repeat(500)).unwrap()).ends_with('…'));
+        assert!(finding(&AppStatus::new(&"x".repeat(500)).unwrap()).ends_with('…'));
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl Driver<'_> {
             return;
         }
         let (status, problem) = self.published.insert(current);
-        if let Err(error) = self.cx.tell(status) {
+        if let Err(error) = self.cx.set_status(status) {
             tracing::warn!(target: LOG, child = %self.cx.id(), %error, "cannot publish the status");
         }
         match problem {
@@ -198,7 +198,8 @@ impl Driver<'_> {
         let state = self.machine.state();
         let is_owner =
             !matches!(self.stop, Some(StopReason::OwnershipLost | StopReason::Superseded));
-        if timeout(FINAL_CHECKPOINT_TIMEOUT, self.cx.keep(&state)).await.is_err() && is_owner {
+        if timeout(FINAL_CHECKPOINT_TIMEOUT, self.cx.checkpoint(&state)).await.is_err() && is_owner
+        {
             self.cx.hand_over(&state)?;
         }
         Ok(())
@@ -227,7 +228,7 @@ async fn triggers(
 /// Stores a checkpoint. A rejection is retried, because failing the child would abort its run.
 async fn store(cx: &Context, state: ScheduleState) {
     let mut is_logged = false;
-    while let Err(error) = cx.keep(&state).await {
+    while let Err(error) = cx.checkpoint(&state).await {
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(target: LOG, child = %cx.id(), %error, "the schedule is blocked");
         }

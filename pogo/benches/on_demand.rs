@@ -38,7 +38,7 @@ impl Child for Entity {
         while let Some((time, reply)) = cx.next_request::<Self>().await {
             let (began, mut checkpoints) = (Instant::now(), 0);
             while began.elapsed() < time {
-                cx.keep(&state).await?;
+                cx.checkpoint(&state).await?;
                 checkpoints += 1;
             }
             reply.send(checkpoints);

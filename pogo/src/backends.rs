@@ -24,11 +24,11 @@ use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly
 /// # Examples
 ///
 /// ```
-/// use pogo::{AllBackends, Backends};
+/// use pogo::backend::{AllBackends, Backends};
 ///
 /// let backend = AllBackends::open("memory://shop")?;
 /// assert_eq!(backend.membership.name(), "memory");
-/// # Ok::<(), pogo::BackendError>(())
+/// # Ok::<(), pogo::error::BackendError>(())
 /// ```
 #[derive(Debug)]
 pub struct AllBackends;

@@ -1,8 +1,8 @@
 // The README links to manual pages that are not packaged with the crate. These definitions take
 // precedence because they come first, and redirect the links to API items.
-#![doc = "[calls]: SupervisorOver::call"]
-#![doc = "[kit]: ChildKinds"]
-#![doc = "[library]: SupervisorOver"]
+#![doc = "[calls]: Supervisor::call"]
+#![doc = "[kit]: child::ChildKinds"]
+#![doc = "[library]: Supervisor"]
 #![doc = "[promises]: Exclusivity"]
 #![doc = ""]
 #![doc = include_str!("../README.md")]
@@ -14,45 +14,77 @@ mod backends;
 #[cfg(feature = "http")]
 pub mod http;
 mod metrics;
+mod modules;
 
-/// Computes which member owns a child.
-pub use pogo_core::placement;
-/// Types for implementing a custom backend.
-pub use pogo_core::{id, membership, record, time};
 pub use pogo_core::{
-    id::{
-        BootId, ChildId, ClusterName, FencingToken, Generation, IdError, Incarnation, Kind,
-        MemberId, MemberName, RunId, Scope, SetName,
-    },
-    membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
-    node::{
-        AllowListError, ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason,
-        Explanation, FailedChild, Feature, LeavePlan, Listing, MemberView, MissingState, Only,
-        PendingReason, RequestError, StartChildError, Started, Status, StopDelay, StopReason,
-        StuckWrites, Terminated,
-    },
-    runtime::{
-        ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,
-        Builder as BuilderOver, BusyGuard, CallError, Callable, Calling, Child, ChildContext,
-        ChildError, ChildKinds, ChildRef, ChildState, ChildStateError, ChildWatch, ClusterSnapshot,
-        DrainOutcome, EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly,
-        Metrics, Naming, Replied, ReplyTo, RestoreOptions, RestoreReport, Snapshot, SnapshotError,
-        SnapshotFile, SnapshotFormatError, SnapshotStream, SnapshotSummary, StartError,
-        StateChoice, StateError, StateVersion, StopDeadline, Stopped, Supervisor as SupervisorOver,
-        WaitError,
-    },
-    spec::{
-        Args, ChildSpec, Exclusivity, Finding, FindingError, Handover, Labels, PlacementRules,
-        Restart, Shutdown, SpecError,
-    },
+    id::{ChildId, FencingToken},
+    node::{ChildInfo, Listing, Status, StopReason},
+    runtime::{CallError, Callable, Child, ChildContext, ChildRef, Exit, StartError, Stopped},
+    spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown, limits},
 };
 
-pub use pogo_core::spec::limits;
+pub use self::modules::{backend, child, cluster, error, monitor, snapshot};
 
+// The other names that 0.2.0 had here. The documentation shows them in the modules. Rustdoc would not hide a glob.
+#[doc(hidden)]
 pub use self::{
     backends::AllBackends,
     metrics::{metrics_text, traffic_metrics, traffic_text},
 };
+#[doc(hidden)]
+pub use pogo_core::{
+    id,
+    id::{
+        BootId, ClusterName, Generation, IdError, Incarnation, Kind, MemberId, MemberName, RunId,
+        Scope, SetName,
+    },
+    membership,
+    membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
+    node::{
+        AllowListError, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
+        FailedChild, Feature, LeavePlan, MemberView, MissingState, Only, PendingReason,
+        RequestError, StartChildError, Started, StopDelay, StuckWrites, Terminated,
+    },
+    placement, record,
+    runtime::{
+        ApplyError, ApplyOptions, ApplyReport, Backend, BackendError, BackendUrl, Backends, Batch,
+        Builder as BuilderOver, BusyGuard, Calling, ChildError, ChildKinds, ChildState,
+        ChildStateError, ChildWatch, ClusterSnapshot, DrainOutcome, EventItem, Events,
+        HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming, Replied, ReplyTo,
+        RestoreOptions, RestoreReport, Snapshot, SnapshotError, SnapshotFile, SnapshotFormatError,
+        SnapshotStream, SnapshotSummary, StateChoice, StateError, StateVersion, StopDeadline,
+        Supervisor as SupervisorOver, WaitError,
+    },
+    spec::{Finding, FindingError, Handover, Labels, PlacementRules, SpecError},
+    time,
+};
+
+/// One member of a cluster, with every backend of this build.
+#[cfg(not(doc))]
+pub type Supervisor = pogo_core::runtime::Supervisor<AllBackends>;
+
+/// Configures and starts a [`Supervisor`].
+#[cfg(not(doc))]
+pub type Builder = pogo_core::runtime::Builder<AllBackends>;
+
+// The page of a type alias has no methods without JavaScript, and no link leads to it. The documentation therefore
+// shows the generic types in place of their aliases.
+/// One member of a cluster, which runs its share of the children. Create it with [`Supervisor::builder`].
+///
+/// Write `pogo::Supervisor` without the parameter `B`, which is fixed to [`backend::AllBackends`]. For another `B`,
+/// use [`backend::SupervisorOver`].
+///
+#[cfg(doc)]
+#[doc(inline)]
+pub use pogo_core::runtime::Supervisor;
+
+/// Configures and starts a [`Supervisor`].
+///
+/// Write `pogo::Builder` without the parameter `B`, and get one from [`Supervisor::builder`].
+///
+#[cfg(doc)]
+#[doc(inline)]
+pub use pogo_core::runtime::Builder;
 
 /// The etcd backend: configuration and the fencing token epoch.
 #[cfg(feature = "etcd")]
@@ -77,61 +109,11 @@ pub mod memory {
     pub use pogo_core::memory::{Backup, Faults, HubConfig, MemoryBackend};
 }
 
-/// A cloneable handle to one cluster member, which runs its share of the children.
-///
-/// The methods are documented on [`SupervisorOver`]. Use that type directly for custom
-/// [`Backends`].
-///
-/// # Examples
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use pogo::{Args, prelude::*};
-///
-/// # #[tokio::main]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let worker = |(): (), cx: ChildContext| async move {
-///     cx.stopping().await;
-///     Ok(())
-/// };
-/// let builder = Supervisor::builder("jobs").backend("memory://jobs").kind_fn("worker", worker);
-/// let supervisor = builder.start().await?;
-///
-/// let id: ChildId = "worker/1".parse()?;
-/// let spec = ChildSpec::of_kind(id.clone(), "worker".parse()?, Args::new(&())?);
-/// supervisor.start_child(spec).await?;
-/// supervisor.wait_running(&id, Duration::from_secs(30)).await?;
-/// supervisor.terminate_child(&id).await?;
-/// supervisor.shutdown().await;
-/// # Ok(())
-/// # }
-/// ```
-#[doc(alias = "DynamicSupervisor", alias = "member")]
-pub type Supervisor = pogo_core::runtime::Supervisor<AllBackends>;
-
-/// Configures and starts a [`Supervisor`]. The methods are documented on [`BuilderOver`].
-///
-/// # Examples
-///
-/// ```
-/// # async fn example() -> Result<(), pogo::StartError> {
-/// let supervisor = pogo::Supervisor::builder("jobs")
-///     .backend("gossip://0.0.0.0:7946?key=pogo.key&seeds=10.0.0.1,10.0.0.2")
-///     .name("shop-1")
-///     .label("disk", "ssd")
-///     .min_members(2)
-///     .start()
-///     .await?;
-/// # Ok(())
-/// # }
-/// ```
-pub type Builder = pogo_core::runtime::Builder<AllBackends>;
-
 /// The most commonly used types, for `use pogo::prelude::*`.
 pub mod prelude {
+    #[doc(no_inline)]
     pub use crate::{
-        Child, ChildContext, ChildId, ChildSpec, Exit, Listing, Restart, Shutdown, StopReason,
-        Supervisor,
+        Args, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken,
+        Listing, Restart, Shutdown, StopReason, Supervisor,
     };
 }

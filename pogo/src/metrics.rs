@@ -2,7 +2,7 @@
 
 use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 
-/// Returns the member's [`Metrics`](crate::Metrics) and the process's [`traffic_text`] in the
+/// Returns the member's [`Metrics`](crate::monitor::Metrics) and the process's [`traffic_text`] in the
 /// Prometheus text format. Serve it as `text/plain; version=0.0.4`.
 ///
 /// # Errors
@@ -15,7 +15,7 @@ use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 ///
 /// ```
 /// # async fn example(supervisor: pogo::Supervisor) -> Result<(), pogo::Stopped> {
-/// let body = pogo::metrics_text(&supervisor).await?;
+/// let body = pogo::monitor::metrics_text(&supervisor).await?;
 /// assert!(body.contains("pogo_children"));
 /// # Ok(())
 /// # }

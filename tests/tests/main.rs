@@ -9,11 +9,15 @@
 )]
 
 #[cfg(test)]
+mod alarms;
+#[cfg(test)]
 mod bad_input;
 #[cfg(test)]
 mod calls;
 #[cfg(test)]
 mod cluster;
+#[cfg(test)]
+mod declared;
 #[cfg(test)]
 mod dependency_direction;
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Formats the application-defined status (`Finding`) that a child publishes.
+//! Formats the application-defined status (`AppStatus`) that a child publishes.
 
 use std::time::SystemTime;
 
-use pogo::Finding;
+use pogo::child::AppStatus;
 use pogo_http::display::{distance, fields};
 use serde::Deserialize;
 use serde_json::Value;
@@ -27,7 +27,7 @@ struct LastRun {
 impl ScheduleStatus {
     /// Decodes a schedule status. Requires `next` or `running_since`, because other children may
     /// publish arbitrary JSON.
-    fn of(finding: &Finding) -> Option<Self> {
+    fn of(finding: &AppStatus) -> Option<Self> {
         let is_one = |it: &Self| it.next.is_some() || it.running_since.is_some();
         finding.decode().ok().filter(is_one)
     }
@@ -62,7 +62,7 @@ fn until(now: SystemTime, time: &str) -> Option<String> {
 }
 
 /// Returns a one-line summary for the status column.
-pub(super) fn summary(finding: &Finding) -> String {
+pub(super) fn summary(finding: &AppStatus) -> String {
     ScheduleStatus::of(finding).map_or_else(
         || printable(&pogo_http::display::finding(finding)),
         |table| table.summary(SystemTime::now()),
@@ -70,7 +70,7 @@ pub(super) fn summary(finding: &Finding) -> String {
 }
 
 /// Returns a detailed description to print below the table.
-pub(super) fn details(finding: &Finding) -> String {
+pub(super) fn details(finding: &AppStatus) -> String {
     let text = match finding.decode::<ServiceStatus>() {
         Ok(sight) => {
             let state = if sight.up { "up" } else { "down" };
@@ -106,7 +106,7 @@ mod tests {
     fn scheduled_runs_show_relative_times() {
         let published = json!({"next": "2026-12-21T03:00:00+01:00",
             "last": {"due": "2026-12-20T02:00:00.000Z", "began": "T", "took_ms": 7, "outcome": "ok"}});
-        let table = ScheduleStatus::of(&Finding::new(&published).unwrap()).unwrap();
+        let table = ScheduleStatus::of(&AppStatus::new(&published).unwrap()).unwrap();
         let now = humantime::parse_rfc3339("2026-12-21T01:56:00Z").unwrap();
         assert_eq!(table.summary(now), "next in 4 min, last: ok");
         assert_eq!(
@@ -114,12 +114,12 @@ mod tests {
             "next run: 2026-12-21T03:00:00+01:00 (in 4 min)\n\
              last run: due 2026-12-20T02:00:00.000Z (23 h ago), took 7 ms, ok"
         );
-        assert!(ScheduleStatus::of(&Finding::new(&json!({"done": 3})).unwrap()).is_none());
+        assert!(ScheduleStatus::of(&AppStatus::new(&json!({"done": 3})).unwrap()).is_none());
     }
 
     #[test]
     fn monitor_status_is_formatted_and_other_status_is_listed_as_fields() {
-        let of = |value| Finding::new(&value).unwrap();
+        let of = |value| AppStatus::new(&value).unwrap();
         let down = json!({"up": false, "since": "T", "latency_ms": 1.5, "last_error": "refused"});
         assert_eq!(summary(&of(down.clone())), "DOWN since T: refused");
         assert_eq!(

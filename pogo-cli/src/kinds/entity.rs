@@ -38,7 +38,7 @@ impl Child for Entity {
             let (begun, before) = (Instant::now(), state.0);
             while begun.elapsed() < time {
                 state.0 += 1;
-                cx.keep(&state).await?;
+                cx.checkpoint(&state).await?;
             }
             reply.send(Reply { is_restored, checkpoints: state.0 - before });
         }

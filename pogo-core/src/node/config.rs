@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
-use super::Only;
+use super::AllowList;
 use crate::{
     id::{Kind, SetName},
     membership::MemberMetadata,
@@ -17,7 +17,7 @@ pub struct Config {
     /// The kinds, labels and weight that this member publishes for placement.
     pub metadata: MemberMetadata,
     /// The allow-lists that this member publishes, by kind.
-    pub allow_lists: BTreeMap<Kind, Only>,
+    pub allow_lists: BTreeMap<Kind, AllowList>,
     /// The URL of this member's HTTP API.
     pub http: Option<String>,
     /// The exclusivity mode of children whose spec sets none.

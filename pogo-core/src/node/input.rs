@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{AlarmChange, Only, request::Request};
+use super::{AlarmChange, AllowList, request::Request};
 use crate::{
     id::{BootId, ChildId, Kind, MemberId, RequestId, RunId},
     membership::{Answer, Capabilities, Event},
-    spec::{ChildSpec, Finding},
+    spec::{AppStatus, ChildSpec},
     time::Timestamp,
 };
 
@@ -53,7 +53,7 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
         /// The status, which replaces the previous one.
-        finding: Finding,
+        finding: AppStatus,
     },
     /// A run reported its health.
     ChildHealth {
@@ -146,7 +146,7 @@ pub enum Input {
     },
     /// Replaces the allow-lists of these kinds, and repeats the checks of children that this
     /// member rejects.
-    AllowLists(BTreeMap<Kind, Only>),
+    AllowLists(BTreeMap<Kind, AllowList>),
     /// The response to [`super::Output::CheckChild`].
     ChildChecked {
         /// The spec that was checked.

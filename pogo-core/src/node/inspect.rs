@@ -8,7 +8,7 @@ use super::{Feature, StopDelay, status_json::StatusJson};
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
-    spec::{Finding, Labels},
+    spec::{AppStatus, Labels},
 };
 
 /// A child's status as seen by one member.
@@ -41,7 +41,7 @@ pub struct ChildInfo {
     pub labels: Labels,
     /// The application-defined status, such as whether a monitored service is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub finding: Option<Finding>,
+    pub finding: Option<AppStatus>,
     /// The reason why the current run reports itself unhealthy, or `None` if it is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,

@@ -72,7 +72,7 @@ use std::{collections::VecDeque, time::Duration};
 pub(crate) use self::wire::claim_of_state;
 pub use self::{
     alarms::AlarmChange,
-    cluster::{AllowListError, Only},
+    cluster::{AllowList, AllowListError},
     config::{Config, MissingState, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     disruption::StopDelay,
@@ -103,16 +103,17 @@ use self::{
     timers::{Timer, Timers},
     updates::MemberFailures,
 };
+#[doc(hidden)]
+pub use self::{
+    cluster::AllowList as Only,
+    history::after_state_merge,
+    requests::ListRequest,
+    wire::{Declaration, StateSummary, is_state_key},
+};
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
     cluster::http_text,
     wire::{alarm_key, fuzz as record_fuzz},
-};
-#[doc(hidden)]
-pub use self::{
-    history::after_state_merge,
-    requests::ListRequest,
-    wire::{Declaration, StateSummary, is_state_key},
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};

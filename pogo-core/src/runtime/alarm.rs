@@ -154,7 +154,7 @@ impl<S> ChildContext<S> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use pogo_core::runtime::{Callable, ChildContext, Exit};
+    /// # use pogo_core::runtime::{Callable, ChildContext, Exit};
     ///
     /// async fn session<C>(cx: ChildContext<String>) -> Exit
     /// where
@@ -175,7 +175,7 @@ impl<S> ChildContext<S> {
     ///                 if let Some(written) = write {
     ///                     value = written;
     ///                     cx.set_alarm(Duration::from_secs(30 * 60)).await?;
-    ///                     cx.keep(&value).await?;
+    ///                     cx.checkpoint(&value).await?;
     ///                 }
     ///                 reply.send(value.clone());
     ///             }

@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 use super::{Supervisor, driver::Command};
 use crate::{
     id::Kind,
-    node::{AllowListError, Input, Node, Only},
+    node::{AllowList, AllowListError, Input, Node},
 };
 
 /// A request to the driver to replace this member's allow-lists.
 pub(super) struct Update {
-    lists: BTreeMap<Kind, Only>,
+    lists: BTreeMap<Kind, AllowList>,
     reply: oneshot::Sender<Result<(), AllowListError>>,
 }
 
@@ -28,7 +28,7 @@ impl Update {
 }
 
 impl<B> Supervisor<B> {
-    /// Calls [`Child::only`](super::Child::only) again for every kind, and publishes the lists. A
+    /// Calls [`Child::allow_list`](super::Child::allow_list) again for every kind, and publishes the lists. A
     /// kind that returns `None` keeps its previous list. Children that this member has rejected
     /// through [`Child::accepts`](super::Child::accepts) are checked again.
     ///

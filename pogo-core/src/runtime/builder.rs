@@ -28,7 +28,7 @@ use crate::{
     backend::{self, Backend, Backends, Naming},
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice},
-    node::{Config, Only, RestartPolicy, http_text, is_long_enough_a_lease},
+    node::{AllowList, Config, RestartPolicy, http_text, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
@@ -37,10 +37,10 @@ use crate::{
 ///
 /// # Examples
 /// ```
-/// use pogo_core::runtime::{ChildContext, MemoryOnly, Supervisor};
-///
+/// # use pogo_core::runtime::{ChildContext, MemoryOnly};
+/// # type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let supervisor = Supervisor::<MemoryOnly>::builder("jobs")
+/// let supervisor = Supervisor::builder("jobs")
 ///     .backend("memory://example")
 ///     .name("worker-1")
 ///     .label("zone", "eu")
@@ -225,7 +225,8 @@ impl<B: Backends> Builder<B> {
     /// Adds initial children. Each is started only if the cluster has no record of it, so
     /// terminated and completed children are not started again.
     ///
-    /// An existing child keeps its spec, and a difference is logged. To follow changes, use [`declare`](Self::declare).
+    /// An existing child keeps its spec, and a difference is logged. Prefer [`declare`](Self::declare), which
+    /// follows changes.
     pub fn children(mut self, specs: impl IntoIterator<Item = ChildSpec>) -> Self {
         self.children.extend(specs);
         self
@@ -506,11 +507,11 @@ impl<B: Backends> Builder<B> {
     /// Sets the kinds, allow-lists and HTTP URL that this member publishes (R28).
     fn advertise(&mut self, kinds: &Kinds) -> Result<(), StartError> {
         let allow_lists = kinds.allow_lists();
-        if !Only::fit(&allow_lists) {
+        if !AllowList::fit(&allow_lists) {
             let reason = "must not have more than 50,000 values in total";
             return Err(StartError::Setting { setting: "allow-lists", reason });
         }
-        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(Only::hides_kind);
+        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(AllowList::hides_kind);
         let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
         let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
         let names = kinds.names().filter(|kind| is_offered(kind)).cloned();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{context::KeepError, run::Run};
+use super::{context::CheckpointError, run::Run};
 use crate::spec::limits;
 
 /// The checkpoint requests of one run, and the state that it hands over.
@@ -13,7 +13,7 @@ pub(super) struct Checkpoints {
     /// The sequence number of the latest request.
     last: u64,
     /// The requests that a caller waits for, with their results.
-    open: BTreeMap<u64, Option<Result<(), KeepError>>>,
+    open: BTreeMap<u64, Option<Result<(), CheckpointError>>>,
     handover: Option<Handover>,
 }
 
@@ -37,9 +37,9 @@ impl Checkpoints {
         self.last
     }
 
-    pub(super) fn finish(&mut self, number: u64, result: Result<(), KeepError>) {
+    pub(super) fn finish(&mut self, number: u64, result: Result<(), CheckpointError>) {
         if let Some(handover) = self.handover.as_mut().filter(|it| it.after < number)
-            && matches!(result, Err(KeepError::Refused { .. }))
+            && matches!(result, Err(CheckpointError::Refused { .. }))
         {
             handover.later = handover.later.saturating_sub(1);
         }
@@ -78,7 +78,7 @@ pub(super) struct Request<'a> {
 }
 
 impl Request<'_> {
-    pub(super) async fn result(self) -> Result<(), KeepError> {
+    pub(super) async fn result(self) -> Result<(), CheckpointError> {
         self.run
             .until(|control| control.states().checkpoints.open.get_mut(&self.number)?.take())
             .await
@@ -100,8 +100,8 @@ mod tests {
         let reason = String::new;
         let results = [
             (Ok(()), false),
-            (Err(KeepError::Unknown { reason: reason() }), false),
-            (Err(KeepError::Refused { reason: reason() }), true),
+            (Err(CheckpointError::Unknown { reason: reason() }), false),
+            (Err(CheckpointError::Refused { reason: reason() }), true),
         ];
         for (result, is_handed_over) in results {
             let mut checkpoints = Checkpoints::default();
@@ -116,7 +116,7 @@ mod tests {
     fn refusal_does_not_fail_an_earlier_request() {
         let mut checkpoints = Checkpoints::default();
         let (first, second) = (checkpoints.begin(), checkpoints.begin());
-        checkpoints.finish(second, Err(KeepError::Refused { reason: String::new() }));
+        checkpoints.finish(second, Err(CheckpointError::Refused { reason: String::new() }));
         assert!(checkpoints.open[&first].is_none());
     }
 }

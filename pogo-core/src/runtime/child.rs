@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::context::ChildContext;
 use crate::{
     id::{ChildId, Kind},
-    node::{MissingState, Only},
+    node::{AllowList, MissingState},
     spec::{Args, ChildSpec, SpecError},
 };
 
@@ -27,8 +27,8 @@ pub type Exit = Result<(), ChildError>;
 ///
 /// # Examples
 /// ```
-/// use pogo_core::runtime::{Child, ChildContext, Exit};
-/// use pogo_core::spec::ChildSpec;
+/// # use pogo_core::runtime::{Child, ChildContext, Exit};
+/// # use pogo_core::spec::ChildSpec;
 ///
 /// struct Greeter;
 ///
@@ -65,7 +65,14 @@ pub trait Child: Send + Sync + 'static {
     /// The list is published when the member joins, so excluded children are placed on other
     /// members (R28). If it changes, call
     /// [`refresh_allow_lists`](super::Supervisor::refresh_allow_lists).
-    fn only(&self) -> Option<Only> {
+    #[doc(alias = "only")]
+    fn allow_list(&self) -> Option<AllowList> {
+        self.only()
+    }
+
+    /// The name of [`allow_list`](Self::allow_list) in 0.2.0.
+    #[doc(hidden)]
+    fn only(&self) -> Option<AllowList> {
         None
     }
 

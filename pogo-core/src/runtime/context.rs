@@ -20,7 +20,7 @@ use super::{
 use crate::{
     id::{ChildId, FencingToken, MemberName, RunId},
     node::{MemberView, StateUsage, StopReason},
-    spec::{ChildSpec, Finding, FindingError, limits},
+    spec::{AppStatus, AppStatusError, ChildSpec, limits},
 };
 
 /// The received state could not be deserialized as this kind's state type.
@@ -54,11 +54,11 @@ pub enum HandOverError {
     Unreadable(#[source] serde_json::Error),
 }
 
-/// The error returned by [`ChildContext::keep`]. The checkpoint was not stored, unless the error is `Unknown`.
+/// The error returned by [`ChildContext::checkpoint`]. The checkpoint was not stored, unless the error is `Unknown`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-#[doc(alias = "CheckpointError")]
-pub enum KeepError {
+#[doc(alias = "KeepError")]
+pub enum CheckpointError {
     /// The state is too large, or cannot be serialized and read back.
     #[error(transparent)]
     State(#[from] HandOverError),
@@ -77,7 +77,7 @@ pub enum KeepError {
     },
 }
 
-impl KeepError {
+impl CheckpointError {
     /// Returns whether a later start may inherit the checkpoint despite this error.
     pub const fn may_have_applied(&self) -> bool {
         matches!(self, Self::Unknown { .. })
@@ -91,7 +91,7 @@ impl KeepError {
 /// # Examples
 /// ```
 /// use std::time::Duration;
-/// use pogo_core::runtime::{ChildContext, Exit};
+/// # use pogo_core::runtime::{ChildContext, Exit};
 ///
 /// async fn count_seconds(cx: ChildContext<u64>) -> Exit {
 ///     let mut count = cx.inherited()?.unwrap_or(0);
@@ -102,7 +102,7 @@ impl KeepError {
 ///             () = tokio::time::sleep(Duration::from_secs(1)) => count += 1,
 ///         }
 ///         if count % 60 == 0 {
-///             cx.keep(&count).await?; // A checkpoint also survives a crash.
+///             cx.checkpoint(&count).await?; // A checkpoint also survives a crash.
 ///         }
 ///     }
 /// }
@@ -200,14 +200,20 @@ impl<S> ChildContext<S> {
     /// measurement.
     ///
     /// # Errors
-    /// Returns [`FindingError`] if the value exceeds a limit or cannot be serialized. The previous
+    /// Returns [`AppStatusError`] if the value exceeds a limit or cannot be serialized. The previous
     /// status is unchanged.
     ///
     /// [`ChildInfo::finding`]: crate::node::ChildInfo::finding
-    #[doc(alias("status", "set_status", "publish"))]
-    pub fn tell(&self, finding: &impl Serialize) -> Result<(), FindingError> {
-        self.run.found(Finding::new(finding)?);
+    #[doc(alias("tell", "publish"))]
+    pub fn set_status(&self, status: &impl Serialize) -> Result<(), AppStatusError> {
+        self.run.found(AppStatus::new(status)?);
         Ok(())
+    }
+
+    /// The name of [`set_status`](Self::set_status) in 0.2.0.
+    #[doc(hidden)]
+    pub fn tell(&self, status: &impl Serialize) -> Result<(), AppStatusError> {
+        self.set_status(status)
     }
 
     /// Reports that the child needs attention, for example because its database is unreachable.
@@ -256,7 +262,7 @@ impl<S> ChildContext<S> {
     ///
     /// # Examples
     /// ```
-    /// use pogo_core::runtime::{ChildContext, Exit};
+    /// # use pogo_core::runtime::{ChildContext, Exit};
     ///
     /// # async fn process_batch() {}
     /// async fn work(cx: ChildContext) -> Exit {
@@ -310,6 +316,8 @@ impl<S> ChildContext<S> {
     /// Waits for the next [call](Supervisor::call) to this child, and returns the request
     /// and a reply handle.
     ///
+    /// Prefer [`next_request`](Self::next_request), which also finishes the mailbox after a stop request.
+    ///
     /// Requests are queued in order. If this run ends, unread requests whose callers are waiting
     /// for a reply go to the child's next run. Unread casts are dropped, so prefer
     /// [`next_request`](Self::next_request) if the child receives casts.
@@ -338,7 +346,7 @@ impl<S> ChildContext<S> {
     ///
     /// # Examples
     /// ```
-    /// use pogo_core::runtime::{Callable, ChildContext, Exit};
+    /// # use pogo_core::runtime::{Callable, ChildContext, Exit};
     ///
     /// async fn add<C>(cx: ChildContext<u64>) -> Exit
     /// where
@@ -419,7 +427,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     }
 
     /// Sets the state that the next instance inherits after a requested stop. A later call to this
-    /// method or to [`keep`](Self::keep) replaces it.
+    /// method or to [`checkpoint`](Self::checkpoint) replaces it.
     ///
     /// The state is stored only when the run ends. If the run ends without a stop request or its member
     /// lost ownership, the state is dropped and [`HandoverLost`](crate::node::Event::HandoverLost) is emitted.
@@ -467,16 +475,22 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// and children that call [`absorbed`](Self::absorbed) in available mode on gossip or libp2p.
     ///
     /// # Errors
-    /// Returns [`KeepError::Unknown`] if the checkpoint may have been stored. After any other error, the previous
+    /// Returns [`CheckpointError::Unknown`] if the checkpoint may have been stored. After any other error, the previous
     /// checkpoint is unchanged.
     ///
     /// # Cancel safety
     /// If the future is dropped, the checkpoint may or may not be stored.
-    #[doc(alias("checkpoint", "persist", "save"))]
-    pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
+    #[doc(alias("keep", "persist", "save"))]
+    pub async fn checkpoint(&self, state: &S) -> Result<(), CheckpointError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         self.check_size(&state)?;
         self.run.keep(state).result().await
+    }
+
+    /// The name of [`checkpoint`](Self::checkpoint) in 0.2.0.
+    #[doc(hidden)]
+    pub async fn keep(&self, state: &S) -> Result<(), CheckpointError> {
+        self.checkpoint(state).await
     }
 }
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     id::Kind,
-    node::{MissingState, Only, StartChildError},
+    node::{AllowList, MissingState, StartChildError},
     spec::{Args, ChildSpec},
 };
 
@@ -34,7 +34,7 @@ pub(super) trait Runnable: Send + Sync {
     }
 
     /// Returns the allow-list of children that this member runs, or `None` if it runs all.
-    fn only(&self) -> Option<Only>;
+    fn allow_list(&self) -> Option<AllowList>;
 
     /// Returns what a child does if its checkpoint is missing, or `None` for the default of its mode.
     fn on_missing_state(&self) -> Option<MissingState> {
@@ -64,8 +64,8 @@ impl Kinds {
     }
 
     /// Returns the allow-lists of the kinds that have one (R28).
-    pub(super) fn allow_lists(&self) -> BTreeMap<Kind, Only> {
-        self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.only()?))).collect()
+    pub(super) fn allow_lists(&self) -> BTreeMap<Kind, AllowList> {
+        self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.allow_list()?))).collect()
     }
 
     /// Returns the settings of the kinds that override what happens if a checkpoint is missing (R9).
@@ -109,8 +109,8 @@ impl<C: Child> Runnable for Typed<C> {
         self.0.accepts(&decode(args)?).map_err(|refusal| error_text(&*refusal))
     }
 
-    fn only(&self) -> Option<Only> {
-        self.0.only()
+    fn allow_list(&self) -> Option<AllowList> {
+        self.0.allow_list()
     }
 
     fn on_missing_state(&self) -> Option<MissingState> {
@@ -160,7 +160,7 @@ where
         decode::<A>(args).map(drop)
     }
 
-    fn only(&self) -> Option<Only> {
+    fn allow_list(&self) -> Option<AllowList> {
         None
     }
 

@@ -59,6 +59,9 @@ mod tests;
 
 #[doc(hidden)]
 pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
+// The name in 0.2.0.
+#[doc(hidden)]
+pub use self::context::CheckpointError as KeepError;
 #[doc(hidden)]
 pub use self::filter::{EventFilter, EventFilter as Sieve};
 #[doc(hidden)]
@@ -80,7 +83,7 @@ pub use self::{
     child::{Child, ChildError, Exit},
     child_runner::{ChildKinds, ChildRunner},
     clock::SystemClock,
-    context::{ChildContext, HandOverError, KeepError, StateError},
+    context::{CheckpointError, ChildContext, HandOverError, StateError},
     declared::Disagreement,
     error::{StartError, Stopped, WaitError},
     events::{ChildWatch, EventItem, Events, Snapshot},

@@ -43,7 +43,7 @@ use super::{
 use crate::{
     id::{MemberName, RunId},
     node::{AlarmChange, ExitReason, RunEnd, StartChild, StateUsage, StopReason},
-    spec::{ChildSpec, Finding, Handover, limits},
+    spec::{AppStatus, ChildSpec, Handover, limits},
 };
 
 /// Maximum length of an error or panic message, in bytes. The message is sent to every member.
@@ -55,7 +55,7 @@ pub(super) enum Notice {
     /// The child is ready, with an optional endpoint.
     Ready(RunId, Option<String>),
     /// The child published an application-defined status.
-    Status(RunId, Finding),
+    Status(RunId, AppStatus),
     /// The child reported why it is unhealthy, or `None` if it is healthy.
     Health(RunId, Option<String>),
     /// The child requested a checkpoint, with a sequence number.
@@ -355,7 +355,7 @@ impl Run {
         self.notify(Notice::UsesState(self.start.run, usage));
     }
 
-    pub(super) fn found(&self, finding: Finding) {
+    pub(super) fn found(&self, finding: AppStatus) {
         self.notify(Notice::Status(self.start.run, finding));
     }
 

@@ -15,7 +15,7 @@ use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 
 use super::{
     calls::LocalRuns,
-    context::KeepError,
+    context::CheckpointError,
     deadline::{KILL, enforce, outlive_driver},
     fence::Fence,
     kind::Kinds,
@@ -202,16 +202,16 @@ impl Runs {
         self.finish_checkpoint(
             id,
             number,
-            refusal.map_or(Ok(()), |reason| Err(KeepError::Refused { reason })),
+            refusal.map_or(Ok(()), |reason| Err(CheckpointError::Refused { reason })),
         );
     }
 
     /// Fails a checkpoint request that may nevertheless have been stored.
     pub(super) fn checkpoint_unknown(&self, id: RunId, number: u64, reason: String) {
-        self.finish_checkpoint(id, number, Err(KeepError::Unknown { reason }));
+        self.finish_checkpoint(id, number, Err(CheckpointError::Unknown { reason }));
     }
 
-    fn finish_checkpoint(&self, id: RunId, number: u64, result: Result<(), KeepError>) {
+    fn finish_checkpoint(&self, id: RunId, number: u64, result: Result<(), CheckpointError>) {
         if let Some(live) = self.live.get(&id) {
             live.run.update(|control| control.states().checkpoints.finish(number, result));
         }

@@ -46,11 +46,21 @@ pub enum DrainOutcome {
 /// A handle to a cluster member that keeps children running. It is cheap to clone.
 ///
 /// Dropping the last handle shuts the supervisor down in the background. Call
-/// [`shutdown`](Self::shutdown) to wait for that. Handles from
+/// [`drain_and_shutdown`](Self::drain_and_shutdown) to leave gracefully. Handles from
 /// [`ChildContext::supervisor`](super::ChildContext::supervisor) do not count.
 ///
 /// No method blocks. If a future is dropped after it has submitted its request, the request still
 /// takes effect.
+///
+/// | Task | Method |
+/// |---|---|
+/// | Run a fixed list of children | [`Builder::declare`] |
+/// | Run one child per key, from its first call | [`on_demand`](Self::on_demand) |
+/// | Start, change or stop one child at run time | [`start_child`](Self::start_child), [`start_or_replace`](Self::start_or_replace), [`terminate_child`](Self::terminate_child) |
+/// | Follow a list that changes at run time | [`apply_set`](Self::apply_set) |
+/// | Send a request to a child | [`call`](Self::call) |
+/// | Inspect children | [`lookup`](Self::lookup), [`which_children`](Self::which_children), [`watch`](Self::watch) |
+/// | Leave the cluster | [`drain_and_shutdown`](Self::drain_and_shutdown) |
 ///
 /// # Examples
 ///
@@ -125,6 +135,9 @@ impl<B> Supervisor<B> {
 
     /// Starts a child on some member of the cluster.
     ///
+    /// For children that every member requests at start-up, prefer [`Builder::declare`], which survives a change of
+    /// their arguments.
+    ///
     /// Returns once the backend has stored or replicated the spec. Use
     /// [`wait_running`](Self::wait_running) to wait until the child runs.
     ///
@@ -149,6 +162,9 @@ impl<B> Supervisor<B> {
 
     /// Starts many children and returns one result per spec, in order.
     ///
+    /// This is [`start_child`](Self::start_child) for a batch. To keep a group equal to a list, prefer
+    /// [`apply_set`](Self::apply_set).
+    ///
     /// # Errors
     /// Each spec can fail as in [`start_child`](Self::start_child). The second spec with the same
     /// id fails with `Duplicate`.
@@ -163,7 +179,10 @@ impl<B> Supervisor<B> {
         super::batch::start(&self.inner, specs.into_iter().collect(), StartMode::Start, batch).await
     }
 
-    /// Starts a child, or replaces its spec if it exists. Use this for deployments.
+    /// Starts a child, or replaces its spec if it exists.
+    ///
+    /// Use it to change one child at run time. At start-up, prefer [`Builder::declare`]: otherwise an old member that
+    /// restarts during a deploy undoes the change.
     ///
     /// This counts as an explicit start, so it also brings back a terminated child.
     ///
@@ -178,6 +197,8 @@ impl<B> Supervisor<B> {
     }
 
     /// Starts or replaces many children independently. Returns one result per spec, in order.
+    ///
+    /// Prefer [`apply_set`](Self::apply_set), which also stops the children that are no longer listed.
     ///
     /// # Errors
     /// Each spec can fail as in [`start_or_replace`](Self::start_or_replace). The second spec with
@@ -195,6 +216,8 @@ impl<B> Supervisor<B> {
 
     /// Replaces the spec of an existing child. Its state is handed over if the kind is unchanged. A
     /// concurrent termination wins. A change to labels alone does not restart the child.
+    ///
+    /// Prefer [`start_or_replace`](Self::start_or_replace), unless a missing child must stay missing.
     ///
     /// # Errors
     /// Returns `NotFound` if the child does not exist. Nothing was changed unless
@@ -336,6 +359,8 @@ impl<B> Supervisor<B> {
 
     /// Moves a member's children elsewhere within the given time, and makes the member leave.
     ///
+    /// Use it for another member. To make this member leave, prefer [`drain_and_shutdown`](Self::drain_and_shutdown).
+    ///
     /// For the local member, returns when its children are ready elsewhere or the time is over. For another member,
     /// returns once the request is stored; [`last_drain`](Self::last_drain) has the result once it has left.
     ///
@@ -356,6 +381,8 @@ impl<B> Supervisor<B> {
     /// Like [`drain`](Self::drain), but also lists the children that are not ready elsewhere, lost their state or
     /// were stopped although it was not safe. Returns `None` if `member` is another member, whose drain continues
     /// in the background.
+    ///
+    /// Prefer [`drain_and_shutdown`](Self::drain_and_shutdown), which returns the same report.
     ///
     /// # Errors
     /// Returns the same errors as [`drain`](Self::drain).
@@ -409,6 +436,9 @@ impl<B> Supervisor<B> {
 
     /// Stops the local children, leaves the cluster and waits until the supervisor has exited.
     /// Other members take over the children. Further calls wait for the same shutdown.
+    ///
+    /// In a service, prefer [`drain_and_shutdown`](Self::drain_and_shutdown), which moves the children before it
+    /// leaves.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the shutdown.

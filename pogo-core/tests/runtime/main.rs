@@ -3,9 +3,11 @@
 #![cfg(test)]
 
 mod allow_lists;
+mod call_failures;
 mod calls;
 mod casts;
 mod cluster;
+mod declared;
 mod failures;
 mod forks;
 mod handles;

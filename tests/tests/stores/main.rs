@@ -24,6 +24,8 @@ mod conformance;
 #[cfg(test)]
 mod conformance_harness;
 #[cfg(test)]
+mod declared;
+#[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;

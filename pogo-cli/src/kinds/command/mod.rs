@@ -45,7 +45,7 @@ mod variables;
 mod watchdog;
 
 pub use pogo::schedule::{Missed, Overlap, ScheduleState};
-use pogo::{Child, ChildContext, ChildError, Exit, Only, http::Output};
+use pogo::{Child, ChildContext, ChildError, Exit, child::AllowList, http::Output};
 
 pub(crate) use self::output_capture::OUTPUT;
 pub(crate) use self::policy::{AllowedVariables, Policy, SharedPolicy};
@@ -110,9 +110,9 @@ impl Child for Command {
     type Args = Program;
     type State = ScheduleState;
 
-    fn only(&self) -> Option<Only> {
+    fn allow_list(&self) -> Option<AllowList> {
         Some(
-            Only::new("program", self.policy.current().programs.0.iter().cloned())
+            AllowList::new("program", self.policy.current().programs.0.iter().cloned())
                 .hide_kind_if_empty(),
         )
     }

@@ -15,7 +15,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use pogo::{Callable, Child, ChildContext, ChildId, Exit, FindingError};
+use pogo::{Callable, Child, ChildContext, ChildId, Exit, error::AppStatusError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
@@ -142,7 +142,7 @@ fn tell(
     StatusUpdate { sight, turned }: &StatusUpdate,
     service: &Service,
     cx: &ChildContext<MonitorState>,
-) -> Result<(), FindingError> {
+) -> Result<(), AppStatusError> {
     let (child, service) = (cx.id(), service.name());
     let error = sight.last_error.as_deref().unwrap_or_default();
     if *turned && !sight.up {
@@ -154,14 +154,14 @@ fn tell(
 }
 
 /// Publishes a status and the health that follows from it.
-fn publish(status: &ServiceStatus, cx: &ChildContext<MonitorState>) -> Result<(), FindingError> {
+fn publish(status: &ServiceStatus, cx: &ChildContext<MonitorState>) -> Result<(), AppStatusError> {
     if status.up {
         cx.set_healthy();
     } else {
         let error = status.last_error.as_deref().unwrap_or_default();
         cx.set_unhealthy(format!("DOWN since {}: {error}", status.since));
     }
-    cx.tell(status)
+    cx.set_status(status)
 }
 
 /// Returns a delay within the interval, derived from the child id, so that monitors that start

@@ -27,7 +27,8 @@ const MAX_ENTRIES: usize = 64;
 /// The list is published, so that placement chooses members that allow the child. A member's lists
 /// may have 50,000 values in total.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Only {
+#[doc(alias = "Only")]
+pub struct AllowList {
     field: &'static str,
     values: BTreeSet<String>,
     hides_if_empty: bool,
@@ -53,7 +54,7 @@ pub enum AllowListError {
     Stopped,
 }
 
-impl Only {
+impl AllowList {
     /// Allows only children whose argument `field` is one of `values`. An empty list allows none.
     pub fn new(field: &'static str, values: impl IntoIterator<Item = String>) -> Self {
         Self { field, values: values.into_iter().collect(), hides_if_empty: false }
@@ -275,7 +276,7 @@ mod tests {
         ChildSpec::of_kind(ChildId::new("x").unwrap(), kind("command"), args)
     }
 
-    fn offers(only: &Only) -> BTreeSet<Kind> {
+    fn offers(only: &AllowList) -> BTreeSet<Kind> {
         let mut kinds = BTreeSet::from([kind("command"), kind("idle")]);
         kinds.extend(only.to_kinds(&kind("command")));
         kinds
@@ -292,7 +293,7 @@ mod tests {
     #[test]
     fn allow_lists_round_trip() {
         for count in [0, 1, 4, 5, 256] {
-            let kinds = offers(&Only::new("program", (0..count).map(|n| format!("/bin/{n}"))));
+            let kinds = offers(&AllowList::new("program", (0..count).map(|n| format!("/bin/{n}"))));
             assert_eq!(names(&kinds), [kind("command"), kind("idle")].into());
             let allowed = Allowed::of(&kinds);
             for n in 0..count {
@@ -305,12 +306,12 @@ mod tests {
 
     #[test]
     fn unencodable_list_is_omitted_and_allows_everything() {
-        let many = Only::new("program", (0..257).map(|n| n.to_string()));
+        let many = AllowList::new("program", (0..257).map(|n| n.to_string()));
         assert!(many.to_kinds(&kind("command")).is_empty());
         let long = kind(&"k".repeat(64));
-        assert!(Only::new("program", ["a".to_owned()]).to_kinds(&long).is_empty());
+        assert!(AllowList::new("program", ["a".to_owned()]).to_kinds(&long).is_empty());
         for field in ["", "two words", "a\n"] {
-            let only = Only::new(field, ["a".to_owned()]);
+            let only = AllowList::new(field, ["a".to_owned()]);
             assert!(only.to_kinds(&kind("command")).is_empty(), "{field:?}");
         }
         assert_eq!(Allowed::of(&[kind("command")].into()).refuses(&runs("/bin/x")), None);
@@ -318,13 +319,13 @@ mod tests {
 
     #[test]
     fn entry_without_its_kind_is_an_ordinary_kind() {
-        let text = Only::new("a", ["b".to_owned()]).to_kinds(&kind("k")).pop().unwrap();
+        let text = AllowList::new("a", ["b".to_owned()]).to_kinds(&kind("k")).pop().unwrap();
         assert_eq!(names(&[text.clone()].into()), [text].into());
     }
 
     #[test]
     fn arguments_without_the_field_are_refused() {
-        let allowed = Allowed::of(&offers(&Only::new("program", ["/bin/a".to_owned()])));
+        let allowed = Allowed::of(&offers(&AllowList::new("program", ["/bin/a".to_owned()])));
         for args in [json!({}), json!("/bin/a"), json!({"program": 7}), json!(null)] {
             let spec = ChildSpec { args: Args::from_value(&args), ..runs("") };
             assert!(allowed.refuses(&spec).is_some(), "{args}");

@@ -20,7 +20,7 @@ mod reports;
 pub(super) use self::alarm::Alarm;
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
-pub use self::allow_list::{AllowListError, Only};
+pub use self::allow_list::{AllowList, AllowListError};
 pub(in crate::node) use self::{
     child::Child,
     child_table::PREFETCH_BATCH,

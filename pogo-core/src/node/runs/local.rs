@@ -13,7 +13,7 @@ use crate::{
         wire::{More, Offer, PendingStop, Report, ReportPhase, Suspension},
     },
     record::Version,
-    spec::{ChildSpec, Finding, Restart},
+    spec::{AppStatus, ChildSpec, Restart},
     time::Timestamp,
 };
 
@@ -52,7 +52,7 @@ pub(in crate::node) struct Local {
 pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
     /// The application-defined status.
-    pub(super) finding: Option<Finding>,
+    pub(super) finding: Option<AppStatus>,
     /// The reason why the latest run reported itself unhealthy.
     pub(super) unhealthy: Option<String>,
     /// The error with which a completed child ended, if any.

@@ -4,7 +4,7 @@ use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
     node::{Event, Node, cluster::Child, wire::OwnedKey},
-    spec::{Finding, limits::ENDPOINT_BYTES},
+    spec::{AppStatus, limits::ENDPOINT_BYTES},
 };
 
 impl Node {
@@ -45,7 +45,7 @@ impl Node {
         None
     }
 
-    pub(in crate::node) fn on_finding(&mut self, id: &ChildId, run: RunId, finding: Finding) {
+    pub(in crate::node) fn on_finding(&mut self, id: &ChildId, run: RunId, finding: AppStatus) {
         let Some(child) = self.children.get(id) else { return };
         let is_news = child.local().is_some_and(|it| {
             it.run == Some(run) && it.extras().finding.as_ref() != Some(&finding)

@@ -1,5 +1,6 @@
 //! Unit tests of a single node, with a fake backend, children and clock.
 
+mod alarms;
 mod allow_lists;
 mod backpressure;
 mod balancing;
@@ -10,6 +11,7 @@ mod crash_loops;
 mod eviction;
 mod exits_during_leave;
 mod failed_moves;
+mod failed_starts;
 mod failing;
 mod fencing;
 mod forks;
@@ -98,6 +100,10 @@ struct TestNode {
     unknown: Vec<u64>,
     /// The children whose run was told that it lacks its state.
     without_state: Vec<ChildId>,
+    /// The run and number of each due alarm.
+    alarms: Vec<(RunId, u64)>,
+    /// The refusal, if any, of each change to an alarm.
+    alarm_results: Vec<Option<String>>,
     absorbed: Vec<bytes::Bytes>,
     replies: Vec<(RequestId, Reply)>,
     events: Vec<Event>,
@@ -197,6 +203,8 @@ impl TestNode {
             kept: Vec::new(),
             unknown: Vec::new(),
             without_state: Vec::new(),
+            alarms: Vec::new(),
+            alarm_results: Vec::new(),
             absorbed: Vec::new(),
             replies: Vec::new(),
             events: Vec::new(),
@@ -263,6 +271,8 @@ impl TestNode {
                 Output::Kept { number, refusal, .. } => self.kept.push((number, refusal)),
                 Output::CheckpointUnknown { number, .. } => self.unknown.push(number),
                 Output::StateLost { child, .. } => self.without_state.push(child),
+                Output::AlarmDue { run, number, .. } => self.alarms.push((run, number)),
+                Output::AlarmStored { refusal, .. } => self.alarm_results.push(refusal),
                 Output::Absorb { state, .. } => self.absorbed.push(state),
                 Output::Reply(request, reply) => self.replies.push((request, reply)),
                 Output::Event(event) => self.events.push(event),
@@ -275,11 +285,7 @@ impl TestNode {
                 }
                 Output::AwaitRequests { child, number, .. } => self.quiescing.push((child, number)),
                 Output::ResumeRequests { child, .. } => self.quiescing.retain(|it| it.0 != child),
-                Output::Rejoin
-                | Output::SignalsChanged
-                | Output::ProbeAll(_)
-                | Output::AlarmStored { .. }
-                | Output::AlarmDue { .. } => {}
+                Output::Rejoin | Output::SignalsChanged | Output::ProbeAll(_) => {}
             }
         }
     }

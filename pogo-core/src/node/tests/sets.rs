@@ -333,3 +333,20 @@ fn pause_or_resume_and_a_concurrent_update_both_take_effect() {
         }
     }
 }
+
+#[test]
+fn child_that_a_declared_list_removes_retains_its_state_until_it_is_terminated() {
+    let mut solo = replica(0);
+    solo.node.config.declared_lists.insert(set(), 0);
+    apply(&mut solo, 1, Some(&spec("x")));
+    solo.keeps("x", 1, b"7");
+    apply(&mut solo, 2, None);
+    (0..60).for_each(|_| solo.advance(Duration::from_secs(60)));
+    apply(&mut solo, 3, Some(&spec("x")));
+    assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"7"[..]));
+
+    apply(&mut solo, 4, None);
+    solo.terminate("x");
+    apply(&mut solo, 5, Some(&spec("x")));
+    assert_eq!(solo.started[2].inherited, None);
+}

@@ -79,7 +79,7 @@ pub(super) struct Write {
     pub(super) step: Step,
     /// The sequence number of the latest attempt.
     pub(super) sequence: StateSequence,
-    /// The calls to `keep` that wait for the write.
+    /// The calls to `checkpoint` that wait for the write.
     pub(super) waiters: Option<Waiters>,
     /// The member of an older release that should merge the state. It reads no fork records.
     pub(super) legacy_recipient: Option<BootId>,

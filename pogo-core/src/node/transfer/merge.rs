@@ -200,7 +200,7 @@ impl Node {
         if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
             local.state.progress_mut().is_outdated = true;
         }
-        // Stop first, so that the error from `keep` does not count as a failure of the child.
+        // Stop first, so that the error from `checkpoint` does not count as a failure of the child.
         if is_active {
             self.stop(id, StopCause::Superseded { by });
         }

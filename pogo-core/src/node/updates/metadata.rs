@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     id::{BootId, Kind},
-    node::{Feature, Node, Only, cluster::ViewChange, wire::MetadataRecord},
+    node::{AllowList, Feature, Node, cluster::ViewChange, wire::MetadataRecord},
 };
 
 impl Node {
@@ -36,9 +36,9 @@ impl Node {
     #[cfg(any(feature = "runtime", test))]
     pub(crate) fn check_allow_lists(
         &self,
-        lists: &BTreeMap<Kind, Only>,
+        lists: &BTreeMap<Kind, AllowList>,
     ) -> Result<(), crate::node::AllowListError> {
-        if !Only::fit(lists) {
+        if !AllowList::fit(lists) {
             return Err(crate::node::AllowListError::TooLong);
         }
         match self.members.lacking(Feature::AllowListUpdates).next() {
@@ -49,11 +49,11 @@ impl Node {
         }
     }
 
-    fn changes_allow_lists(&self, lists: &BTreeMap<Kind, Only>) -> bool {
+    fn changes_allow_lists(&self, lists: &BTreeMap<Kind, AllowList>) -> bool {
         lists.iter().any(|(kind, list)| self.config.allow_lists.get(kind) != Some(list))
     }
 
-    pub(in crate::node) fn on_allow_lists(&mut self, lists: BTreeMap<Kind, Only>) {
+    pub(in crate::node) fn on_allow_lists(&mut self, lists: BTreeMap<Kind, AllowList>) {
         if self.changes_allow_lists(&lists) {
             self.config.allow_lists.extend(lists);
             self.publisher.metadata_changed();

@@ -36,7 +36,7 @@ use super::{StopDelay, history::Branch};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},
     record::{Key, Version},
-    spec::Finding,
+    spec::AppStatus,
 };
 
 /// The format version, which is the first byte of every postcard record.
@@ -258,7 +258,7 @@ pub(super) struct Report {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct More {
     /// The application-defined status.
-    pub(super) finding: Option<Finding>,
+    pub(super) finding: Option<AppStatus>,
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
@@ -459,7 +459,7 @@ fn take_packed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{FindingError, limits};
+    use crate::spec::{AppStatusError, limits};
 
     #[test]
     fn reports_round_trip_and_invalid_bytes_are_rejected() {
@@ -494,7 +494,7 @@ mod tests {
             token: Option<FencingToken>,
             endpoint: Option<String>,
         }
-        let finding = Finding::new(&serde_json::json!({"up": true})).unwrap();
+        let finding = AppStatus::new(&serde_json::json!({"up": true})).unwrap();
         let more =
             More { finding: Some(finding), failure: Some("x".to_owned()), ..More::default() };
         let version = Version::of(7, BootId::from_random(1), Some(b"x"));
@@ -527,7 +527,7 @@ mod tests {
             token: None,
             endpoint: None,
             more: Some(Box::new(More {
-                finding: Some(Finding::new(&1).unwrap()),
+                finding: Some(AppStatus::new(&1).unwrap()),
                 unhealthy: unhealthy.map(str::to_owned),
                 ..More::default()
             })),
@@ -536,8 +536,8 @@ mod tests {
         let (short, long) = (healthy.pack().unwrap(), unhealthy.pack().unwrap());
         assert!(long.starts_with(&short));
         let (_, rest) = take_packed::<Report>(&long).unwrap();
-        let released: (Option<Finding>, Option<String>) = postcard::from_bytes(rest).unwrap();
-        assert_eq!(released, (Some(Finding::new(&1).unwrap()), None));
+        let released: (Option<AppStatus>, Option<String>) = postcard::from_bytes(rest).unwrap();
+        assert_eq!(released, (Some(AppStatus::new(&1).unwrap()), None));
         assert_eq!(Report::unpack(&short), Ok(healthy));
         assert_eq!(Report::unpack(&long), Ok(unhealthy));
     }
@@ -548,19 +548,19 @@ mod tests {
 
     #[test]
     fn finding_is_accepted_up_to_the_depth_limit() {
-        let finding = Some(Finding::new(&nested(limits::FINDING_DEPTH)).unwrap());
+        let finding = Some(AppStatus::new(&nested(limits::FINDING_DEPTH)).unwrap());
         let more = More { finding, ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
-        let refusal = FindingError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
-        assert_eq!(Finding::new(&nested(101)), Err(refusal));
+        let refusal = AppStatusError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
+        assert_eq!(AppStatus::new(&nested(101)), Err(refusal));
     }
 
     #[test]
     fn finding_that_would_make_its_report_unreadable_is_refused() {
         const RESERVED: &str = "$serde_json::private::RawValue";
-        let finding = Finding::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
-        assert!(matches!(finding, Err(FindingError::NotJson { .. })), "{finding:?}");
-        let more = More { finding: Some(Finding::new(RESERVED).unwrap()), ..More::default() };
+        let finding = AppStatus::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
+        assert!(matches!(finding, Err(AppStatusError::NotJson { .. })), "{finding:?}");
+        let more = More { finding: Some(AppStatus::new(RESERVED).unwrap()), ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
     }
 

@@ -103,6 +103,9 @@ fn describe_failures(report: &ApplyReport) -> String {
 impl<B> Supervisor<B> {
     /// Makes the children of a set equal to `specs`, and returns the difference.
     ///
+    /// Use it for a list that changes at run time. For a list that is part of the program or its configuration, prefer
+    /// [`Builder::declare`](super::Builder::declare), which needs no revision.
+    ///
     /// The call creates missing children, replaces changed ones and stops the rest of the set. It
     /// leaves all other children alone. Paused children stay paused, and a finished job runs again
     /// only if its spec has changed. A stopped child keeps its stored state for the retention.
@@ -129,6 +132,8 @@ impl<B> Supervisor<B> {
 
     /// Like [`apply_set`](Self::apply_set), but the set, the revision and pruning are optional, and
     /// a dry run is possible. `pogo apply` uses this method.
+    ///
+    /// Prefer [`apply_set`](Self::apply_set), unless you need one of the options.
     ///
     /// # Errors
     /// Returns an [`ApplyError`], as [`apply_set`](Self::apply_set) does.

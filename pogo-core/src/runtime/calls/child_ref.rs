@@ -33,6 +33,8 @@ pub struct ChildRef<C> {
 
 impl<B> Supervisor<B> {
     /// Returns a reference whose calls fail with [`CallError::NotFound`] if the child does not exist.
+    ///
+    /// For a single request, prefer [`call`](Self::call).
     pub fn child_ref<C: Callable>(&self, id: ChildId) -> ChildRef<C> {
         ChildRef { router: Arc::clone(&self.inner.router), id, spec: None, kind: PhantomData }
     }
@@ -53,6 +55,8 @@ impl<B> Supervisor<B> {
     }
 
     /// Like [`on_demand`](Self::on_demand), but takes a whole spec, for example to set labels or exclusivity.
+    ///
+    /// Prefer [`on_demand`](Self::on_demand), unless the child needs labels, placement rules or exclusivity.
     ///
     /// # Errors
     /// Returns an error if the spec is invalid or is not of the kind `C`.

@@ -1,0 +1,76 @@
+//! The public modules, which group the items that are not at the crate root.
+
+/// Types for writing a child and its spec: replies, busy guards, status and placement.
+pub mod child {
+    pub use pogo_core::{
+        id::{Generation, Kind, RunId},
+        node::{AllowList, MissingState},
+        runtime::{BusyGuard, Calling, ChildError, ChildKinds, Replied, ReplyTo, StopDeadline},
+        spec::{AppStatus, Handover, Labels, PlacementRules},
+    };
+}
+
+/// Members, and the options and results of requests to the cluster.
+pub mod cluster {
+    pub use pogo_core::{
+        id::{BootId, ClusterName, Incarnation, MemberId, MemberName, Scope, SetName},
+        membership::{DownReason, MemberStatus},
+        node::{DrainReport, Drained, Feature, LeavePlan, MemberView, Started, Terminated},
+        runtime::{ApplyOptions, ApplyReport, Batch, Disagreement, DrainOutcome},
+    };
+}
+
+/// Events, metrics, health, and explanations of what a child is waiting for.
+pub mod monitor {
+    pub use pogo_core::{
+        membership::Health,
+        node::{
+            Ending, Event, Exclusion, ExitReason, Explanation, FailedChild, PendingReason,
+            StopDelay, StuckWrites,
+        },
+        runtime::{CallMetrics, ChildWatch, EventItem, Events, Histogram, Metrics, Snapshot},
+    };
+
+    pub use crate::metrics::{metrics_text, traffic_metrics, traffic_text};
+}
+
+/// Backups of a cluster, and the stored state of its children.
+pub mod snapshot {
+    pub use pogo_core::runtime::{
+        ChildState, ClusterSnapshot, RestoreOptions, RestoreReport, SnapshotFile, SnapshotStream,
+        SnapshotSummary, StateChoice, StateVersion,
+    };
+}
+
+/// The error types that most programs only pass on with `?`.
+pub mod error {
+    pub use pogo_core::{
+        id::IdError,
+        membership::MembershipError,
+        node::{AllowListError, RequestError, StartChildError},
+        runtime::{
+            AlarmError, ApplyError, BackendError, CheckpointError, ChildStateError, HandOverError,
+            SnapshotError, SnapshotFormatError, StateError, WaitError,
+        },
+        spec::{AppStatusError, SpecError},
+    };
+}
+
+/// Types for implementing a custom backend, and for selecting it by URL.
+pub mod backend {
+    pub use pogo_core::{
+        id, membership,
+        membership::Membership,
+        placement, record,
+        runtime::{Backend, BackendUrl, Backends, MemoryOnly, Naming},
+        time,
+    };
+
+    pub use crate::backends::AllBackends;
+
+    /// A [`Supervisor`](crate::Supervisor) whose builder opens the backends `B`.
+    pub type SupervisorOver<B> = pogo_core::runtime::Supervisor<B>;
+
+    /// A [`Builder`](crate::Builder) that opens the backends `B`.
+    pub type BuilderOver<B> = pogo_core::runtime::Builder<B>;
+}
