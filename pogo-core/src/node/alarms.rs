@@ -22,6 +22,7 @@ use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Gone, Put},
     record::{Record, Stamp},
+    spec::Handover,
     time::WallTime,
 };
 
@@ -117,10 +118,21 @@ impl Node {
         }
     }
 
-    /// Repeats a write above the record of an earlier holder, which has been merged.
+    /// Repeats a write above the record of an earlier holder, which has been merged. It must not replace the alarm of a
+    /// successor.
     pub(super) fn on_alarm_conflict(&mut self, id: &ChildId, stamp: Stamp) {
-        if let Some(write) = self.take_alarm_write(id, stamp) {
-            self.write_alarm(id, write.run, write.number, write.at);
+        let Some(Write { run, number, at, .. }) = self.take_alarm_write(id, stamp) else { return };
+        let is_replaced = self.children.get(id).is_some_and(|child| {
+            let overlaps = child.local().is_some_and(|it| {
+                it.spec.handover == Handover::StartFirst && child.owner() == Some(self.boot)
+            });
+            child.is_held_elsewhere() && !overlaps
+        });
+        if is_replaced {
+            let reason = "another instance has set a newer alarm".to_owned();
+            self.end_alarm_change(id, run, number, Some(reason));
+        } else {
+            self.write_alarm(id, run, number, at);
         }
     }
 

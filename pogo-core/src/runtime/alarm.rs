@@ -21,9 +21,9 @@ use crate::{node::AlarmChange, time::WallTime};
 /// The latest due time, at the end of the year 9999. Every platform can represent it.
 const LATEST_MILLIS: u64 = 253_402_300_799_999;
 
-/// The error returned when an alarm cannot be set or cancelled.
+/// The error returned when an alarm cannot be set or cancelled. The child then has the earlier alarm or the new one.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("the alarm was not changed: {reason}")]
+#[error("the change to the alarm was not confirmed: {reason}")]
 pub struct AlarmError {
     reason: String,
 }

@@ -166,20 +166,13 @@ impl<B> Supervisor<B> {
         report: &mut RestoreReport,
     ) -> Result<(), SnapshotError> {
         let mut open: Vec<_> = batch.iter().collect();
-        let skipped_before = report.skipped.len();
         for _ in 0..ATTEMPTS {
             if !open.is_empty() {
-                open = self.restore_children(open, options, report).await?;
+                open = self.restore_children(open, snapshot, options, report).await?;
             }
         }
         report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
-        let (_, skipped) = report.skipped.split_at(skipped_before);
-        let alarms = batch.iter().filter_map(|it| snapshot.alarms.get_key_value(&it.id));
-        let puts: Vec<_> = alarms
-            .filter(|(id, _)| !options.dry_run && !skipped.contains(id))
-            .map(|(id, it)| Put { key: alarm_key(id), record: it.clone(), expect: Expect::Newer })
-            .collect();
-        self.retrying(|| self.put_records(&puts)).await.map(drop)
+        Ok(())
     }
 
     async fn check_runnable(
@@ -270,6 +263,7 @@ impl<B> Supervisor<B> {
     async fn restore_children<'a>(
         &self,
         children: Vec<&'a SavedChild>,
+        snapshot: &ClusterSnapshot,
         options: RestoreOptions,
         report: &mut RestoreReport,
     ) -> Result<Vec<&'a SavedChild>, SnapshotError> {
@@ -279,12 +273,18 @@ impl<B> Supervisor<B> {
         let held: Vec<_> =
             self.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
         let now = SystemClock::start_now().now().wall;
-        let (mut forks, mut states, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut others, mut states, mut writes) = (Vec::new(), Vec::new(), Vec::new());
         for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
             let stateless = without_outdated_schedule(child, &stored);
             let RestorePlan { fork, state, spec, is_skipped } =
                 stateless.as_ref().unwrap_or(child).plan(&stored, is_held, options.revive, now);
-            forks.extend(fork);
+            others.extend(fork);
+            let alarm = snapshot.alarms.get(&child.id).filter(|_| !is_skipped).cloned();
+            others.extend(alarm.map(|record| Put {
+                key: alarm_key(&child.id),
+                record,
+                expect: Expect::Newer,
+            }));
             if state.is_some() || spec.is_some() {
                 states.extend(state);
                 writes.push((child, spec));
@@ -299,8 +299,8 @@ impl<B> Supervisor<B> {
             report.would_restore.extend(writes.iter().map(|(child, _)| child.id.clone()));
             return Ok(Vec::new());
         }
-        self.retrying(|| self.put_records(&forks)).await?;
-        // A child starts as soon as its spec is written, so its state must be stored first.
+        self.retrying(|| self.put_records(&others)).await?;
+        // A child starts as soon as its spec is written, so its alarm and state must be stored first.
         let mut stale = self.retrying(|| self.put_records(&states)).await?;
         let specs: Vec<_> = writes
             .iter_mut()
