@@ -11,9 +11,9 @@ PATH+=:/usr/sbin:/sbin
 
 QUICK_STAGES=(fmt rules links scripts clippy pure test)
 STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api alerts)
-SOAK_STAGES=("${STAGES[@]}" versions msrv semver platforms deny workflows book)
+SOAK_STAGES=("${STAGES[@]}" versions mutants msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.
-LINUX_STAGES="counts network wan stores containers browser alerts versions platforms latency"
+LINUX_STAGES="counts network wan stores containers browser alerts versions mutants platforms latency"
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -60,6 +60,7 @@ stages:
 
 soak tier only:
   versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases
+  mutants     the simulator and the backend tests detect every mutant
   msrv        every target compiles with the minimum supported Rust version
   semver      the public API is compatible with the last release
   platforms   clippy for macOS and Windows

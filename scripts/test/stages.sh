@@ -236,6 +236,21 @@ stage_versions() {
     echo "summary: the Redis tests pass on ${CURRENT_SERVERS[*]}"
 }
 
+stage_mutants() {
+    local log=$LOGS/mutants.sim status=0
+    # The flag changes every crate, so this build has its own target directory.
+    RUSTFLAGS="${RUSTFLAGS:-} --cfg pogo_mutants" cargo test --locked -p pogo-sim --target-dir "$TARGET/mutants" \
+        --test main mutants:: -- --nocapture 2>&1 | tee "$log" || status=$?
+    # Without the flag, there would be no such test.
+    grep -q '^test result: ok. [1-9]' "$log" || status=1
+    export_store_images
+    # The backend mutants are detected at the default test sizes.
+    POGO_SOAK='' scripts/mutants.sh | tee "$LOGS/mutants.backends" || status=$?
+    echo "summary: detected $(grep -c ': Some(Found' "$log") mutants in the simulator" \
+        "and $(grep -c '^found ' "$LOGS/mutants.backends") in backend tests"
+    return "$status"
+}
+
 stage_containers() {
     local directory=$TARGET/test-debian package
     rm -rf "$directory"
