@@ -3,6 +3,8 @@
 //! Unlike a [`Fact`](crate::trace_event::Fact), an observation does not change the simulator's model of
 //! the cluster and is not stored in the trace.
 
+use std::collections::BTreeMap;
+
 use pogo_core::id::{BootId, ChildId, MemberName, RunId};
 
 /// An event in the simulated application.
@@ -55,6 +57,20 @@ pub enum Observation {
     RequestAnswered(BootId, RunId),
     /// The deadline of a drain passed while its member was still running.
     DeadlineExpired,
+    /// A member offered some of its children to other members (R21).
+    Rebalanced(Pass),
+}
+
+/// The offers of one rebalancing pass, and the cluster as its member knew it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Pass {
+    /// The recipient of each offered child.
+    pub(crate) offers: BTreeMap<ChildId, MemberName>,
+    /// The members that may receive children.
+    pub(crate) open: Vec<MemberName>,
+    /// The member of each balanced child before the offers, or `None` if the child is in transit. The map is absent if
+    /// another input followed the pass in the same step.
+    pub(crate) placed: Option<BTreeMap<ChildId, Option<MemberName>>>,
 }
 
 /// State that an instance passed to `keep`.

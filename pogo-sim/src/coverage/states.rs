@@ -147,6 +147,10 @@ pub(super) const STATES: &[State] = &[
     store(RENEWED_LATE, By::Backend),
     store(UNCONFIRMED, By::Backend),
     store(KEPT_IN_FULL, By::Backend),
+    state(
+        "child offered by a rebalancing pass",
+        By::Observation(|it, _| matches!(it, Observation::Rebalanced(_))),
+    ),
     state("moves held back", By::Input(moves_held_back)),
     ordinary("connection to a live peer refused", refused_alive),
     ordinary("half-open connection", half_open),

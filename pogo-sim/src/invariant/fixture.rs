@@ -16,7 +16,7 @@ use pogo_core::{
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    observation::Observation,
+    observation::{Observation, Pass},
     observed_state::Picture,
     oracle::{Oracle, Outcome},
     plan::ChildPlan,
@@ -154,6 +154,12 @@ impl<L: Law> World<L> {
         let (host, child, run) = (name(host), child(), RunId::new(run));
         let how = "ended normally".to_owned();
         self.see(&Fact::Exited { host, child, run, how, exported: None })
+    }
+
+    /// Makes the holder offer the child to `to`.
+    pub(super) fn offers(&mut self, to: &str) -> Result<(), Violation> {
+        let pass = Pass { offers: [(child(), name(to))].into(), open: Vec::new(), placed: None };
+        self.observe(&Observation::Rebalanced(pass))
     }
 
     pub(super) fn crashes(&mut self, host: &str) {

@@ -1,5 +1,8 @@
 //! L5: a converged cluster stays in steady state. No view changes, no healthy child starts or
 //! stops, and nodes produce only a bounded number of outputs.
+//!
+//! A failing child changes the loads if it completes or changes members (R21). Each such change allows one planned
+//! move per member under a load bound, and one per child of its group.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,9 +41,15 @@ pub(super) struct Quiet {
     healthy: BTreeSet<ChildId>,
     /// Whether every child is in `healthy`.
     all_healthy: bool,
+    /// The failing children that have changed the loads in this phase.
+    causes: BTreeSet<ChildId>,
+    /// The number of moves that those changes still allow.
+    moves_left: usize,
+    /// The healthy children that are using such a move.
+    moving: BTreeSet<ChildId>,
     /// The balanced quorum children. A move of one changes every view digest (R21).
     balanced_quorum: BTreeSet<ChildId>,
-    /// Whether a rejection in this phase allows one of `balanced_quorum` to move.
+    /// Whether one of `balanced_quorum` has moved in this phase, or is failing and may move.
     digests_may_change: bool,
     since: Option<Timestamp>,
     effects: BTreeMap<MemberName, u64>,
@@ -58,17 +67,50 @@ impl Quiet {
     }
 
     /// Allows the moves that follow if an unhealthy child changes the loads or its group (R21).
-    fn allow_rebalancing_after(&mut self, child: &ChildId) {
-        if self.healthy.contains(child) {
+    fn allow_rebalancing_after(&mut self, child: &ChildId, picture: &Picture) {
+        if self.healthy.contains(child) && !self.moving.contains(child) {
             return;
         }
+        let rule = self.options.rule_of(child).filter(|_| self.options.may_rebalance(child));
+        let group =
+            self.healthy.iter().filter(|it| rule.is_some() && self.options.rule_of(it) == rule);
+        self.moves_left += group.count() + self.options.max_load.map_or(0, |_| picture.hosts.len());
+        self.causes.insert(child.clone());
+        self.digests_may_change |= !self.balanced_quorum.is_subset(&self.healthy);
+    }
+
+    /// Returns whether a start, stop or exit of a healthy child is part of an allowed move.
+    fn is_allowed_move(&mut self, child: &ChildId, fact: &Fact, picture: &Picture) -> bool {
+        let is_start_first = picture.of(child).iter().any(|it| it.plan.start_first);
+        if self.moving.contains(child) {
+            if is_start_first && matches!(fact, Fact::Exited { .. }) {
+                self.moving.remove(child);
+            }
+            return true;
+        }
+        let begins = matches!(fact, Fact::StopAsked { reason: "moving", .. })
+            || (is_start_first && matches!(fact, Fact::Started(_)));
         let options = &self.options;
-        self.healthy.retain(|other| {
-            let is_related =
-                options.max_load.is_some() || options.rule_of(other) == options.rule_of(child);
-            !(is_related && options.may_rebalance(other))
-        });
-        self.digests_may_change = !self.balanced_quorum.is_subset(&self.healthy);
+        let is_related = |cause: &ChildId| {
+            options.max_load.is_some() || options.rule_of(cause) == options.rule_of(child)
+        };
+        if !begins || self.moves_left == 0 || !self.causes.iter().any(is_related) {
+            return false;
+        }
+        self.moves_left -= 1;
+        self.digests_may_change |= self.balanced_quorum.contains(child);
+        self.moving.insert(child.clone())
+    }
+
+    fn begin_phase(&mut self, now: Timestamp, phase: &str) {
+        if phase == "heal" {
+            self.healed = now;
+        }
+        self.since = (phase == "quiet").then_some(now);
+        self.effects.clear();
+        self.causes.clear();
+        self.moving.clear();
+        (self.moves_left, self.digests_may_change) = (0, false);
     }
 
     /// Checks that no balanced child is about to be placed, to move or to complete, which changes
@@ -142,11 +184,11 @@ impl Law for Quiet {
         &mut self,
         _: Timestamp,
         observation: &Observation,
-        _: &Picture,
+        picture: &Picture,
     ) -> Result<(), Violation> {
         // A failing child that changes members (R31) also changes the loads and its group (R21).
         if let Observation::Rejected(_, child) = observation {
-            self.allow_rebalancing_after(child);
+            self.allow_rebalancing_after(child, picture);
         }
         Ok(())
     }
@@ -169,12 +211,7 @@ impl Law for Quiet {
             self.since = None;
         }
         if let Fact::Phase(phase) = fact {
-            if *phase == "heal" {
-                self.healed = now;
-            }
-            self.since = (*phase == "quiet").then_some(now);
-            self.effects.clear();
-            self.digests_may_change = false;
+            self.begin_phase(now, phase);
         }
         if let Fact::Started(started) = fact
             && matches!(started.exclusivity, Exclusivity::Quorum { .. })
@@ -186,7 +223,7 @@ impl Law for Quiet {
             return Ok(());
         }
         if let Some(child) = completed_child(fact, picture) {
-            self.allow_rebalancing_after(child);
+            self.allow_rebalancing_after(child, picture);
         }
         match fact {
             Fact::Handled { host, outputs, .. } => self.count(now, host, *outputs),
@@ -200,11 +237,20 @@ impl Law for Quiet {
                 }
                 self.broken(None, format_args!("the view of {host} changed in steady state"))
             }
+            Fact::Ready { child, .. } if picture.of(child).len() == 1 => {
+                self.moving.remove(child);
+                Ok(())
+            }
             Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => match fact.child() {
-                Some(child) if self.healthy.contains(child) => self.broken(
-                    Some(child),
-                    format_args!("a healthy child started or stopped in steady state"),
-                ),
+                Some(child)
+                    if self.healthy.contains(child)
+                        && !self.is_allowed_move(child, fact, picture) =>
+                {
+                    self.broken(
+                        Some(child),
+                        format_args!("a healthy child started or stopped in steady state"),
+                    )
+                }
                 _ => Ok(()),
             },
             _ => Ok(()),
@@ -317,5 +363,20 @@ mod tests {
             let lost = Fact::StopAsked { host, child: child(), run, reason: "ownership lost" };
             assert_eq!(world.see(&lost).is_ok(), holds, "at {second}");
         }
+    }
+
+    #[test]
+    fn rejection_of_another_child_allows_one_move_per_member() {
+        let mut world = quiet(ChildPlan::default());
+        world.law.options.max_load = "1".parse().ok();
+        assert!(world.stops("a", 1).is_err());
+        let failing = ChildId::new("failing").unwrap();
+        world.observe(&Observation::Rejected(name("a"), failing)).unwrap();
+        assert!(world.exits("a", 1).is_err(), "an exit is not a move");
+        world.stops("a", 1).unwrap();
+        world.exits("a", 1).unwrap();
+        world.starts("a", 2).unwrap();
+        world.readies("a", 2).unwrap();
+        assert!(world.stops("a", 2).is_err());
     }
 }

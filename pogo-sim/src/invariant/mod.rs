@@ -18,6 +18,7 @@ mod l6_requests_get_responses;
 mod l7_serves_new_requests;
 mod l8_events_match_state;
 mod l9_balanced;
+mod rebalancing;
 mod releases;
 mod s01_at_most_one;
 mod s02_fencing;
@@ -343,7 +344,6 @@ fn mass_eviction(options: &Options, slack: Duration) -> s21_mass_eviction::MassL
 
 fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {
     s18_child_isolation::NoHarm::new(options.start_timeout, knowledge, options.noticed_within())
-        .with_balancing(options.clone())
 }
 
 fn stays_converged(options: &Options, knowledge: Knowledge) -> l5_stays_converged::Quiet {

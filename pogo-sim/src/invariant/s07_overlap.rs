@@ -6,6 +6,10 @@
 //! * one member does not see the other, or saw it return while the start was in flight; or
 //! * the views still differed when `view_settle` expired (R6).
 //!
+//! A balanced available child may also overlap if another member's wait for its recipient's report expired (R21). That
+//! wait is `handover_timeout` from the release, or `view_settle` from when the release disappeared. The report must have
+//! been delayed by a fault or a slow backend.
+//!
 //! An eviction counts as a fault until the member tries to rejoin, which waits for its strict
 //! children to stop (R15). A member whose name is taken may never rejoin. It must ask its instances
 //! to stop (R13), but other members cannot wait for them.
@@ -40,6 +44,8 @@ pub(super) struct Overlap {
     releases: Releases,
     /// The process, time and length of each jump of a monotonic clock.
     jumps: Vec<(BootId, Timestamp, Duration)>,
+    /// When one process last learned that another was gone.
+    losses: BTreeMap<(BootId, BootId), Timestamp>,
 }
 
 impl Overlap {
@@ -53,6 +59,7 @@ impl Overlap {
             handover_timeout: Duration::ZERO,
             releases: Releases::default(),
             jumps: Vec::new(),
+            losses: BTreeMap::new(),
         }
     }
 
@@ -64,6 +71,20 @@ impl Overlap {
     /// Sets how long a released child stays reserved for its recipient.
     pub(super) fn with_handover_timeout(self, handover_timeout: Duration) -> Self {
         Self { handover_timeout, ..self }
+    }
+
+    /// Returns the earliest time at which `owner` can have seen a peer's release disappear, if it can have.
+    fn disappearance(
+        &self,
+        release: Release,
+        owner: BootId,
+        picture: &Picture,
+    ) -> Option<Timestamp> {
+        let lost = self.losses.get(&(owner, release.by)).copied();
+        let lost = lost.filter(|at| *at >= release.published);
+        // A snapshot removes a member without an event.
+        let unseen = (!sees(owner, release.by, picture)).then_some(release.published);
+        lost.or(unseen).into_iter().chain(release.withdrawn).min().filter(|_| release.by != owner)
     }
 
     /// Returns whether a timeout was too short for the report of a balanced child's new holder.
@@ -84,21 +105,23 @@ impl Overlap {
                 || self.knowledge.is_detected(other.since, now, picture));
         let has_timed_out = |release: Release, owner: BootId| {
             let had_fault = !all_reachable(picture) || picture.disturbed >= release.published;
+            let decided =
+                if owner == other.boot { other.held } else { now.earlier_by(started.decided) };
             let jumps = self
                 .jumps
                 .iter()
                 .filter(|(boot, at, _)| *boot == owner && *at >= release.published);
             let jumped: Duration = jumps.map(|(.., by)| *by).sum();
-            let was_too_short = |wait: Duration| {
+            let was_too_short = |since: Timestamp, wait: Duration| {
                 let is_slow = self.way + picture.delay * 3 >= wait;
                 // The member measures the wait with its own clock, which may drift or jump.
-                release.published + wait <= now + jumped + wait / 50
+                since + wait <= decided + jumped + wait / 50
                     && ((is_slow && is_in_flight) || (had_fault && is_unknown))
             };
-            let has_disappeared = release.by != owner
-                && (release.withdrawn.is_some() || !sees(owner, release.by, picture));
-            was_too_short(self.handover_timeout)
-                || (has_disappeared && was_too_short(self.view_settle))
+            was_too_short(release.published, self.handover_timeout)
+                || self
+                    .disappearance(release, owner, picture)
+                    .is_some_and(|at| was_too_short(at, self.view_settle))
         };
         let is_late_recipient = |boot: BootId, held: Timestamp| {
             // A release explains nothing if its recipient has since taken the child and given it up.
@@ -111,7 +134,7 @@ impl Overlap {
                 .any(|release| has_timed_out(release, owner))
         };
         // If the release itself is late, the recipient starts after the owner.
-        [started.exclusivity, other.exclusivity].contains(&Exclusivity::Available)
+        [started.exclusivity, other.exclusivity] == [Exclusivity::Available; 2]
             && (is_late_recipient(other.boot, other.held) || is_late_recipient(started.boot, now))
     }
 
@@ -230,6 +253,8 @@ impl Law for Overlap {
             self.evicted.extend(boot().map(|boot| (boot, Timestamp::MAX)));
         } else if let Fact::Jumped { by, .. } = fact {
             self.jumps.extend(boot().map(|boot| (boot, now, *by)));
+        } else if let Fact::Sees { boot: gone, status: None, .. } = fact {
+            self.losses.extend(boot().map(|boot| ((boot, *gone), now)));
         } else if matches!(fact, Fact::Joined { .. } | Fact::Refused { .. })
             && let Some(until) = boot().and_then(|boot| self.evicted.get_mut(&boot))
         {
@@ -332,6 +357,35 @@ mod tests {
                 holds,
                 "{recipient} {is_cut} {second} {exclusivity:?}"
             );
+        }
+    }
+
+    #[test]
+    fn wait_for_a_late_report_counts_from_the_withdrawal_to_the_decision() {
+        for (second, decided, holds) in [(31, 0, true), (30, 0, false), (32, 2, false)] {
+            let law = world().law.with_handover_timeout(Duration::from_secs(60));
+            let mut world = World::of(law, &["a", "b", "c"]);
+            let report = |released_to| Observation::BalancedReport {
+                by: boot("c"),
+                child: child(),
+                released_to,
+            };
+            world.at(20);
+            world.observe(&report(Some(boot("a")))).unwrap();
+            world.at(30);
+            world.starts("a", 1).unwrap();
+            world.see(&Fact::Cut(Vec::new())).unwrap();
+            world.observe(&report(None)).unwrap();
+            world.at(second);
+            let decided = Duration::from_secs(decided);
+            let start = Started { decided, ..World::<Overlap>::start_of("b", 1) };
+            let is_late = world.law.is_successor_report_late(
+                world.now,
+                &start,
+                &world.picture.of(&child())[0],
+                &world.picture,
+            );
+            assert_eq!(is_late, holds, "at {second}");
         }
     }
 

@@ -3,18 +3,23 @@
 //! A join moves children only to the new member. A leave moves children only from the leaving
 //! member. In steady state, no child moves.
 //!
-//! A load bound or a group also moves a child when other children change (R21). L9 checks the result
-//! of those moves, and L5 that they end.
+//! A load bound or a group also moves a child that its holder offers (R21). A member makes no more offers than the
+//! imbalance that it knows requires. L9 checks the result of those moves, and L5 that they end.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::{BootId, ChildId},
     record::{Stage, Stamp},
+    spec::Exclusivity,
     time::Timestamp,
 };
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{
+    Law, Violation,
+    knowledge::Knowledge,
+    rebalancing::{Offers, needless_offer},
+};
 use crate::{
     observation::Observation,
     observed_state::{Host, Instance, Picture},
@@ -30,6 +35,7 @@ pub(super) struct BoundedMovement {
     release: Duration,
     /// When a member last rejected each child (R31).
     rejected: BTreeMap<ChildId, Timestamp>,
+    offers: Offers,
     options: Options,
 }
 
@@ -43,6 +49,7 @@ impl BoundedMovement {
             quarantine,
             release: Duration::ZERO,
             rejected: BTreeMap::new(),
+            offers: Offers::default(),
             options: Options::default(),
         }
     }
@@ -108,10 +115,18 @@ impl BoundedMovement {
         if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        // A preference alone moves no running child, but an orphan need not return to its last holder.
-        let is_placed_anew =
-            self.options.balances(&started.child) && last.stopping != Some("moving");
-        if is_placed_anew || self.options.may_rebalance(&started.child) {
+        // A balanced orphan need not return to its last holder. A failed instance leaves an orphan only after a
+        // fault, or if its member has just gained a quorum (R17).
+        let is_orphan = last.stopping.map_or_else(
+            || {
+                matches!(last.exclusivity, Exclusivity::Quorum { .. })
+                    || !self.knowledge.is_stable_since(last.held, picture)
+            },
+            |reason| reason != "moving",
+        );
+        if (is_orphan && self.options.balances(&started.child))
+            || self.offers.has_since(&started.child, last.held)
+        {
             return true;
         }
         let Some(from) = picture.hosts.get(&last.host) else { return true };
@@ -146,6 +161,13 @@ impl Law for BoundedMovement {
     ) -> Result<(), Violation> {
         if let Observation::Rejected(_, child) = observation {
             self.rejected.insert(child.clone(), now);
+        }
+        self.offers.observe(now, observation);
+        if let Observation::Rebalanced(pass) = observation
+            && let Some(child) = needless_offer(pass, &self.options)
+        {
+            return self
+                .broken(Some(child), format_args!("no imbalance requires this offer: {pass:?}"));
         }
         Ok(())
     }
@@ -314,5 +336,18 @@ mod tests {
         world.picture.ended.clear();
         world.at(17);
         assert!(world.see(&stray).is_err(), "an unresponsive peer would have failed by now");
+    }
+
+    #[test]
+    fn load_bound_explains_a_move_only_after_an_offer() {
+        let options = Options { max_load: "1".parse().ok(), ..Options::default() };
+        let mut world = World::of(law().with_balancing(options), &["a", "b"]);
+        world.at(20);
+        world.starts("a", 1).unwrap();
+        world.stops("a", 1).unwrap();
+        world.exits("a", 1).unwrap();
+        assert!(world.starts("b", 1).is_err());
+        world.offers("b").unwrap();
+        world.starts("b", 1).unwrap();
     }
 }

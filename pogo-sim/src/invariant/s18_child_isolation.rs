@@ -1,16 +1,16 @@
 //! S18: one child never causes another to stop.
 //!
 //! The valid causes of a stop are a client request, a start timeout, a change of view or cordon, a
-//! leaving member, and a duplicate instance. A load bound or a group may also move a child (R21).
+//! leaving member, and a duplicate instance. A child may also move after an offer (R21), which S8 checks.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{Law, Violation, knowledge::Knowledge, rebalancing::Offers};
 use crate::{
+    observation::Observation,
     observed_state::{Instance, Picture},
-    plan::Options,
     trace_event::Fact,
 };
 
@@ -28,7 +28,7 @@ pub(super) struct NoHarm {
     start_timeout: Duration,
     knowledge: Knowledge,
     window: Duration,
-    options: Options,
+    offers: Offers,
     asked: BTreeMap<ChildId, Asked>,
     /// When any member's view or session last changed.
     shifted: Timestamp,
@@ -43,16 +43,11 @@ impl NoHarm {
             start_timeout,
             knowledge,
             window,
-            options: Options::default(),
+            offers: Offers::default(),
             asked: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
         }
-    }
-
-    /// Sets the load bound and the groups.
-    pub(super) fn with_balancing(self, options: Options) -> Self {
-        Self { options, ..self }
     }
 
     fn is_explained(
@@ -88,7 +83,7 @@ impl NoHarm {
             }
             "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
-            "moving" if self.options.may_rebalance(child) => true,
+            "moving" if self.offers.has_since(child, one.held) => true,
             // At this delay, too few responses arrive in time to keep a lease or quorum.
             "ownership lost" if picture.delay * 4 >= self.window => true,
             _ => leaving || shifted || has_fault,
@@ -99,6 +94,16 @@ impl NoHarm {
 impl Law for NoHarm {
     fn name(&self) -> &'static str {
         "S18 no harm from one child"
+    }
+
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        self.offers.observe(now, observation);
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
@@ -238,5 +243,16 @@ mod tests {
         let mut world = self::world();
         world.starts("b", 1).unwrap();
         world.see(&told("superseded")).unwrap();
+    }
+
+    #[test]
+    fn offer_explains_the_move_of_one_instance() {
+        let mut world = world();
+        world.offers("b").unwrap();
+        world.stops("a", 1).unwrap();
+        world.exits("a", 1).unwrap();
+        world.at(30);
+        world.starts("b", 1).unwrap();
+        assert!(world.stops("b", 1).is_err());
     }
 }

@@ -191,6 +191,8 @@ impl World {
         }
         let clock = self.clock(name);
         let now = self.now;
+        let (kept, is_timeout) =
+            (self.kept_before_pass(name, clock), matches!(input, Input::Timeout));
         if Watch::heeds(&input)
             && let Some(up) = self.hosts.get(name).and_then(|host| host.up.as_ref())
         {
@@ -209,6 +211,7 @@ impl World {
         self.stats.inputs += 1;
         let (host, count) = (name.clone(), outputs.len());
         self.record(Fact::Handled { host, input: label, outputs: count, next });
+        self.observe_pass(name, &kept, is_timeout);
         if may_change_view(label) {
             self.record_view(name);
         }

@@ -24,6 +24,7 @@ mod operator;
 mod phases;
 mod plan_execution;
 mod real_children;
+mod rebalancing;
 mod requests;
 mod stalls;
 mod store;
