@@ -57,6 +57,18 @@ pub enum Observation {
     RequestAnswered(BootId, RunId),
     /// The deadline of a drain passed while its member was still running.
     DeadlineExpired,
+    /// The child's run on this process closed its mailbox in order to go idle.
+    Suspends(BootId, ChildId),
+    /// A client asked for this child to be paused.
+    PauseRequested(ChildId),
+    /// A member lists a child as idle, after it stored the state of the child's last run.
+    IdleStateStored,
+    /// A member learned that the spec record of an ended child was deleted (R19).
+    Collected,
+    /// A list was not applied, because its set has a newer revision.
+    ListSuperseded,
+    /// A member wrote the specs of a list although a client had already begun to apply a newer one.
+    OlderListWritten,
     /// A member offered some of its children to other members (R21).
     Rebalanced(Pass),
 }

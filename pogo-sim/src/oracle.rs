@@ -4,6 +4,8 @@
 //! applied must have no effect. Changes that overlap in time, or happen on different sides of a
 //! partition, may apply in either order. The exception is a stop, which wins against a concurrent
 //! replace or restart. The invariants S4, S5 and S6 check the result.
+//!
+//! Pauses and resumes are ordered in the same way (S26). The lists of a declared set are ordered by revision (S27).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,6 +26,14 @@ pub struct Oracle {
     changes: BTreeMap<ChildId, Vec<Change>>,
     /// The replaces and restarts among the changes. They must not create a child.
     updates: BTreeSet<(ChildId, ChangeIndex)>,
+    /// The changes that affect whether a child is paused.
+    toggles: BTreeMap<(ChildId, ChangeIndex), Toggle>,
+    /// The result of the newest list for each child of the declared set.
+    declared: BTreeMap<ChildId, Option<ChildPlan>>,
+    /// The children that a client has started, replaced or stopped by id.
+    manual: BTreeSet<ChildId>,
+    /// The newest spec record of each child that a member has asked the backend to delete (R19).
+    collected: BTreeMap<ChildId, Stamp>,
     partitions: Vec<(Timestamp, Timestamp)>,
     losses: Vec<Timestamp>,
     spread: Duration,
@@ -84,6 +94,15 @@ pub enum Expected {
     Open,
 }
 
+/// The effect of a change on whether its child is paused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Toggle {
+    Pause,
+    Resume,
+    /// The change may create or remove the child, which ends a pause.
+    MayReset,
+}
+
 /// The position of a change in its child's history.
 pub type ChangeIndex = usize;
 
@@ -139,6 +158,72 @@ impl Oracle {
     /// Marks a change as a replace or restart, which loses against a concurrent stop.
     pub(crate) fn mark_update(&mut self, child: &ChildId, index: ChangeIndex) {
         self.updates.insert((child.clone(), index));
+    }
+
+    /// Records that a change affects whether its child is paused.
+    pub(crate) fn mark_toggle(&mut self, child: &ChildId, index: ChangeIndex, toggle: Toggle) {
+        self.toggles.insert((child.clone(), index), toggle);
+    }
+
+    /// Records a start, replace or stop by id, which overrides the declared set.
+    pub(crate) fn mark_manual(&mut self, child: &ChildId) {
+        self.manual.insert(child.clone());
+    }
+
+    /// Records what the newest list requires of each child of the declared set.
+    pub(crate) fn declare(&mut self, changes: Vec<(ChildId, Option<ChildPlan>)>) {
+        self.declared.extend(changes);
+    }
+
+    /// Returns whether any list of the declared set names the child.
+    pub(crate) fn is_declared(&self, child: &ChildId) -> bool {
+        self.declared.contains_key(child)
+    }
+
+    /// Records that a member has asked the backend to delete this spec record.
+    pub(crate) fn collect(&mut self, child: ChildId, stamp: Stamp) {
+        let newest = self.collected.entry(child).or_insert(stamp);
+        *newest = stamp.max(*newest);
+    }
+
+    /// Returns the newest spec record of a child that may have been deleted.
+    pub(crate) fn collected(&self, child: &ChildId) -> Option<Stamp> {
+        self.collected.get(child).copied()
+    }
+
+    /// Returns whether a child must be paused once the cluster has converged, or `None` if both results are valid.
+    ///
+    /// A member that has a pause or resume combines it with a concurrent change (R32). That is certain only if the process
+    /// that acknowledged it `is_alive`.
+    pub(crate) fn is_paused(
+        &self,
+        child: &ChildId,
+        is_alive: impl Fn(BootId) -> bool,
+    ) -> Option<bool> {
+        let changes = self.changes(child);
+        let is_concurrent = |change: &Change| {
+            let mut others = changes
+                .iter()
+                .filter(|it| it.boot != change.boot && it.outcome != Outcome::Refused);
+            others.any(|it| !self.follows(it, change) && !self.follows(change, it))
+        };
+        let toggles = changes.iter().enumerate().filter_map(|(index, change)| {
+            let toggle = *self.toggles.get(&(child.clone(), index))?;
+            let is_certain = change.outcome == Outcome::Refused
+                || (toggle != Toggle::MayReset
+                    && (is_alive(change.boot) || !is_concurrent(change)));
+            let outcome = if is_certain { change.outcome } else { Outcome::Unknown };
+            Some(Change {
+                wanted: (toggle == Toggle::Pause).then(ChildPlan::default),
+                outcome,
+                ..*change
+            })
+        });
+        match self.result_of(&toggles.collect::<Vec<_>>()) {
+            Expected::Present(_) => Some(true),
+            Expected::Absent => Some(false),
+            Expected::Open => None,
+        }
     }
 
     /// Records the outcome of a request.
@@ -227,6 +312,12 @@ impl Oracle {
 
     /// Returns the state that a child must have once the cluster has converged.
     pub fn expected(&self, child: &ChildId) -> Expected {
+        match self.declared.get(child) {
+            Some(_) if self.manual.contains(child) => return Expected::Open,
+            Some(Some(plan)) if plan.may_complete() => return Expected::Open,
+            Some(wanted) => return wanted.map_or(Expected::Absent, Expected::Present),
+            None => {}
+        }
         let changes = self.changes(child);
         // Only starts and stops decide whether a child exists, whatever updates race with them.
         if changes.iter().any(|it| it.wanted.is_none()) {

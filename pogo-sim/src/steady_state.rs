@@ -79,6 +79,13 @@ impl Rest<'_> {
         says.all(|other| other == first).then_some(first)
     }
 
+    /// Returns whether every node lists the child as paused.
+    pub(crate) fn is_paused(&self, child: &ChildId) -> bool {
+        self.nodes
+            .values()
+            .all(|node| node.children.get(child).is_some_and(|it| it.status == Status::Paused))
+    }
+
     /// Returns whether every node knows that a temporary child has used its only start (R5).
     pub fn is_spent(&self, child: &ChildId) -> bool {
         self.nodes.values().all(|node| {

@@ -11,7 +11,7 @@ use pogo_core::{
 use super::collector::{FactContext, InputContext};
 use crate::{
     observation::{Observation, Route},
-    observed_state::{Instance, Picture},
+    observed_state::{Host, Instance, Picture},
     plan::Mode,
     scenario::cluster::infrastructure_faults::INFRASTRUCTURE_FAULTS,
     trace_event::Fact,
@@ -156,7 +156,29 @@ pub(super) const STATES: &[State] = &[
     ordinary("half-open connection", half_open),
     ordinary("clocks set together", stepped_together),
     ordinary("rejoining member finds its name taken", name_taken_over),
-    waits("tombstone collected while a member was away", "plans that last for days"),
+    state(
+        "idle child stored its state",
+        By::Observation(|it, _| *it == Observation::IdleStateStored),
+    ),
+    state("idle child woke up on another member", By::Fact(|it| continues_elsewhere(it, "idle"))),
+    state(
+        "paused child resumed on another member",
+        By::Fact(|it| continues_elsewhere(it, "paused")),
+    ),
+    state(
+        "child paused during a partition",
+        By::Observation(|it, picture| {
+            matches!(it, Observation::PauseRequested(_)) && picture.divided
+        }),
+    ),
+    state("list superseded", By::Observation(|it, _| *it == Observation::ListSuperseded)),
+    state(
+        "older list written after a newer one",
+        By::Observation(|it, _| *it == Observation::OlderListWritten),
+    ),
+    state("ended child collected", By::Observation(|it, _| *it == Observation::Collected)),
+    store("tombstone collected while a member was away", By::Observation(collected_while_away)),
+    waits("snapshot restored", "a restore planner that is public and needs no runtime"),
     waits("queue full", "connections with a byte limit"),
     waits(
         "data loss detected after a restore with a raised revision",
@@ -322,6 +344,20 @@ fn call_follows(observation: &Observation, picture: &Picture) -> bool {
         return false;
     };
     picture.last.get(child).is_some_and(|last| last.stopping == Some("moving"))
+}
+
+/// Detects a start with the state of an instance that another member stopped for this reason.
+fn continues_elsewhere(seen: &FactContext<'_>, reason: &str) -> bool {
+    let Fact::Started(started) = seen.fact else { return false };
+    let last = seen.picture.last.get(&started.child);
+    started.inherited.is_some()
+        && last.is_some_and(|it| it.stopping == Some(reason) && it.host != started.host)
+}
+
+fn collected_while_away(observation: &Observation, picture: &Picture) -> bool {
+    let is_away = |host: &Host| host.synced && (!host.joined || host.paused.is_some());
+    *observation == Observation::Collected
+        && (picture.divided || picture.hosts.values().any(is_away))
 }
 
 fn handover_lost(seen: &FactContext<'_>) -> bool {

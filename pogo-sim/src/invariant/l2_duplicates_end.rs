@@ -223,7 +223,11 @@ impl Law for DuplicatesEnd {
                 let boot = picture.hosts.get(host).map(|host| host.boot);
                 self.check_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
             }
-            Fact::StopAsked { host, child, .. } => {
+            Fact::StopAsked { host, child, reason, .. } => {
+                // The final state of an idle run is a checkpoint (R32).
+                if let Some(it) = picture.hosts.get(host).filter(|_| *reason == "idle") {
+                    self.checkpoint_writers.entry(child.clone()).or_default().insert(it.boot);
+                }
                 self.ended.insert(child.clone(), now);
                 if let Some(told) = picture.of(child).iter().find(|one| one.host == *host) {
                     self.note_end(now, child, told);

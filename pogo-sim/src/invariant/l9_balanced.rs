@@ -104,7 +104,8 @@ impl Law for Balanced {
                 && instance.is_some_and(|it| it.plan.restart != Restart::Temporary);
             Some((child, (host, is_movable)))
         });
-        self.check(&placed.collect(), node.children.len(), &open)
+        let total = node.children.keys().filter(|child| !rest.is_paused(child)).count();
+        self.check(&placed.collect(), total, &open)
     }
 }
 

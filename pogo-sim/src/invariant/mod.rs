@@ -45,6 +45,8 @@ mod s22_checkpoints;
 mod s23_call_routing;
 mod s24_harmless_moves;
 mod s25_safe_stops;
+mod s26_suspension;
+mod s27_newest_list;
 
 #[cfg(test)]
 mod fixture;
@@ -219,6 +221,8 @@ impl Laws {
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(s24_harmless_moves::HarmlessMoves::default()),
             Box::new(s25_safe_stops::SafeStops::new(options.clone())),
+            Box::new(s26_suspension::Suspension),
+            Box::new(s27_newest_list::NewestList),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
@@ -235,14 +239,6 @@ impl Laws {
             laws.push(Box::new(s20_duplicate_state_is_merged::Absorbed::new(knowledge)));
         }
         Self::of(laws)
-    }
-
-    /// Removes all invariants except those with these ids.
-    #[cfg(test)]
-    pub(crate) fn retain(&mut self, ids: &[&str]) {
-        self.all.retain(|law| ids.contains(&law.name().split(' ').next().unwrap()));
-        assert_eq!(self.all.len(), ids.len());
-        *self = Self::of(std::mem::take(&mut self.all));
     }
 
     fn of(laws: Vec<Box<dyn Law>>) -> Self {

@@ -1,5 +1,5 @@
 //! S4: an accepted change is never lost. In steady state, every member has the accepted record or a
-//! newer one, and a child that must exist does.
+//! newer one, and a child that must exist does. The record of an ended child may have been collected (R19).
 //!
 //! The start marker of a temporary child is not part of the change. An unacknowledged marker has
 //! started nothing and may be lost (R5). The completion marker may be lost too if the start marker
@@ -31,7 +31,8 @@ impl NoLostChange {
         let must_be_there = matches!(rest.oracle.expected(child), Expected::Present(_));
         for (host, node) in &rest.nodes {
             let record = node.known.get(child).and_then(|known| known.record);
-            if record.map(|(stamp, _)| spent_as(Stage::Done, stamp)) < highest {
+            let newest = record.map(|(stamp, _)| stamp).max(rest.oracle.collected(child));
+            if newest.map(|stamp| spent_as(Stage::Done, stamp)) < highest {
                 return self.broken(
                     Some(child),
                     format_args!("{host} has {record:?}, but {highest:?} was accepted"),

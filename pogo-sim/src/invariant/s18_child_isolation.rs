@@ -1,11 +1,14 @@
 //! S18: one child never causes another to stop.
 //!
-//! The valid causes of a stop are a client request, a start timeout, a change of view or cordon, a
+//! The valid causes of a stop are a client request, a start or idle timeout, a change of view or cordon, a
 //! leaving member, and a duplicate instance. A child may also move after an offer (R21), which S8 checks.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use pogo_core::{id::ChildId, time::Timestamp};
+use pogo_core::{id::ChildId, record::Stamp, time::Timestamp};
 
 use super::{Law, Violation, knowledge::Knowledge, rebalancing::Offers};
 use crate::{
@@ -20,6 +23,7 @@ struct Asked {
     changed: bool,
     /// Whether the child was terminated or may complete.
     may_end: bool,
+    may_pause: bool,
     last: Timestamp,
 }
 
@@ -29,6 +33,8 @@ pub(super) struct NoHarm {
     knowledge: Knowledge,
     window: Duration,
     offers: Offers,
+    /// The spec records from which a run went idle. The idle mark also stops a successor that has overtaken it (R32).
+    suspended: BTreeSet<(ChildId, Option<Stamp>)>,
     asked: BTreeMap<ChildId, Asked>,
     /// When any member's view or session last changed.
     shifted: Timestamp,
@@ -44,6 +50,7 @@ impl NoHarm {
             knowledge,
             window,
             offers: Offers::default(),
+            suspended: BTreeSet::new(),
             asked: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
@@ -72,8 +79,19 @@ impl NoHarm {
         let shifted =
             one.held <= self.shifted.max(cordoned) + self.knowledge.round_trips(1, picture);
         let leaving = picture.hosts.get(&one.host).is_some_and(|host| host.leaving);
+        let has_gone_idle = self.suspended.contains(&(child.clone(), one.stamp));
         match reason {
             "terminated" => asked.is_some_and(|it| it.may_end),
+            "idle" => has_gone_idle || has_fault,
+            "paused" => asked.is_some_and(|it| it.may_pause) && (asked_since || has_fault),
+            // Waking up raises the version, and a duplicate yields to the higher one (R8).
+            "replaced"
+                if has_fault
+                    && self.doubled.contains_key(child)
+                    && self.suspended.iter().any(|(id, _)| id == child) =>
+            {
+                true
+            }
             "replaced" => asked.is_some_and(|it| it.changed) && (asked_since || has_fault),
             "restarted" => {
                 // Allow for clock drift.
@@ -100,9 +118,19 @@ impl Law for NoHarm {
         &mut self,
         now: Timestamp,
         observation: &Observation,
-        _: &Picture,
+        picture: &Picture,
     ) -> Result<(), Violation> {
         self.offers.observe(now, observation);
+        match observation {
+            Observation::Suspends(boot, child) => {
+                let instances = picture.of(child).iter().filter(|it| it.boot == *boot);
+                self.suspended.extend(instances.map(|it| (child.clone(), it.stamp)));
+            }
+            Observation::PauseRequested(child) => {
+                self.asked.entry(child.clone()).or_default().may_pause = true;
+            }
+            _ => {}
+        }
         Ok(())
     }
 
@@ -176,7 +204,16 @@ mod tests {
     fn stop_without_a_cause_is_a_violation() {
         let mut world = world();
         world.readies("a", 1).unwrap();
-        for reason in ["terminated", "replaced", "restarted", "moving", "superseded", "draining"] {
+        for reason in [
+            "terminated",
+            "replaced",
+            "restarted",
+            "moving",
+            "superseded",
+            "draining",
+            "idle",
+            "paused",
+        ] {
             assert!(world.see(&told(reason)).is_err(), "{reason}");
         }
     }
@@ -254,5 +291,16 @@ mod tests {
         world.at(30);
         world.starts("b", 1).unwrap();
         assert!(world.stops("b", 1).is_err());
+    }
+
+    #[test]
+    fn idle_timeout_and_pause_explain_a_stop() {
+        let mut world = world();
+        world.observe(&Observation::Suspends(boot("a"), child())).unwrap();
+        world.see(&told("idle")).unwrap();
+        world.asks(Some(ChildPlan::default())).unwrap();
+        assert!(world.see(&told("paused")).is_err());
+        world.observe(&Observation::PauseRequested(child())).unwrap();
+        world.see(&told("paused")).unwrap();
     }
 }

@@ -3,7 +3,8 @@
 //! A move never interrupts a request whose caller is waiting. Until the first fault or expired deadline, no state is
 //! lost either, and no move takes the last ready child from a `spread` group while another one is still moving.
 //!
-//! A full store is not a fault here. A child's own failure is a fault of that child only.
+//! A full store is not a fault here. A child's own failure is a fault of that child only. A pause cannot be undone, so it
+//! loses state that is too large or that a full store refuses.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +26,9 @@ use crate::{
 pub(super) struct SafeStops {
     options: Options,
     has_seen_fault: bool,
+    has_seen_full_store: bool,
+    /// The children that a client has paused.
+    paused: BTreeSet<ChildId>,
     /// The runs whose caller is waiting.
     serving: BTreeSet<(BootId, RunId)>,
     /// The children that have failed, have missed a deadline of their own, or were stopped by a client.
@@ -35,8 +39,16 @@ pub(super) struct SafeStops {
 
 impl SafeStops {
     pub(super) fn new(options: Options) -> Self {
-        let (serving, failed, moving) = Default::default();
-        Self { options, has_seen_fault: false, serving, failed, moving }
+        let (serving, failed, moving, paused) = Default::default();
+        Self {
+            options,
+            has_seen_fault: false,
+            has_seen_full_store: false,
+            paused,
+            serving,
+            failed,
+            moving,
+        }
     }
 
     fn on_move(
@@ -79,6 +91,12 @@ impl SafeStops {
         picture.instances.values().flatten().any(|it| {
             matches!(it.exclusivity, Exclusivity::Quorum { size } if members <= size.get() as usize)
         })
+    }
+
+    /// Returns whether a pause may have met state that could not be stored.
+    fn is_lost_to_pause(&self, child: &ChildId, picture: &Picture) -> bool {
+        self.paused.contains(child)
+            && (self.has_seen_full_store || picture.last.get(child).is_some_and(|it| it.plan.huge))
     }
 
     fn on_failure(&mut self, child: &ChildId) {
@@ -139,6 +157,7 @@ impl Law for SafeStops {
         match observation {
             Observation::RequestRead(boot, run) => drop(self.serving.insert((*boot, *run))),
             Observation::RequestAnswered(boot, run) => drop(self.serving.remove(&(*boot, *run))),
+            Observation::PauseRequested(child) => drop(self.paused.insert(child.clone())),
             Observation::DeadlineExpired => self.has_seen_fault = true,
             _ => {}
         }
@@ -159,6 +178,7 @@ impl Law for SafeStops {
             Fact::Started(it) if !it.plan.start_first && !picture.of(&it.child).is_empty() => {
                 self.on_failure(&it.child);
             }
+            Fact::Disturbed(STORE_SPACE) => self.has_seen_full_store = true,
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
             // "other" is the stop of an instance that missed its start timeout.
             Fact::Exited { child, exported: None, .. }
@@ -174,7 +194,9 @@ impl Law for SafeStops {
                 }
             }
             Fact::HandoverLost { host, child }
-                if !self.has_seen_fault && !self.failed.contains(child) =>
+                if !self.has_seen_fault
+                    && !self.failed.contains(child)
+                    && !self.is_lost_to_pause(child, picture) =>
             {
                 return self.broken(Some(child), format_args!("{host} lost state without a fault"));
             }

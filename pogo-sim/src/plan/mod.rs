@@ -171,12 +171,16 @@ set min-members=3
 33 forget m0>m1,m2
 34 update m1 a start=20ms stop=5ms grace=1ms
 35 checkpoint a 500ms
+36 idle a 100ms
+37 pause-child m0 a
+38 resume-child m1 a
+39 apply m0 2 a,b start=20ms stop=5ms
 ";
 
     #[test]
     fn plan_round_trips_through_text() {
         let plan: Plan = TEXT.parse().unwrap();
-        assert_eq!(plan.ops.len(), 32);
+        assert_eq!(plan.ops.len(), 36);
         assert_eq!(plan.options.latency, Duration::from_millis(3));
         let again: Plan = plan.to_string().parse().unwrap();
         assert_eq!(again, plan);

@@ -214,6 +214,38 @@ pub enum Op {
         /// The mean time that a request takes.
         each: Duration,
     },
+    /// Makes the instances of a child go idle and random members call it, in random order, until the plan ends.
+    Idle {
+        /// The child that goes idle.
+        child: ChildId,
+        /// The mean time between two such events.
+        every: Duration,
+    },
+    /// Stops a child, and keeps its spec and state.
+    PauseChild {
+        /// The member that receives the request.
+        via: MemberName,
+        /// The child to pause.
+        child: ChildId,
+    },
+    /// Starts a paused or idle child.
+    ResumeChild {
+        /// The member that receives the request.
+        via: MemberName,
+        /// The child to resume.
+        child: ChildId,
+    },
+    /// Makes the plan's declared set equal to a list, as `apply_set` does.
+    Apply {
+        /// The member that applies the list.
+        via: MemberName,
+        /// The revision of the list. The operation is ignored if another list has used it.
+        revision: u32,
+        /// The listed children.
+        children: Vec<ChildId>,
+        /// The behaviour of the children.
+        plan: ChildPlan,
+    },
 }
 
 impl fmt::Display for Op {
@@ -239,6 +271,12 @@ impl fmt::Display for Op {
             Self::Checkpoint { child, every } => write!(f, "checkpoint {child} {}", millis(*every)),
             Self::Busy { child, every } => write!(f, "busy {child} {}", millis(*every)),
             Self::Serve { child, each } => write!(f, "serve {child} {}", millis(*each)),
+            Self::Idle { child, every } => write!(f, "idle {child} {}", millis(*every)),
+            Self::PauseChild { via, child } => write!(f, "pause-child {via} {child}"),
+            Self::ResumeChild { via, child } => write!(f, "resume-child {via} {child}"),
+            Self::Apply { via, revision, children, plan } => {
+                write!(f, "apply {via} {revision} {} {plan}", join(children))
+            }
             Self::Unfit { member, child, defect } => write!(f, "unfit {member} {child} {defect}"),
             Self::Terminate { via, child } => write!(f, "terminate {via} {child}"),
             Self::Restart { via, child } => write!(f, "restart {via} {child}"),
@@ -292,6 +330,13 @@ impl FromStr for Op {
             "checkpoint" => Self::Checkpoint { child: words.id()?, every: words.millis()? },
             "busy" => Self::Busy { child: words.id()?, every: words.millis()? },
             "serve" => Self::Serve { child: words.id()?, each: words.millis()? },
+            "idle" => Self::Idle { child: words.id()?, every: words.millis()? },
+            "pause-child" => Self::PauseChild { via: words.id()?, child: words.id()? },
+            "resume-child" => Self::ResumeChild { via: words.id()?, child: words.id()? },
+            "apply" => {
+                let (via, revision) = (words.id()?, words.id()?);
+                Self::Apply { via, revision, children: words.ids()?, plan: words.plan()? }
+            }
             "unfit" => Self::Unfit { member: words.id()?, child: words.id()?, defect: words.id()? },
             "terminate" => Self::Terminate { via: words.id()?, child: words.id()? },
             "restart" => Self::Restart { via: words.id()?, child: words.id()? },
@@ -314,6 +359,19 @@ impl FromStr for Op {
 }
 
 impl Op {
+    /// Returns the children to which this operation gives a spec, and their behaviour.
+    pub(crate) fn specs(&self) -> Option<(&[ChildId], &ChildPlan)> {
+        match self {
+            Self::Start { children, plan, .. } | Self::Apply { children, plan, .. } => {
+                Some((children, plan))
+            }
+            Self::Replace { child, plan, .. } | Self::Update { child, plan, .. } => {
+                Some((std::slice::from_ref(child), plan))
+            }
+            _ => None,
+        }
+    }
+
     /// Parses an operation on the links between two groups of members.
     fn on_links(word: &str, words: &mut Words<'_>) -> Result<Self, PlanError> {
         if !["cut-link", "heal-link", "refuse", "forget", "clog"].contains(&word) {

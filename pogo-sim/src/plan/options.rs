@@ -121,6 +121,8 @@ options! {
     /// How long a child may keep failing before it is quarantined. With 0, the number of failures
     /// decides instead.
     patience: Duration = Duration::ZERO, "patience";
+    /// How long the records of a stopped or finished child are kept.
+    retention: Duration = Duration::from_secs(24 * 60 * 60), "retention";
     /// The time allowed for convergence after all faults have healed.
     settle: Duration = Duration::from_secs(60), "settle";
     /// How long the cluster must stay in steady state after it has converged.

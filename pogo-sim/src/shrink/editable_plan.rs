@@ -118,7 +118,8 @@ impl Draft {
         let (key, value) = option.split_once('=')?;
         // Reducing these does not simplify the plan and eventually makes the configuration invalid.
         if key.ends_with("-timeout")
-            || ["detection", "lease-ttl", "sync-interval", "mode", "patience"].contains(&key)
+            || ["detection", "lease-ttl", "sync-interval", "mode", "patience", "retention"]
+                .contains(&key)
         {
             return None;
         }

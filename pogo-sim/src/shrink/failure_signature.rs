@@ -4,7 +4,7 @@ use pogo_core::{id::ChildId, spec::Exclusivity};
 
 use crate::{
     invariant::Violation,
-    plan::{ChildPlan, Op, Plan},
+    plan::{ChildPlan, Plan},
 };
 
 /// The number of leading words of a violation message to compare.
@@ -49,15 +49,8 @@ impl Subject {
         let asked: Vec<&ChildPlan> = plan
             .ops
             .iter()
-            .filter_map(|(_, op)| match op {
-                Op::Start { children, plan, .. } if children.contains(child) => Some(plan),
-                Op::Replace { child: other, plan, .. } | Op::Update { child: other, plan, .. }
-                    if other == child =>
-                {
-                    Some(plan)
-                }
-                _ => None,
-            })
+            .filter_map(|(_, op)| op.specs())
+            .filter_map(|(children, plan)| children.contains(child).then_some(plan))
             .collect();
         Self {
             is_asked_for: !asked.is_empty(),

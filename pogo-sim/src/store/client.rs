@@ -238,6 +238,7 @@ impl Client {
     pub(super) fn receive(&mut self, commit: &Commit) -> CommitEffect {
         let mut events = Vec::new();
         let (mut shared, mut owned, mut freed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut gone = Vec::new();
         for change in &commit.changes {
             let after = change.after.as_ref().map(|entry| &entry.value);
             let before = change.before.as_ref().map(|entry| &entry.value);
@@ -254,6 +255,7 @@ impl Client {
                 (Path::Shared(key), Some(Value::Shared(record)), _) => {
                     shared.push((key.clone(), record.clone()));
                 }
+                (Path::Shared(key), None, _) => gone.push(key.clone()),
                 (Path::Owned(name, key), value, _) if *name != self.id.name => {
                     let value = match value {
                         Some(Value::Owned(value)) => Some(value.clone()),
@@ -271,6 +273,9 @@ impl Client {
         }
         if !shared.is_empty() {
             events.push(Event::Shared(shared));
+        }
+        if !gone.is_empty() {
+            events.push(Event::SharedGone(gone));
         }
         // With no author, the records were deleted with their owner, which `MemberDown` implies.
         if let Some(author) = commit.author.as_ref().filter(|_| !owned.is_empty()) {

@@ -123,6 +123,7 @@ impl StoreConfig {
         let mut it = Capabilities::least(detection, self.view_settle);
         it.max_value_bytes = self.max_value_bytes;
         it.lease_ttl = Some(self.lease_ttl);
+        it.collects = true;
         let (strength, durability) = match self.strength {
             Strength::Linearizable => (Guarantee::Linearizable, Durability::Disk),
             Strength::BestEffort => (Guarantee::BestEffort, Durability::Server),

@@ -8,7 +8,7 @@ use pogo_core::{
         Answer, ClaimOutcome, DownReason, MemberInfo, MemberStatus, MembershipError,
         MembershipRequest, OwnedUpdate, Put, PutOutcome,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     time::Timestamp,
 };
 
@@ -38,6 +38,7 @@ impl Server {
             MembershipRequest::Get(keys) => {
                 Answer::Got(keys.iter().map(|key| self.record(key).cloned()).collect())
             }
+            MembershipRequest::Collect(batch) => self.collect(at, batch),
             MembershipRequest::Acquire(keys) => self.acquire(at, session, id, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),
             MembershipRequest::Leave => {
@@ -106,6 +107,16 @@ impl Server {
         let writes = written.into_iter().map(write).collect();
         self.commit(at, None, DownReason::Failed, writes);
         Answer::Put(outcomes)
+    }
+
+    /// Deletes the records that still have the given stamps.
+    fn collect(&mut self, at: Timestamp, batch: &[(Key, Stamp)]) -> Answer {
+        let unchanged = batch
+            .iter()
+            .filter(|(key, stamp)| self.record(key).is_some_and(|it| it.stamp == *stamp));
+        let writes = unchanged.map(|(key, _)| (Path::Shared(key.clone()), None)).collect();
+        self.commit(at, None, DownReason::Failed, writes);
+        Answer::Got(batch.iter().map(|(key, _)| self.record(key).cloned()).collect())
     }
 
     fn acquire(

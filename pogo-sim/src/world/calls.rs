@@ -29,11 +29,17 @@ impl World {
         if !is_planned || !self.draws.chance("call", child.as_str(), counter, self.options.calls) {
             return;
         }
-        let index = self.draws.below("caller", child.as_str(), counter, self.hosts.len() as u64);
-        let via = usize::try_from(index).ok().and_then(|index| self.hosts.keys().nth(index));
-        if let Some((caller, _)) = via.and_then(|via| self.process(&self.live_from(via)?)) {
+        if let Some(caller) = self.random_caller(child) {
             self.queue.add(self.now, SimEvent::Call(caller, child.clone(), MIN_BACKOFF));
         }
+    }
+
+    /// Picks an available process to call `child`.
+    pub(super) fn random_caller(&self, child: &ChildId) -> Option<Process> {
+        let counter = self.now.as_nanos();
+        let index = self.draws.below("caller", child.as_str(), counter, self.hosts.len() as u64);
+        let via = self.hosts.keys().nth(usize::try_from(index).ok()?)?;
+        Some(self.process(&self.live_from(via)?)?.0)
     }
 
     /// Makes one attempt to reach `child`, and retries after `backoff` unless it succeeds.

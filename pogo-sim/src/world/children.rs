@@ -58,6 +58,7 @@ impl World {
             decided,
         }));
         self.stats.starts += 1;
+        self.idle.on_start(&start.child);
         let strict = exclusivity == Exclusivity::Strict;
         let run = Run {
             plan,
@@ -206,6 +207,7 @@ impl World {
             }
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
+            ChildStep::Suspends => self.suspend(process, child, run),
             ChildStep::Replies => self.reply(process, child, run),
             ChildStep::Quiesces => self.report_requests(process, child, run),
             ChildStep::Unfit(defect) => self.fail_start(process, child, run, defect),
@@ -220,6 +222,7 @@ impl World {
             }
             ChildStep::Obeys => {
                 self.exported += 1;
+                self.note_idle_state(&process.host, child, run, self.exported);
                 self.child_ends(process, child, run, ExitReason::Normal, Some(self.exported));
             }
             ChildStep::Fails => {

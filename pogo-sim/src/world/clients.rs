@@ -8,10 +8,10 @@ use pogo_core::{
     spec::ChildSpec,
 };
 
-use super::{World, events::SimEvent};
+use super::{World, events::SimEvent, lists::ListStep};
 use crate::{
     observation::Observation,
-    oracle::{ChangeIndex, Outcome},
+    oracle::{ChangeIndex, Outcome, Toggle},
     plan::{ChildPlan, KIND, Options},
     trace_event::Fact,
 };
@@ -39,6 +39,12 @@ pub(crate) enum Action {
     },
     Terminate(ChildId),
     Restart(ChildId),
+    Pause(ChildId),
+    Resume(ChildId),
+    /// Wakes an idle child, as a call does.
+    Wake(ChildId),
+    /// One request of a member that applies a list.
+    List(Box<ListStep>),
     Cordon(MemberName),
     Uncordon(MemberName),
     Forget(MemberName),
@@ -97,6 +103,10 @@ impl Action {
             },
             Self::Terminate(child) => Request::Terminate(child.clone()),
             Self::Restart(child) => Request::Restart(child.clone()),
+            Self::Pause(child) => Request::Pause(child.clone()),
+            Self::Resume(child) => Request::Resume(child.clone()),
+            Self::Wake(child) => Request::Activate { id: child.clone(), spec: None },
+            Self::List(step) => Request::List(step.request.clone()),
             Self::Cordon(member) => Request::Cordon(member.clone()),
             Self::Uncordon(member) => Request::Uncordon(member.clone()),
             Self::Forget(member) => Request::Forget(member.clone()),
@@ -109,12 +119,29 @@ impl Action {
             Self::Spec(spec, _) => (std::slice::from_ref(&spec.id), Some(ChildPlan::of_spec(spec))),
             Self::Start { children, plan, .. } => (children, Some(*plan)),
             Self::Terminate(child) => (std::slice::from_ref(child), None),
+            Self::List(step) => step.changes(),
             Self::Restart(_)
+            | Self::Pause(_)
+            | Self::Resume(_)
+            | Self::Wake(_)
             | Self::Cordon(_)
             | Self::Uncordon(_)
             | Self::Forget(_)
             | Self::Drain(_) => (&[], None),
         }
+    }
+
+    /// Returns the child whose current spec this request writes again with a new version, if any.
+    const fn rewrites(&self) -> Option<&ChildId> {
+        match self {
+            Self::Restart(child) | Self::Pause(child) | Self::Resume(child) => Some(child),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a client repeats this request on another member after a failure.
+    const fn is_retried(&self) -> bool {
+        !matches!(self, Self::Drain(_) | Self::Wake(_) | Self::List(_))
     }
 
     /// Returns the member that this request cordons or uncordons, if any.
@@ -143,7 +170,7 @@ impl World {
         self.ask_of(&host, ask);
     }
 
-    fn ask_of(&mut self, host: &MemberName, ask: Attempt) {
+    pub(super) fn ask_of(&mut self, host: &MemberName, ask: Attempt) {
         let Some((process, _)) = self.process(host) else { return };
         if let Some((id, request)) = self.open_call(host, ask) {
             self.dispatch(SimEvent::Request(process, id, request));
@@ -161,30 +188,29 @@ impl World {
         let request = ask.action.request(host, &kind, &self.options);
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
-        let (children, wanted) = match &ask.action {
-            // A restart rewrites the current spec with a new version.
-            // A concurrent start may create the child first, so the restart is always recorded.
-            Action::Restart(child) => (
-                std::slice::from_ref(child),
-                Some(self.oracle.restarted(child).unwrap_or_default()),
-            ),
-            other => other.changes(),
-        };
+        // A concurrent start may create the child first, so a rewrite is always recorded.
+        let (children, wanted) = ask.action.rewrites().map_or_else(
+            || ask.action.changes(),
+            |child| {
+                (
+                    std::slice::from_ref(child),
+                    Some(self.oracle.restarted(child).unwrap_or_default()),
+                )
+            },
+        );
         let now = self.now;
         let what = format!("{:?}", ask.action);
-        let requested = children.iter().map(|child| (child.clone(), wanted)).collect();
+        let requested = match &ask.action {
+            // Once the manifest is stored, any member may change these children (R34).
+            Action::List(step) => step.list.changes(),
+            _ => children.iter().map(|child| (child.clone(), wanted)).collect(),
+        };
         let mut changes = Vec::new();
         for child in children {
             let heard = self.heard_by(host, child);
             let change = self.oracle.asked(now, child, boot, wanted);
             self.oracle.heard(child, change, heard);
-            if matches!(
-                ask.action,
-                Action::Restart(_) | Action::Start { mode: StartMode::Replace, .. }
-            ) {
-                self.oracle.mark_update(child, change);
-                self.observe(&Observation::UpdateRequested(child.clone()));
-            }
+            self.classify(host, &ask.action, child, change);
             changes.push((child.clone(), change));
         }
         self.record(Fact::Asked { host: host.clone(), request: id, what, changes: requested });
@@ -193,6 +219,38 @@ impl World {
         }
         self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
         Some((id, request))
+    }
+
+    /// Informs the oracle how a change combines with the other changes of its child.
+    fn classify(
+        &mut self,
+        host: &MemberName,
+        action: &Action,
+        child: &ChildId,
+        change: ChangeIndex,
+    ) {
+        let is_update = action.rewrites().is_some()
+            || matches!(action, Action::Start { mode: StartMode::Replace, .. });
+        if is_update {
+            self.oracle.mark_update(child, change);
+            self.observe(&Observation::UpdateRequested(child.clone()));
+        }
+        if matches!(action, Action::Start { .. } | Action::Terminate(_)) {
+            self.oracle.mark_manual(child);
+        }
+        let exists = self.record_at(host, child).is_some_and(|(_, is_live)| is_live);
+        let toggle = match action {
+            Action::Pause(_) => {
+                self.observe(&Observation::PauseRequested(child.clone()));
+                Toggle::Pause
+            }
+            Action::Resume(_) => Toggle::Resume,
+            Action::Terminate(_) => Toggle::MayReset,
+            Action::List(step) if step.changes().1.is_none() => Toggle::MayReset,
+            Action::Start { .. } | Action::List(_) if !is_update && !exists => Toggle::MayReset,
+            _ => return,
+        };
+        self.oracle.mark_toggle(child, change, toggle);
     }
 
     fn ask_later(&mut self, via: MemberName, mut ask: Attempt) {
@@ -219,7 +277,7 @@ impl World {
             .collect();
         for id in lost {
             let Some(call) = self.clients.calls.remove(&id) else { continue };
-            if !matches!(call.ask.action, Action::Drain(_)) {
+            if call.ask.action.is_retried() {
                 self.ask_later(call.host, call.ask);
             }
         }
@@ -274,12 +332,17 @@ impl World {
             let refused = results.iter().find_map(|result| result.as_ref().err());
             self.clients.refusal = refused.map(ToString::to_string);
         }
+        self.conclude(host, call, reply);
+    }
+
+    /// Informs the oracle of a request's outcome, and retries or continues the request.
+    fn conclude(&mut self, host: &MemberName, call: Call, reply: &Reply) {
         let verdicts = self.verdicts(host, reply, &call.changes);
         let retries = self.options.retry_unapplied || self.is_healing;
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
             if !matches!(verdict, Verdict::Refused | Verdict::NotApplied)
-                && matches!(call.ask.action, Action::Restart(_))
+                && call.ask.action.rewrites().is_some()
                 && let Some(plan) = self.plan_at(host, &child)
             {
                 self.oracle.rewrote(&child, change, plan);
@@ -306,10 +369,17 @@ impl World {
                 }
             }
         }
-        if verdicts.contains(&Verdict::Open) || (retries && verdicts.contains(&Verdict::NotApplied))
-        {
-            let action = call.ask.action.only(open);
-            self.ask_later(call.host, Attempt { action, tries: call.ask.tries });
+        let is_open = verdicts.contains(&Verdict::Open)
+            || (retries && verdicts.contains(&Verdict::NotApplied));
+        match call.ask.action {
+            Action::List(step) => self.continue_list(host, *step, reply),
+            action if is_open && action.is_retried() => {
+                self.ask_later(
+                    call.host,
+                    Attempt { action: action.only(open), tries: call.ask.tries },
+                );
+            }
+            _ => {}
         }
     }
 }
@@ -332,6 +402,7 @@ fn verdicts(reply: &Reply, changes: usize) -> Vec<Verdict> {
         Reply::Started(results) => results
             .iter()
             .map(|result| match result {
+                Ok(Started::NotWanted) => Verdict::Unknown,
                 Ok(_) => Verdict::Accepted,
                 Err(StartChildError::Request(error)) => refusal(error),
                 Err(_) => Verdict::Refused,
@@ -339,6 +410,12 @@ fn verdicts(reply: &Reply, changes: usize) -> Vec<Verdict> {
             .collect(),
         Reply::Terminated(result) => {
             vec![result.as_ref().map_or_else(refusal, |_| Verdict::Accepted)]
+        }
+        Reply::TerminatedMany(results) => {
+            let verdict = |it: &Terminated| {
+                if *it == Terminated::Accepted { Verdict::Accepted } else { Verdict::Unknown }
+            };
+            results.iter().map(|result| result.as_ref().map_or_else(refusal, verdict)).collect()
         }
         Reply::Restarted(Ok(false)) => vec![Verdict::Refused],
         Reply::Restarted(Err(error)) | Reply::Member(Err(error)) => vec![refusal(error)],

@@ -94,6 +94,7 @@ impl World {
             return Err(Violation { law: "L6 answers", child: None, what });
         }
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
+        self.check_list_applied()?;
         self.check_sessions()?;
         self.check_digests()?;
         self.check_rebalanced()?;

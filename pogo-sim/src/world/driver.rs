@@ -12,7 +12,7 @@ use pogo_core::{
 
 use super::{
     World,
-    backend::{BackendOutput, Delivery, Joiner, Session},
+    backend::{BackendOutput, Delivery, Joiner, Session, spec_child},
     boot_id,
     events::{Process, SimEvent},
     host::{Host, RunningProcess},
@@ -179,6 +179,9 @@ impl World {
                 let (boot, incarnation) = (member.boot, member.incarnation);
                 self.record(Fact::Sees { host, boot, incarnation, status: None });
             }
+            Event::SharedGone(keys) if keys.iter().any(|it| spec_child(it).is_some()) => {
+                self.observe(&Observation::Collected);
+            }
             Event::Evicted => self.record(Fact::Evicted { host }),
             _ => {}
         }
@@ -262,6 +265,7 @@ impl World {
         match output {
             Output::Membership(id, request) => {
                 self.observe_balanced_reports(name, &request);
+                self.note_collection(&request);
                 self.send(name, id, request);
             }
             Output::ProbeAll(on) => {
@@ -339,6 +343,7 @@ impl World {
 
     /// Handles an event that a node emits to its subscribers.
     fn handle_node_event(&mut self, name: &MemberName, event: node::Event) {
+        self.track_idle_state(name, &event);
         let host = name.clone();
         match &event {
             node::Event::Bug { what } => {
@@ -434,7 +439,7 @@ impl World {
 
     pub(super) fn answer(&mut self, process: &Process, id: RequestId, answer: Answer) {
         if self.current(process).is_some() {
-            self.handle(&process.host, "answer", self.route_answer(id, answer));
+            self.route_answer(&process.host, id, answer);
         }
     }
 

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use pogo_core::{
     id::{ChildId, MemberName},
+    node::MembershipRequest,
     record::Stamp,
     time::Timestamp,
 };
 
-use super::World;
+use super::{World, backend::spec_child};
 use crate::{
     observation::Observation,
     observed_state::Host,
@@ -150,6 +151,7 @@ impl World {
             for (index, change) in self.oracle.changes(child).iter().enumerate() {
                 if let Outcome::Accepted { stamp: Some(stamp), .. } = change.outcome
                     && !self.backend.keeps(child, stamp)
+                    && self.oracle.collected(child) < Some(stamp)
                     && !self.expected_hosts().any(|host| self.has(host, child, stamp))
                 {
                     lost.push((child.clone(), index));
@@ -158,6 +160,16 @@ impl World {
         }
         for (child, index) in lost {
             self.oracle.answered(&child, index, Outcome::Unknown);
+        }
+    }
+
+    /// Informs the oracle of the spec records that a request may delete (R19).
+    pub(super) fn note_collection(&mut self, request: &MembershipRequest) {
+        let MembershipRequest::Collect(batch) = request else { return };
+        for (child, stamp) in
+            batch.iter().filter_map(|(key, stamp)| Some((spec_child(key)?, *stamp)))
+        {
+            self.oracle.collect(child, stamp);
         }
     }
 

@@ -125,6 +125,8 @@ pub(super) enum ChildStep {
     Merged,
     /// The instance requests (`true`) or drops (`false`) a busy guard.
     Busy(bool),
+    /// The idle timeout of the instance expires.
+    Suspends,
     /// The instance replies to its request.
     Replies,
     /// The instance's mailbox responds to the node's wait for requests.

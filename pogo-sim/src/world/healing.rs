@@ -8,10 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use pogo_core::{id::MemberName, spec::Exclusivity};
 
 use super::{World, clients::Action};
-use crate::{
-    plan::{Op, Plan},
-    trace_event::Fact,
-};
+use crate::{plan::Plan, trace_event::Fact};
 
 /// A pause duration longer than any simulation.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -120,12 +117,7 @@ impl World {
 
 /// Returns the number of members needed to meet the minimum size and every quorum (R12, R17).
 pub(super) fn needed(plan: &Plan) -> usize {
-    let plans = plan.ops.iter().filter_map(|(_, op)| match op {
-        Op::Start { plan, .. } | Op::Replace { plan, .. } | Op::Update { plan, .. } => {
-            plan.exclusivity
-        }
-        _ => None,
-    });
+    let plans = plan.ops.iter().filter_map(|(_, op)| op.specs()?.1.exclusivity);
     let sizes = plans.chain([plan.options.mode]).map(|exclusivity| match exclusivity {
         Exclusivity::Quorum { size } => size.get(),
         _ => 1,

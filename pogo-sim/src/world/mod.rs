@@ -11,6 +11,7 @@ mod checkpoints;
 mod children;
 mod clients;
 mod convergence;
+mod direct_requests;
 mod driver;
 mod duplicate_names;
 mod durability;
@@ -20,6 +21,8 @@ mod fenced_writes;
 mod gossip;
 mod healing;
 mod host;
+mod lists;
+mod manifest;
 mod operator;
 mod phases;
 mod plan_execution;
@@ -28,8 +31,7 @@ mod rebalancing;
 mod requests;
 mod stalls;
 mod store;
-#[cfg(test)]
-mod suspension_tests;
+mod suspension;
 mod unfit_members;
 
 use std::{
@@ -179,7 +181,9 @@ pub(crate) struct World {
     is_healing: bool,
     /// The factory for executors of real children, if the test kit is in use.
     executor_factory: Option<ExecutorFactory>,
-    operator_writes: operator::OperatorWrites,
+    direct: direct_requests::DirectRequests,
+    idle: suspension::IdleChildren,
+    lists: lists::Lists,
 }
 
 impl World {
@@ -232,7 +236,9 @@ impl World {
             missing: None,
             is_healing: false,
             executor_factory: None,
-            operator_writes: operator::OperatorWrites::default(),
+            direct: direct_requests::DirectRequests::default(),
+            idle: suspension::IdleChildren::default(),
+            lists: lists::Lists::new(plan),
             options,
         }
     }
@@ -440,6 +446,7 @@ fn node_config(options: &Options, metadata: MemberMetadata) -> node::Config {
     config.handover_timeout = options.handover_timeout;
     config.request_timeout = options.request_timeout;
     config.sync_interval = options.sync_interval;
+    config.retention = options.retention;
     config.restart = options.restarts();
     config.max_moves = options.max_moves;
     config.await_requests = true;

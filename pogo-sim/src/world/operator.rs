@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::{ChildId, MemberName, RequestId},
-    membership::{Event, Put, PutOutcome},
-    node::{Answer, Input, MembershipRequest},
+    id::{ChildId, MemberName},
+    node::MembershipRequest,
 };
 
 use super::{
@@ -16,10 +15,6 @@ use crate::observation::Observation;
 
 /// The time before the operator's first and each further attempt.
 const REACTION: Duration = Duration::from_secs(1);
-
-/// The operator's writes. Their ids count down from `u64::MAX`, while a node's count up.
-#[derive(Debug, Default)]
-pub(super) struct OperatorWrites(Vec<Put>);
 
 impl World {
     /// Schedules a decision if the member's instance of `child` waits for one.
@@ -37,21 +32,7 @@ impl World {
             return;
         };
         self.observe(&Observation::StartedEmpty(child.clone()));
-        let id = RequestId::new(u64::MAX - self.operator_writes.0.len() as u64);
-        self.operator_writes.0.push(put.clone());
-        self.send(&process.host, id, MembershipRequest::Put(vec![put]));
+        self.send_direct(&process.host, MembershipRequest::Put(vec![put]), None);
         self.alert_operator(&process.host, child);
-    }
-
-    /// Returns the node's input for a backend response. As in a supervisor, the node receives the record that the operator
-    /// has written.
-    pub(super) fn route_answer(&self, id: RequestId, answer: Answer) -> Input {
-        let index = usize::try_from(u64::MAX - id.get()).ok();
-        match (index.and_then(|it| self.operator_writes.0.get(it)), &answer) {
-            (Some(put), Answer::Put(outcomes)) if *outcomes == [PutOutcome::Applied] => {
-                Input::Membership(Event::Shared(vec![(put.key.clone(), put.record.clone())]))
-            }
-            _ => Input::Answer(id, answer),
-        }
     }
 }

@@ -32,6 +32,7 @@ impl World {
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
         let is_at_rest = self.settle();
+        self.lists.finish();
         self.running = self
             .picture
             .instances
@@ -56,6 +57,8 @@ impl World {
             self.run_until(self.now + CHECK_INTERVAL);
             self.boot_enough(false);
             self.readmit_members();
+            self.wake_idle_children();
+            self.repeat_newest_list();
             let deadline = began.max(self.last_strike) + self.options.settle;
             // L5 accepts no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));

@@ -91,6 +91,12 @@ impl World {
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
             Op::Busy { child, every } => self.begin_busy_period(child, every),
             Op::Serve { child, each } => self.begin_traffic(&child, each),
+            Op::Idle { child, every } => self.idle_or_call(child, every),
+            Op::PauseChild { via, child } => self.submit(via, Action::Pause(child)),
+            Op::ResumeChild { via, child } => self.submit(via, Action::Resume(child)),
+            Op::Apply { via, revision, children, plan } => {
+                self.apply_list(&via, revision, children, plan);
+            }
             Op::Unfit { member, child, defect } => self.defects.extend([((member, child), defect)]),
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),

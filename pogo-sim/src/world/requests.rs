@@ -22,7 +22,7 @@ const MIN_DURATION: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(super) struct Handler {
     /// Whether a caller is waiting for a reply.
-    is_open: bool,
+    pub(super) is_open: bool,
     /// The number of the node's wait for requests, if it has one.
     awaited: Option<u64>,
     /// The number of requests read so far.

@@ -5,6 +5,7 @@
 mod balancing;
 mod children;
 mod infrastructure;
+mod life_cycle;
 mod links;
 mod processes;
 mod stores;

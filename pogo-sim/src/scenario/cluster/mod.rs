@@ -6,6 +6,7 @@
 
 mod faults;
 pub(crate) mod infrastructure_faults;
+mod life_cycle;
 mod member_failures;
 mod moves;
 mod options;
@@ -77,6 +78,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
         cluster.add_move_obstacles(from);
         cluster.add_member_failures(from);
     }
+    cluster.add_life_cycles(from);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -222,6 +224,11 @@ mod tests {
             " update ",
             " checkpoint ",
             " serve ",
+            " idle ",
+            " pause-child ",
+            " resume-child ",
+            " apply ",
+            "retention=10000ms",
             "stop=block",
             "state=huge",
             "=panic",

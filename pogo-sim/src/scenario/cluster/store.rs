@@ -48,12 +48,11 @@ impl Cluster {
 pub(super) fn remove_lock_breaking_faults(plan: &mut Plan) {
     let is_weak = plan.options.strength == Strength::BestEffort;
     let rests_on_claims = plan.options.mode == Exclusivity::Strict
-        || plan.ops.iter().any(|(_, op)| match op {
-            Op::Start { plan, .. } | Op::Replace { plan, .. } | Op::Update { plan, .. } => {
-                plan.exclusivity == Some(Exclusivity::Strict)
-            }
-            _ => false,
-        });
+        || plan
+            .ops
+            .iter()
+            .filter_map(|(_, op)| op.specs())
+            .any(|(_, it)| it.exclusivity == Some(Exclusivity::Strict));
     plan.ops.retain(|(_, op)| match op {
         Op::Store(StoreOp::Expire(_)) => !rests_on_claims,
         Op::Store(StoreOp::Failover(_)) => !(rests_on_claims && is_weak),

@@ -17,7 +17,10 @@ use pogo_core::{
 };
 use pogo_gossip::engine::Engine;
 
-pub(super) use self::{hub::HubBackend, store::StoreBackend};
+pub(super) use self::{
+    hub::HubBackend,
+    store::{StoreBackend, spec_child, spec_key},
+};
 use super::{events::Process, gossip::Net, host::HostClock};
 use crate::{
     coverage,
@@ -343,7 +346,7 @@ impl Backend {
     /// joined.
     pub(super) fn version_at(&self, host: &MemberName, child: &ChildId) -> Option<Version> {
         match self {
-            Self::Gossip(net) => net.version(host, &store::spec_key(child)),
+            Self::Gossip(net) => net.version(host, &spec_key(child)),
             Self::Hub(_) | Self::Store(_) => None,
         }
     }

@@ -26,8 +26,13 @@ pub(in crate::world) struct StoreBackend {
 }
 
 /// Returns the store key of a child's spec.
-pub(super) fn spec_key(child: &ChildId) -> Key {
+pub(in crate::world) fn spec_key(child: &ChildId) -> Key {
     Key::new(format!("spec/{child}"))
+}
+
+/// Returns the child whose spec is stored under `key`, if that is the key of a spec.
+pub(in crate::world) fn spec_child(key: &Key) -> Option<ChildId> {
+    ChildId::new(key.as_str().strip_prefix("spec/")?).ok()
 }
 
 impl StoreBackend {
