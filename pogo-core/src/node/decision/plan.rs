@@ -18,7 +18,7 @@ use crate::{
         cluster::{Child, Desired, Member, RemoteReport},
         disruption::Move,
         runs::{Check, Local, Phase, StopCause},
-        wire::{ReportPhase, Suspension},
+        wire::{Offer, ReportPhase, Suspension},
     },
     record::Version,
     spec::{ChildSpec, Handover, Restart},
@@ -282,7 +282,10 @@ fn plan_released(
     until: Option<Timestamp>,
     context: &PlanContext<'_>,
 ) -> Step {
-    let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder());
+    // A forwarded child is no longer an orphan once any member holds it, for example after a partition (R21).
+    let offer = child.local().and_then(|it| it.extras().offer);
+    let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder())
+        || (offer.is_some_and(Offer::is_forwarding) && child.is_held_elsewhere());
     // The receiver is leaving too and no member is eligible, as when the whole cluster shuts down.
     let in_vain =
         context.leaving != Leaving::No && child.owner().is_none() && !context.members.is_active(to);
