@@ -38,8 +38,10 @@ pub(in crate::node) fn merge(
         None => context.prune_again(known, incoming),
     };
     of_list.filter(|it| it.stamp > incoming.stamp()).or_else(|| {
-        let known = known.filter(|it| !context.is_ordered && it.spec().is_some())?;
-        rebase_update(known, incoming).or_else(|| combine_pause(known, incoming))
+        let known = known.filter(|it| it.spec().is_some())?;
+        let rebased = if context.is_ordered { None } else { rebase_update(known, incoming) };
+        // Even with compare-and-set, records diverge after data loss or in a partition of `memory://`.
+        rebased.or_else(|| combine_pause(known, incoming))
     })
 }
 
