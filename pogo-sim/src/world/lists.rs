@@ -281,7 +281,9 @@ impl World {
     }
 
     pub(super) fn check_list_applied(&self) -> Result<(), Violation> {
-        if self.lists.applied.is_empty() || self.list_progress() == Some(true) {
+        // A child may have crashed the last member (R11).
+        let is_needed = !self.lists.applied.is_empty() && !self.picture.hosts.is_empty();
+        if !is_needed || self.list_progress() == Some(true) {
             return Ok(());
         }
         let what = "no member has finished applying the newest list".to_owned();
