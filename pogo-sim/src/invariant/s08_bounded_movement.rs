@@ -133,8 +133,14 @@ impl BoundedMovement {
         let Some(to) = picture.hosts.get(&started.host) else { return false };
         let gives_up =
             from.boot != last.boot || from.leaving || !from.view.contains_key(&last.boot);
+        // After a partition, the holder may follow the offer of a duplicate that rejected the child earlier.
+        let may_follow_duplicate = self.options.balances(&started.child)
+            && !self.knowledge.is_connected_since(last.held, picture);
         gives_up
-            || self.rejected.get(&started.child).is_some_and(|at| *at >= last.held)
+            || self
+                .rejected
+                .get(&started.child)
+                .is_some_and(|at| *at >= last.held || may_follow_duplicate)
             || last_cordon(picture) + self.in_flight(picture) >= last.held
             || self.gained_since(from, started.boot, last, picture)
             || self.gained_since(to, last.boot, last, picture)
