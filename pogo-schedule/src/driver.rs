@@ -90,7 +90,7 @@ where
     };
     driver.report();
     cx.ready();
-    // A simulated cluster has no supervisors, and therefore no triggers.
+    // Without a supervisor, there are no triggers.
     if let Ok(supervisor) = cx.supervisor()
         && let Ok(signals) = supervisor.signals().await
     {

@@ -39,6 +39,8 @@ pub struct Oracle {
     spread: Duration,
     lag: Duration,
     horizon: Duration,
+    /// Whether children may stay idle in steady state, because no harness calls them.
+    allows_idle: bool,
 }
 
 /// One requested change of one child.
@@ -118,6 +120,16 @@ impl Oracle {
     #[must_use]
     pub fn lagging(self, lag: Duration) -> Self {
         Self { lag, ..self }
+    }
+
+    /// Accepts idle children in steady state.
+    pub(crate) const fn allow_idle(&mut self) {
+        self.allows_idle = true;
+    }
+
+    /// Returns whether children may be idle in steady state.
+    pub(crate) const fn allows_idle(&self) -> bool {
+        self.allows_idle
     }
 
     /// Records a request and returns its index.

@@ -86,6 +86,12 @@ impl Rest<'_> {
             .all(|node| node.children.get(child).is_some_and(|it| it.status == Status::Paused))
     }
 
+    /// Returns whether every node lists the child as idle, and that is allowed.
+    pub(crate) fn is_idle(&self, child: &ChildId) -> bool {
+        let mut listed = self.nodes.values().map(|node| node.children.get(child));
+        self.oracle.allows_idle() && listed.all(|it| it.is_some_and(|it| it.status == Status::Idle))
+    }
+
     /// Returns whether every node knows that a temporary child has used its only start (R5).
     pub fn is_spent(&self, child: &ChildId) -> bool {
         self.nodes.values().all(|node| {

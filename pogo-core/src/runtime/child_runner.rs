@@ -13,11 +13,12 @@ use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
-    calls::{Asker, ClusterView, Listener},
+    calls::{Asker, ClusterView, Listener, PendingStream},
     child::{Child, Exit},
     context::ChildContext,
     fence::{Fence, Lease, ManualLease},
     kind::{Closure, Kinds, Typed},
+    manual_driver::ManualDriver,
     run::Notice,
     runs::Runs,
 };
@@ -119,6 +120,18 @@ impl ChildRunner {
     pub fn with_leases(mut self, clock: Arc<dyn Clock>, ttl: Duration) -> Self {
         self.leases = Some(Leases { clock, ttl, last: None });
         self
+    }
+
+    /// Gives the children a [`Supervisor`](super::Supervisor) handle, which they also need to become idle. The caller
+    /// serves the handle through the returned driver. `connect` opens a stream to another member.
+    #[must_use]
+    pub fn with_supervisor(
+        mut self,
+        connect: impl Fn(&MemberName) -> PendingStream + Send + 'static,
+    ) -> (Self, ManualDriver) {
+        let driver = ManualDriver::new(&self.runs, Box::new(connect));
+        self.runs = self.runs.with_supervisor(driver.supervisor());
+        (self, driver)
     }
 
     /// Extends the lease of the given session to `until`. A lease is never shortened.

@@ -136,8 +136,7 @@ impl<S> ChildContext<S> {
     /// address, if the backend has one.
     ///
     /// # Errors
-    /// Returns [`Stopped`] if the supervisor has stopped. Always fails in a simulated cluster,
-    /// which has no supervisors.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -152,7 +151,7 @@ impl<S> ChildContext<S> {
     /// the application's handle type.
     ///
     /// # Errors
-    /// Returns [`Stopped`] only in a simulated cluster, which has no supervisors.
+    /// Returns [`Stopped`] only under a [`ChildRunner`](super::ChildRunner) that has no supervisor.
     pub fn supervisor(&self) -> Result<Supervisor<()>, Stopped> {
         self.run.supervisor.clone().ok_or(Stopped)
     }
@@ -305,7 +304,7 @@ impl<S> ChildContext<S> {
     /// process, pass the deadline to a watchdog there, and refresh it well before it expires.
     ///
     /// # Errors
-    /// [`Stopped`] if the supervisor has stopped, and in a simulated cluster.
+    /// [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

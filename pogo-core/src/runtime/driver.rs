@@ -25,6 +25,7 @@ use super::{
     run::Notice,
     runs::Runs,
     session::{SessionInput, SessionManager},
+    signals::SignalWatchers,
     snapshot::DirectRequests,
     stop_deadline::StopDeadline,
 };
@@ -106,8 +107,7 @@ pub(super) struct Inbox {
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
     direct: DirectRequests,
-    /// The channel to the runs that watch signals. It is created on first use.
-    signals: Option<watch::Sender<Vec<Signal>>>,
+    signals: SignalWatchers,
 }
 
 impl Inbox {
@@ -117,7 +117,7 @@ impl Inbox {
             replies: BTreeMap::new(),
             last: RequestId::new(0),
             direct: DirectRequests::NONE,
-            signals: None,
+            signals: SignalWatchers::NONE,
         }
     }
 }
@@ -277,7 +277,9 @@ impl Driver {
             Command::Signal(signal, is_raised) => {
                 return self.handle(Input::Signal { signal, is_raised });
             }
-            Command::WatchSignals(reply) => drop(reply.send(self.refresh_signals())),
+            Command::WatchSignals(reply) => {
+                drop(reply.send(self.inbox.signals.subscribe(self.node.inspect())));
+            }
             Command::Read(look) => look(self.node.inspect()),
             // Send errors below are ignored: the caller is no longer waiting.
             Command::Members(reply) => {
@@ -307,20 +309,9 @@ impl Driver {
         false
     }
 
-    /// Passes the current signals to their watchers, and returns a new watcher.
-    fn refresh_signals(&mut self) -> watch::Receiver<Vec<Signal>> {
-        let sender = self.inbox.signals.get_or_insert_default();
-        let signals = self.node.inspect().signals();
-        sender.send_if_modified(|known| std::mem::replace(known, signals) != *known);
-        sender.subscribe()
-    }
-
     fn stop_deadline(&self, spec: &ChildSpec) -> Option<StopDeadline> {
-        let (stop_at, grace) = self.node.stop_deadline(spec, self.sessions.contact())?;
-        let now = self.clock.now().mono;
-        // Zero means that there is no lease or quorum at all. It is not a time to count the grace period from.
-        let kill_at = if stop_at == Timestamp::ZERO { stop_at } else { stop_at + grace };
-        Some(StopDeadline { stop_in: stop_at.since(now), kill_in: kill_at.since(now) })
+        let contact = self.sessions.contact();
+        StopDeadline::at(self.clock.now().mono, &self.node, spec, contact)
     }
 
     fn connect(&self, member: &MemberName) -> Option<PendingStream> {
@@ -388,7 +379,7 @@ impl Driver {
                 return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
-            Output::SignalsChanged => drop(self.refresh_signals()),
+            Output::SignalsChanged => self.inbox.signals.refresh(self.node.inspect()),
             Output::Rejoin => self.sessions.rejoin(),
             Output::StartChild(start) => self.start_child(start),
             Output::StopChild { run, reason, shutdown, .. } => {
@@ -408,12 +399,9 @@ impl Driver {
                 self.runs.alarm_stored(run, number, refusal.as_deref());
             }
             Output::CheckChild(spec) => self.runs.check(spec),
-            Output::Reply(id, mut reply) => {
-                if matches!(reply, Reply::Drained(_)) {
-                    reply = Reply::DrainReport(Box::new(self.node.inspect().drain_report()));
-                }
+            Output::Reply(id, reply) => {
                 if let Some(asker) = self.inbox.replies.remove(&id) {
-                    drop(asker.send(reply));
+                    drop(asker.send(with_drain_report(reply, self.node.inspect())));
                 }
             }
             Output::Event(event) => {
@@ -425,6 +413,15 @@ impl Driver {
             Output::Stopped => return true,
         }
         false
+    }
+}
+
+/// Replaces the reply to a local drain with the full report.
+pub(super) fn with_drain_report(reply: Reply, node: Inspect<'_>) -> Reply {
+    if matches!(reply, Reply::Drained(_)) {
+        Reply::DrainReport(Box::new(node.drain_report()))
+    } else {
+        reply
     }
 }
 
@@ -446,7 +443,7 @@ async fn reply_with_members(
 }
 
 /// Replies after the delay, unless the caller stops waiting first.
-async fn wake(after: Duration, mut reply: oneshot::Sender<()>) {
+pub(super) async fn wake(after: Duration, mut reply: oneshot::Sender<()>) {
     tokio::select! {
         () = sleep(after) => drop(reply.send(())),
         () = reply.closed() => {}

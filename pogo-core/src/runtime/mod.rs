@@ -39,6 +39,7 @@ mod filter;
 mod histogram;
 mod kind;
 mod listing;
+mod manual_driver;
 mod metrics;
 mod pause;
 mod preflight;
@@ -88,6 +89,7 @@ pub use self::{
     error::{StartError, Stopped, WaitError},
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,
+    manual_driver::ManualDriver,
     metrics::Metrics,
     snapshot::{
         ChildStateError, RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, SnapshotStream,

@@ -46,7 +46,7 @@ pub(super) struct Runs {
     registry: Arc<LocalRuns>,
     /// Suspends polling while a process pause is simulated.
     gate: Arc<Gate>,
-    /// The handle that children get, or `None` if the node is driven manually.
+    /// The handle that children get, or `None` for a `ChildRunner` without a supervisor.
     supervisor: Option<Supervisor<()>>,
     /// Whether to abort the process if a strict run outlives its lease deadline.
     abort_past_deadline: bool,
@@ -98,6 +98,10 @@ impl Runs {
     pub(super) fn with_supervisor(mut self, supervisor: Supervisor<()>) -> Self {
         self.supervisor = Some(supervisor);
         self
+    }
+
+    pub(super) const fn kinds(&self) -> &Kinds {
+        &self.kinds
     }
 
     /// Returns the gate that pauses and resumes all runs.

@@ -3,7 +3,27 @@
 use tokio::sync::{mpsc::WeakUnboundedSender, watch};
 
 use super::{Stopped, Supervisor, driver::Command};
-use crate::node::Signal;
+use crate::node::{Inspect, Signal};
+
+/// A driver's channel to the runs that watch signals. It is created on first use.
+pub(super) struct SignalWatchers(Option<watch::Sender<Vec<Signal>>>);
+
+impl SignalWatchers {
+    pub(super) const NONE: Self = Self(None);
+
+    /// Passes the current signals to the watchers, if there are any.
+    pub(super) fn refresh(&self, node: Inspect<'_>) {
+        if let Some(sender) = &self.0 {
+            let signals = node.signals();
+            sender.send_if_modified(|known| std::mem::replace(known, signals) != *known);
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, node: Inspect<'_>) -> watch::Receiver<Vec<Signal>> {
+        self.refresh(node);
+        self.0.get_or_insert_with(|| watch::Sender::new(node.signals())).subscribe()
+    }
+}
 
 /// Lowers its signal when it is dropped.
 struct Raised(Signal, WeakUnboundedSender<Command>);

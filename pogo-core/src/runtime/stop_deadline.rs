@@ -3,6 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{deadline::KILL, driver::Command, error::Stopped, run::Run};
+use crate::{
+    node::{Contact, Node},
+    spec::ChildSpec,
+    time::Timestamp,
+};
 
 /// The time left for a strict or quorum child if its member's lease or quorum is not renewed again.
 ///
@@ -18,6 +23,19 @@ pub struct StopDeadline {
 }
 
 impl StopDeadline {
+    /// Computes the deadline for a run of `spec`, or returns `None` if it has none.
+    pub(super) fn at(
+        now: Timestamp,
+        node: &Node,
+        spec: &ChildSpec,
+        contact: Option<Contact>,
+    ) -> Option<Self> {
+        let (stop_at, grace) = node.stop_deadline(spec, contact)?;
+        // Zero means that there is no lease or quorum at all. It is not a time to count the grace period from.
+        let kill_at = if stop_at == Timestamp::ZERO { stop_at } else { stop_at + grace };
+        Some(Self { stop_in: stop_at.since(now), kill_in: kill_at.since(now) })
+    }
+
     /// Queries the driver for the current deadline of `run`.
     pub(super) async fn of(run: &Run) -> Result<Option<Self>, Stopped> {
         let supervisor = run.supervisor.as_ref().ok_or(Stopped)?;

@@ -5,7 +5,7 @@
 //! * A child that fails by design only needs to have at most one instance.
 //! * A temporary child never moves, so it may run on any member.
 //! * A cordoned member keeps its children. If all members are cordoned, no child starts.
-//! * A paused child does not run (S26).
+//! * A paused or idle child does not run (S26).
 //! * A quorum child does not run if the cluster is smaller than its quorum.
 
 use pogo_core::{id::ChildId, node::Status, spec::Restart, time::Timestamp};
@@ -49,7 +49,7 @@ impl DesiredIsRunning {
         if rest.nobody_may_run(child) && !listed.any(|it| is_under_way(&it.status)) {
             return Ok(());
         }
-        if rest.is_short_of_members(child) || rest.is_paused(child) {
+        if rest.is_short_of_members(child) || rest.is_paused(child) || rest.is_idle(child) {
             return Ok(());
         }
         if rest.is_spent(child) {

@@ -1,7 +1,8 @@
 //! S26: in steady state, a child is paused if its last acknowledged request was a pause, and not otherwise (R32).
 //!
 //! Calls, restarts, replacements and lists do not resume it. All members agree on whether a child is paused, and a
-//! paused child has no instance. No child is still idle, because the harness calls every idle child.
+//! paused child has no instance. No child is still idle, because the harness calls every idle child. In
+//! the test kit, a child may stay idle if all members agree on that.
 
 use pogo_core::{id::ChildId, node::Status, time::Timestamp};
 
@@ -18,16 +19,22 @@ impl Suspension {
             rest.oracle.is_paused(child, is_alive).unwrap_or_else(|| rest.is_paused(child));
         for (host, node) in &rest.nodes {
             let Some(status) = node.children.get(child).map(|it| &it.status) else { continue };
-            if *status == Status::Idle || (*status == Status::Paused) != expected {
+            let must_wake = *status == Status::Idle && !rest.is_idle(child);
+            if must_wake || (*status == Status::Paused) != expected {
                 let what = format_args!(
                     "{host} lists the child as {status:?}, expected paused: {expected}"
                 );
                 return self.broken(Some(child), what);
             }
         }
-        match rest.picture.of(child).first().filter(|_| rest.is_paused(child)) {
+        match rest
+            .picture
+            .of(child)
+            .first()
+            .filter(|_| rest.is_paused(child) || rest.is_idle(child))
+        {
             Some(instance) => {
-                self.broken(Some(child), format_args!("{} runs a paused child", instance.host))
+                self.broken(Some(child), format_args!("{} runs a suspended child", instance.host))
             }
             None => Ok(()),
         }

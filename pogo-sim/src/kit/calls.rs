@@ -4,21 +4,19 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use pogo_core::{
-    id::{ChildId, MemberName},
+    id::MemberName,
     membership::{Incoming, MembershipError, Stream},
-    node::ChildInfo,
-    runtime::{Asker, ChildRunner, ClusterView, PendingStream},
+    runtime::{Asker, ChildRunner, ManualDriver, PendingStream, Supervisor},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split},
     runtime::Handle,
-    sync::{mpsc, watch},
+    sync::mpsc,
     time::sleep,
 };
 
@@ -47,18 +45,15 @@ type Process = (MemberName, u64);
 /// The network state of one member's process.
 #[derive(Debug)]
 struct ProcessState {
-    asker: Asker,
+    handles: (Asker, Supervisor<()>),
     streams: mpsc::Sender<Incoming>,
     /// The process's sequence number, unique across all members.
     number: u64,
-    /// A status channel for each child that this process watches.
-    watches: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
 }
 
 /// One process's attachment to the simulated network.
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    pub(super) asker: Asker,
     net: Net,
     number: u64,
 }
@@ -77,29 +72,33 @@ impl Net {
         Self(Arc::default(), runtime, delay)
     }
 
-    /// Attaches a new process to the network.
-    pub(super) fn join(&self, member: &MemberName, runner: &mut ChildRunner) -> Endpoint {
+    /// Attaches a new process to the network, and gives its children a supervisor.
+    pub(super) fn join(
+        &self,
+        member: &MemberName,
+        mut runner: ChildRunner,
+    ) -> (ChildRunner, ManualDriver, Endpoint) {
         let (streams, incoming) = mpsc::channel(ACCEPT_BACKLOG);
         runner.listen(incoming);
         let mut shared = self.lock();
         shared.processes += 1;
         let number = shared.processes;
-        let asker =
-            runner.asker(SimLookout { net: self.clone(), process: (member.clone(), number) });
+        let dialer = Dialer { net: self.clone(), process: (member.clone(), number) };
+        let (runner, driver) = runner.with_supervisor(move |to| dialer.open(to));
         let state =
-            ProcessState { asker: asker.clone(), streams, number, watches: BTreeMap::new() };
+            ProcessState { handles: (driver.asker(), driver.supervisor()), streams, number };
         shared.members.insert(member.clone(), state);
-        Endpoint { asker, net: self.clone(), number }
+        (runner, driver, Endpoint { net: self.clone(), number })
     }
 
-    /// Returns the member's client for calling children, or `None` if the member is down.
-    pub(super) fn asker(&self, member: &MemberName) -> Option<Asker> {
+    /// Returns the member's call client and supervisor, or `None` if the member is down.
+    pub(super) fn handles(&self, member: &MemberName) -> Option<(Asker, Supervisor<()>)> {
         let shared = self.lock();
         let state = shared.members.get(member).filter(|state| !state.streams.is_closed());
-        state.map(|state| state.asker.clone())
+        state.map(|state| state.handles.clone())
     }
 
-    /// Drops all processes, which breaks their reference cycles with the network.
+    /// Drops the handles of all processes, which must not outlive their runtime.
     pub(super) fn end(&self) {
         let members = std::mem::take(&mut self.lock().members);
         drop(members);
@@ -107,25 +106,6 @@ impl Net {
 
     pub(super) fn cut(&self, groups: Vec<BTreeSet<MemberName>>) {
         self.lock().groups = groups;
-    }
-
-    /// Updates each member's watch channels with the child status that `see` returns.
-    pub(super) fn update_watches(&self, see: impl Fn(&MemberName, &ChildId) -> Option<ChildInfo>) {
-        for (member, state) in &self.lock().members {
-            for (child, sender) in &state.watches {
-                let now = see(member, child);
-                sender.send_if_modified(|known| {
-                    let is_new = *known != now;
-                    *known = now;
-                    is_new
-                });
-            }
-        }
-    }
-
-    /// Returns whether any member is watching a child.
-    pub(super) fn is_used(&self) -> bool {
-        self.lock().members.values().any(|state| !state.watches.is_empty())
     }
 
     /// Returns whether both processes are running and can reach each other.
@@ -165,26 +145,13 @@ impl Net {
     }
 }
 
-/// Lets one process locate children and connect to their members.
-struct SimLookout {
+/// Connects one process to other members.
+struct Dialer {
     net: Net,
     process: Process,
 }
 
-impl ClusterView for SimLookout {
-    fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>> {
-        let mut shared = self.net.lock();
-        let sender = shared.members.get_mut(&self.process.0).map(|state| {
-            // The simulation fills in the real status before time advances.
-            state
-                .watches
-                .entry(child.clone())
-                .or_insert_with(|| watch::Sender::new(None))
-                .subscribe()
-        });
-        sender.unwrap_or_else(|| watch::Sender::new(None).subscribe())
-    }
-
+impl Dialer {
     fn open(&self, to: &MemberName) -> PendingStream {
         let (net, from, to) = (self.net.clone(), self.process.clone(), to.clone());
         Box::pin(async move {
@@ -218,11 +185,5 @@ impl ClusterView for SimLookout {
             });
             Ok(Box::new(ours) as Stream)
         })
-    }
-}
-
-impl fmt::Debug for SimLookout {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Eyes").field("process", &self.process).finish_non_exhaustive()
     }
 }

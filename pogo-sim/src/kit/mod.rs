@@ -37,6 +37,9 @@
 //! takes milliseconds. Sockets, files, threads and `std::time` are real and not controlled by the
 //! seed. Inject fakes for them through the fields of your `Child` type.
 //! A `tokio::select!` that is not `biased` draws from tokio's own randomness.
+//!
+//! Children can become idle, set alarms and use their supervisor. A test gets the same handle from
+//! [`SimCluster::supervisor`]. The simulated wall clock, which alarms use, starts at Unix time 1,700,000,000 s.
 
 mod calls;
 mod error;
@@ -53,10 +56,10 @@ use std::{
 
 use bytes::Bytes;
 use pogo_core::{
-    id::{ChildId, IdError, MemberName, RunId},
+    id::{ChildId, IdError, MemberName, RequestId, RunId},
     membership::MemberMetadata,
-    node::{Event, Input, StartChild, StartMode, StopReason},
-    runtime::{Asker, Callable, ChildKinds, ChildRunner},
+    node::{Contact, Event, Input, Inspect, Node, Reply, StartChild, StartMode, StopReason},
+    runtime::{Asker, Callable, ChildKinds, ChildRunner, ManualDriver, Supervisor},
     spec::{ChildSpec, Restart, Shutdown},
     time::{Clock, Now, Timestamp, WallTime},
 };
@@ -155,9 +158,9 @@ impl SimCluster {
         let make = Box::new(move |member: &MemberName| {
             // `kinds` already succeeded once above, so it is not expected to fail here.
             let runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
-            let mut runner = runner.with_leases(Arc::<VirtualClock>::clone(&clock), ttl);
-            let endpoint = joins.join(member, &mut runner);
-            Box::new(TaskExecutor(runner, endpoint)) as Box<dyn Executor>
+            let runner = runner.with_leases(Arc::<VirtualClock>::clone(&clock), ttl);
+            let (runner, driver, endpoint) = joins.join(member, runner);
+            Box::new(TaskExecutor(runner, driver, endpoint)) as Box<dyn Executor>
         });
         let mut world = World::new(&plan);
         world.set_executor_factory(ExecutorFactory { metadata, missing_state, make });
@@ -179,12 +182,12 @@ impl SimCluster {
     pub fn run_for(&mut self, time: Duration) -> Result<(), KitError> {
         let until = self.world.time() + time;
         let (world, began) = (&mut self.world, self.began);
-        self.runtime.block_on(run(world, &self.net, began, until));
+        self.runtime.block_on(run(world, began, until));
         self.check_invariants()
     }
 
     /// Advances time until the cluster converges: each desired child has exactly one ready
-    /// instance, on its owner, and all members list it there.
+    /// instance, on its owner, and all members list it there. Idle and paused children have none.
     ///
     /// # Errors
     /// [`KitError::Broken`] if an invariant is violated or the cluster does not converge.
@@ -207,7 +210,7 @@ impl SimCluster {
     fn all_run(&self) -> Result<(), KitError> {
         let picture = self.world.picture();
         let runs = |id: &&ChildId| picture.of(id).iter().any(Instance::is_running);
-        match self.wanted.iter().find(|id| !runs(id)) {
+        match self.wanted.iter().find(|id| !runs(id) && self.world.should_run(id)) {
             Some(id) => Err(KitError::NotRunning(id.clone())),
             None => Ok(()),
         }
@@ -331,12 +334,44 @@ impl SimCluster {
     ) -> Result<C::Reply, KitError> {
         let (asker, id, request) = (self.asker(via)?, ChildId::new(id)?, request.clone());
         let call = async move { asker.call::<C>(&id, &request, REQUEST_TIMEOUT).await };
-        let call = self.spawn(call);
-        while !call.0.is_finished() {
+        // The call's own timeout gives the more useful error, so it must expire first.
+        Ok(self.complete(call, REQUEST_TIMEOUT * 2)??)
+    }
+
+    /// Returns a handle to a member's supervisor, like the one that its children get. Await its methods in
+    /// [`block_on`](Self::block_on) or [`spawn`](Self::spawn).
+    ///
+    /// Snapshots, applying lists and draining another member fail with an "unsupported" error.
+    ///
+    /// # Errors
+    /// [`KitError::Down`] if the member is not running.
+    pub fn supervisor(&self, member: &str) -> Result<Supervisor<()>, KitError> {
+        let name = MemberName::new(member)?;
+        self.net.handles(&name).map(|(_, supervisor)| supervisor).ok_or(KitError::Down(name))
+    }
+
+    /// Advances time until `task` has finished, and returns its result.
+    ///
+    /// # Errors
+    /// [`KitError::NoAnswer`] if the task panics or takes more than a minute of virtual time. See also
+    /// [`run_for`](Self::run_for).
+    pub fn block_on<T: Send + 'static>(
+        &mut self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, KitError> {
+        self.complete(task, REQUEST_TIMEOUT)
+    }
+
+    fn complete<T: Send + 'static>(
+        &mut self,
+        task: impl Future<Output = T> + Send + 'static,
+        within: Duration,
+    ) -> Result<T, KitError> {
+        let (task, deadline) = (self.spawn(task), self.world.time() + within);
+        while !task.0.is_finished() && self.world.time() < deadline {
             self.run_for(Duration::from_millis(1))?;
         }
-        let replied = self.finished(call).ok_or(KitError::NoAnswer(REQUEST_TIMEOUT))?;
-        Ok(replied?)
+        self.finished(task).ok_or(KitError::NoAnswer(within))
     }
 
     /// Returns a member's client for calling children. Use it in a task started with
@@ -346,7 +381,7 @@ impl SimCluster {
     /// [`KitError::Down`] if the member is not running.
     pub fn asker(&self, member: &str) -> Result<Asker, KitError> {
         let name = MemberName::new(member)?;
-        self.net.asker(&name).ok_or(KitError::Down(name))
+        self.net.handles(&name).map(|(asker, _)| asker).ok_or(KitError::Down(name))
     }
 
     /// Spawns a background task that runs whenever the cluster's time advances.
@@ -424,24 +459,16 @@ impl Drop for SimCluster {
 #[derive(Debug)]
 pub struct Beside<T>(JoinHandle<T>);
 
-/// The interval at which callers receive updated child locations.
-const WATCH_INTERVAL: Duration = Duration::from_millis(1);
-
 /// Runs the simulation and the real child tasks in lockstep until `until`.
-async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
+async fn run(world: &mut World, began: Instant, until: Timestamp) {
     loop {
         let now = Timestamp::from_start(Instant::now() - began);
         world.run_until(now.min(until));
         world.take_real();
-        let is_asked = calls.is_used();
-        if is_asked {
-            calls.update_watches(|member, child| world.seen_by(member, child));
-        }
         if now >= until || world.broken().is_some() {
             return;
         }
         let next = world.next_at().map_or(until, |at| at.min(until));
-        let next = if is_asked { next.min(now + WATCH_INTERVAL) } else { next };
         let mut wait = pin!(tokio::time::sleep_until(began + next.since(Timestamp::ZERO)));
         poll_fn(|context| match world.poll_real(context) {
             Poll::Ready(()) => Poll::Ready(()),
@@ -453,7 +480,7 @@ async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
 
 /// Runs the real child tasks of one simulated process.
 #[derive(Debug)]
-struct TaskExecutor(ChildRunner, Endpoint);
+struct TaskExecutor(ChildRunner, ManualDriver, Endpoint);
 
 impl Executor for TaskExecutor {
     fn start(&mut self, member: &MemberName, start: StartChild) {
@@ -492,20 +519,37 @@ impl Executor for TaskExecutor {
     fn set_paused(&mut self, is_paused: bool) {
         self.0.set_paused(is_paused);
     }
-    fn observe(&self, event: &Event) {
-        self.1.asker.observe(event);
+    fn alarm_due(&mut self, run: RunId, number: u64, at: WallTime) {
+        self.0.alarm_due(run, number, at);
+    }
+    fn alarm_stored(&mut self, run: RunId, number: u64, refusal: Option<&str>) {
+        self.0.alarm_stored(run, number, refusal);
+    }
+    fn observe(&mut self, now: Timestamp, event: Event, node: Inspect<'_>) {
+        self.1.observe(now, event, node);
+    }
+    fn next_input(
+        &mut self,
+        now: Timestamp,
+        node: &Node,
+        contact: Option<&Contact>,
+    ) -> Option<Input> {
+        self.1.next_input(now, node, contact)
+    }
+    fn reply(&mut self, id: RequestId, reply: Reply, node: Inspect<'_>) {
+        self.1.reply(id, reply, node);
     }
 
     fn leave(mut self: Box<Self>) {
         let closed = self.0.stop_listening();
-        self.1.close_after(closed);
+        self.2.close_after(closed);
     }
 
     fn next_alarm(&self) -> Option<Timestamp> {
         self.0.next_alarm()
     }
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.0.poll(context)
+        if self.0.poll(context).is_ready() { Poll::Ready(()) } else { self.1.poll(context) }
     }
     fn take_inputs(&mut self, now: Timestamp) -> Vec<Input> {
         self.0.take_inputs(now)

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
-    id::{ChildId, Kind, MemberName, RequestId},
+    id::{BootId, ChildId, Kind, MemberName, RequestId},
     node::{Reply, Request, RequestError, StartChildError, StartMode, Started, Terminated},
     spec::ChildSpec,
 };
@@ -50,6 +50,8 @@ pub(crate) enum Action {
     Forget(MemberName),
     /// Drains the member that receives the request. Never retried on another member.
     Drain(Duration),
+    /// The request of a real supervisor handle, with the id under which the handle expects the reply.
+    Forwarded(RequestId, Request),
 }
 
 /// A client request that is waiting for its reply.
@@ -76,9 +78,9 @@ impl Clients {
         self.refusal.take()
     }
 
-    /// Returns whether any request is waiting for its reply.
+    /// Returns whether any request is waiting for its reply, except for those of real supervisor handles.
     pub(super) fn is_open(&self) -> bool {
-        !self.calls.is_empty()
+        self.calls.values().any(|it| !matches!(it.ask.action, Action::Forwarded(..)))
     }
 
     /// Returns whether any request is scheduled for a retry.
@@ -111,6 +113,7 @@ impl Action {
             Self::Uncordon(member) => Request::Uncordon(member.clone()),
             Self::Forget(member) => Request::Forget(member.clone()),
             Self::Drain(deadline) => Request::Drain { member: host.clone(), deadline: *deadline },
+            Self::Forwarded(_, request) => request.clone(),
         }
     }
 
@@ -127,6 +130,7 @@ impl Action {
             | Self::Cordon(_)
             | Self::Uncordon(_)
             | Self::Forget(_)
+            | Self::Forwarded(..)
             | Self::Drain(_) => (&[], None),
         }
     }
@@ -134,20 +138,32 @@ impl Action {
     /// Returns the child whose current spec this request writes again with a new version, if any.
     const fn rewrites(&self) -> Option<&ChildId> {
         match self {
-            Self::Restart(child) | Self::Pause(child) | Self::Resume(child) => Some(child),
+            Self::Restart(child)
+            | Self::Pause(child)
+            | Self::Resume(child)
+            | Self::Forwarded(
+                _,
+                Request::Restart(child) | Request::Pause(child) | Request::Resume(child),
+            ) => Some(child),
             _ => None,
         }
     }
 
     /// Returns whether a client repeats this request on another member after a failure.
     const fn is_retried(&self) -> bool {
-        !matches!(self, Self::Drain(_) | Self::Wake(_) | Self::List(_))
+        !matches!(self, Self::Drain(_) | Self::Wake(_) | Self::List(_) | Self::Forwarded(..))
     }
 
     /// Returns the member that this request cordons or uncordons, if any.
     const fn cordons(&self) -> Option<&MemberName> {
         match self {
-            Self::Cordon(member) | Self::Uncordon(member) | Self::Forget(member) => Some(member),
+            Self::Cordon(member)
+            | Self::Uncordon(member)
+            | Self::Forget(member)
+            | Self::Forwarded(
+                _,
+                Request::Cordon(member) | Request::Uncordon(member) | Request::Forget(member),
+            ) => Some(member),
             _ => None,
         }
     }
@@ -188,9 +204,35 @@ impl World {
         let request = ask.action.request(host, &kind, &self.options);
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
+        let (mut requested, mut changes) = (Vec::new(), Vec::new());
+        let what = if let Action::Forwarded(_, request) = &ask.action {
+            for action in self.equivalent_actions(host, request) {
+                requested.extend(self.note_changes(host, boot, &action, &mut changes));
+            }
+            format!("{request:?}")
+        } else {
+            requested = self.note_changes(host, boot, &ask.action, &mut changes);
+            format!("{:?}", ask.action)
+        };
+        self.record(Fact::Asked { host: host.clone(), request: id, what, changes: requested });
+        if let Some(member) = ask.action.cordons() {
+            self.record(Fact::Cordon(member.clone()));
+        }
+        self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
+        Some((id, request))
+    }
+
+    /// Informs the oracle of an action's changes, and appends them to `changes`. Returns the changes that may follow.
+    fn note_changes(
+        &mut self,
+        host: &MemberName,
+        boot: BootId,
+        action: &Action,
+        changes: &mut Vec<(ChildId, ChangeIndex)>,
+    ) -> Vec<(ChildId, Option<ChildPlan>)> {
         // A concurrent start may create the child first, so a rewrite is always recorded.
-        let (children, wanted) = ask.action.rewrites().map_or_else(
-            || ask.action.changes(),
+        let (children, wanted) = action.rewrites().map_or_else(
+            || action.changes(),
             |child| {
                 (
                     std::slice::from_ref(child),
@@ -198,27 +240,28 @@ impl World {
                 )
             },
         );
-        let now = self.now;
-        let what = format!("{:?}", ask.action);
-        let requested = match &ask.action {
+        for child in children {
+            let heard = self.heard_by(host, child);
+            let change = self.oracle.asked(self.now, child, boot, wanted);
+            self.oracle.heard(child, change, heard);
+            self.classify(host, action, child, change);
+            changes.push((child.clone(), change));
+        }
+        match action {
             // Once the manifest is stored, any member may change these children (R34).
             Action::List(step) => step.list.changes(),
             _ => children.iter().map(|child| (child.clone(), wanted)).collect(),
-        };
-        let mut changes = Vec::new();
-        for child in children {
-            let heard = self.heard_by(host, child);
-            let change = self.oracle.asked(now, child, boot, wanted);
-            self.oracle.heard(child, change, heard);
-            self.classify(host, &ask.action, child, change);
-            changes.push((child.clone(), change));
         }
-        self.record(Fact::Asked { host: host.clone(), request: id, what, changes: requested });
-        if let Some(member) = ask.action.cordons() {
-            self.record(Fact::Cordon(member.clone()));
+    }
+
+    /// Records the completion of a real child, which no plan predicts, as a stop with an unknown outcome.
+    pub(super) fn note_completion(&mut self, host: &MemberName, child: &ChildId) {
+        let stop = Attempt { action: Action::Terminate(child.clone()), tries: 0 };
+        if let Some((request, _)) = self.open_call(host, stop) {
+            self.clients.calls.remove(&request);
+            let what = "the child has finished".to_owned();
+            self.record(Fact::Replied { host: host.clone(), request, what });
         }
-        self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
-        Some((id, request))
     }
 
     /// Informs the oracle how a change combines with the other changes of its child.
@@ -328,7 +371,9 @@ impl World {
         if let Some(member) = call.ask.action.cordons() {
             self.record(Fact::Cordon(member.clone()));
         }
-        if let Reply::Started(results) = reply {
+        if let Action::Forwarded(id, _) = &call.ask.action {
+            self.reply_to_handle(host, *id, reply.clone());
+        } else if let Reply::Started(results) = reply {
             let refused = results.iter().find_map(|result| result.as_ref().err());
             self.clients.refusal = refused.map(ToString::to_string);
         }

@@ -302,6 +302,16 @@ impl World {
                 self.await_requests(name, child, run, Some(number));
             }
             Output::ResumeRequests { child, run } => self.await_requests(name, child, run, None),
+            Output::AlarmDue { run, number, at, .. } => {
+                if let Some(real) = self.real(name) {
+                    real.alarm_due(run, number, at);
+                }
+            }
+            Output::AlarmStored { run, number, refusal, .. } => {
+                if let Some(real) = self.real(name) {
+                    real.alarm_stored(run, number, refusal.as_deref());
+                }
+            }
             Output::CheckChild(spec) => self.begin_check(name, spec),
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.handle_node_event(name, event),
@@ -373,6 +383,11 @@ impl World {
             {
                 self.alert_operator(name, &child.id);
             }
+            node::Event::RunExited { id, completed: true, .. }
+                if self.executor_factory.is_some() =>
+            {
+                self.note_completion(name, id);
+            }
             node::Event::StopUndone { id, .. } => {
                 if let Some(boot) = self.up(name).map(|up| up.boot) {
                     self.picture.undo_stop(id, boot);
@@ -383,9 +398,10 @@ impl World {
             }
             _ => {}
         }
+        let now = self.now;
         if let Some(up) = self.up(name) {
-            if let Some(real) = &up.real {
-                real.observe(&event);
+            if let Some(real) = &mut up.real {
+                real.observe(up.clock.local_time(now), event.clone(), up.node.inspect());
             }
             up.observer.take(event);
         }

@@ -31,6 +31,7 @@ mod rebalancing;
 mod requests;
 mod stalls;
 mod store;
+mod supervisor_handles;
 mod suspension;
 mod unfit_members;
 

@@ -10,11 +10,14 @@ use std::{
 
 use bytes::Bytes;
 use pogo_core::{
-    id::{ChildId, Kind, MemberName, RunId},
+    id::{ChildId, Kind, MemberName, RequestId, RunId},
     membership::MemberMetadata,
-    node::{ChildInfo, Event, Input, MissingState, StartChild, StopReason},
+    node::{
+        ChildInfo, Contact, Event, Input, Inspect, MissingState, Node, Reply, StartChild, Status,
+        StopReason,
+    },
     spec::{ChildSpec, Shutdown},
-    time::Timestamp,
+    time::{Timestamp, WallTime},
 };
 
 use super::{
@@ -22,7 +25,10 @@ use super::{
     children::read_state,
     events::{ChildStep, SimEvent},
 };
-use crate::{invariant::Violation, observed_state::Picture, plan::Plan, trace_event::Fact};
+use crate::{
+    invariant::Violation, observation::Observation, observed_state::Picture, plan::Plan,
+    trace_event::Fact,
+};
 
 /// Runs the children of one process.
 pub(crate) trait Executor: Debug {
@@ -44,8 +50,19 @@ pub(crate) trait Executor: Debug {
     fn renew(&mut self, session: u64, until: Timestamp);
     /// Pauses or resumes all children of the process.
     fn set_paused(&mut self, is_paused: bool);
-    /// Passes an event of the node to the call router.
-    fn observe(&self, event: &Event);
+    fn alarm_due(&mut self, run: RunId, number: u64, at: WallTime);
+    fn alarm_stored(&mut self, run: RunId, number: u64, refusal: Option<&str>);
+    /// Passes an event of the node to the supervisor handles. `now` is on the node's clock.
+    fn observe(&mut self, now: Timestamp, event: Event, node: Inspect<'_>);
+    /// Serves the supervisor handles until one of them has an input for the node.
+    fn next_input(
+        &mut self,
+        now: Timestamp,
+        node: &Node,
+        contact: Option<&Contact>,
+    ) -> Option<Input>;
+    /// Completes a request that `next_input` has returned.
+    fn reply(&mut self, id: RequestId, reply: Reply, node: Inspect<'_>);
     /// Lets pending calls finish after the member has left gracefully.
     fn leave(self: Box<Self>);
     fn next_alarm(&self) -> Option<Timestamp>;
@@ -73,6 +90,7 @@ impl World {
     /// Members that boot from now on run real children.
     pub(crate) fn set_executor_factory(&mut self, executor_factory: ExecutorFactory) {
         self.executor_factory = Some(executor_factory);
+        self.oracle.allow_idle();
     }
 
     pub(super) fn start_real(&mut self, host: &MemberName, start: &StartChild) -> bool {
@@ -132,6 +150,7 @@ impl World {
             for input in inputs {
                 self.take_input(&host, input);
             }
+            self.serve_handles(&host);
         }
     }
 
@@ -171,6 +190,15 @@ impl World {
                 self.record(Fact::Stuck { host: name, child: child.clone(), run: *run });
                 "stuck"
             }
+            Input::ChildSuspends { child, .. } => {
+                if let Some(boot) = self.up(host).map(|up| up.boot) {
+                    self.observe(&Observation::Suspends(boot, child.clone()));
+                }
+                "suspends"
+            }
+            Input::ChildSetsAlarm { .. } => "sets alarm",
+            Input::ChildHandledAlarm { .. } => "handled alarm",
+            Input::ChildFound { .. } => "status",
             Input::ChildKeeps { .. } => "keeps",
             Input::ChildUsesState { .. } => "uses state",
             Input::ChildBusy { .. } => "busy",
@@ -232,6 +260,13 @@ impl World {
     /// Returns a child's status as the given member sees it.
     pub(crate) fn seen_by(&self, member: &MemberName, child: &ChildId) -> Option<ChildInfo> {
         self.hosts.get(member)?.up.as_ref()?.node.inspect().child(child)
+    }
+
+    /// Returns `false` if every running member lists the child as idle or paused, or knows that it has ended.
+    pub(crate) fn should_run(&self, child: &ChildId) -> bool {
+        let mut listed = self.live().map(|member| self.seen_by(member, child)).peekable();
+        listed.peek().is_none()
+            || listed.flatten().any(|it| !matches!(it.status, Status::Idle | Status::Paused))
     }
 
     /// Returns the time of the next simulation event or executor timer.

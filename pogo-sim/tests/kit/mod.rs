@@ -2,6 +2,7 @@
 
 mod calls;
 mod moves;
+mod on_demand;
 mod paused;
 
 use std::{

@@ -35,7 +35,7 @@ impl<S> ChildContext<S> {
     ///
     /// A child becomes idle only while it waits in [`next_request`](Self::next_request) or
     /// [`called`](Self::called), and holds no [`ReplyTo`](super::ReplyTo) or [busy guard](Self::busy).
-    /// It keeps running if it is temporary, if the cluster is simulated, while its state cannot be stored, or while any
+    /// It keeps running if it is temporary, while its state cannot be stored, or while any
     /// member runs release 0.1.0.
     #[doc(alias("passivate", "deactivate", "idle_timeout"))]
     pub fn stop_when_idle(&self, timeout: Duration) {

@@ -62,7 +62,7 @@ pub type PendingStream = BoxFuture<'static, Result<Stream, MembershipError>>;
 pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
     fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<ChildStatus, Stopped>>;
 
-    /// Passes a client request to the node. A manually driven node accepts none.
+    /// Passes a client request to the node. A `ClusterView` accepts none.
     fn request(&self, _request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
         Box::pin(async { Err(Stopped) })
     }

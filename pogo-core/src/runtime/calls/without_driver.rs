@@ -3,10 +3,14 @@
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use tokio::{runtime::Handle, sync::watch};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, watch},
+};
 
 use super::{
     CallError, Callable,
+    api::DriverDirectory,
     local_runs::LocalRuns,
     request::Call,
     router::{Directory, PendingStream, Router},
@@ -15,7 +19,7 @@ use super::{
 use crate::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event},
-    runtime::error::Stopped,
+    runtime::{driver::Command, error::Stopped},
 };
 
 /// Provides a manually driven member with child locations and connections to other members.
@@ -42,6 +46,10 @@ impl Asker {
         Self(Arc::new(Router::new(local_runs, Box::new(ViewDirectory(view)), timer, runtime)))
     }
 
+    pub(in crate::runtime) const fn sharing(router: Arc<Router>) -> Self {
+        Self(router)
+    }
+
     /// Passes on an event of the member's node.
     ///
     /// With these events, a call to a failed member returns [`CallError::Lost`] as soon as the child runs elsewhere.
@@ -65,6 +73,18 @@ impl Asker {
         within: Duration,
     ) -> Result<C::Reply, CallError> {
         self.0.send(id.into(), &Call::<C>(request), within).await.map(|replied| replied.reply)
+    }
+}
+
+impl Router {
+    /// Creates a router that queries a driver through `commands`, and whose timeouts use the clock of `runtime`.
+    pub(in crate::runtime) fn on_clock_of(
+        runtime: Handle,
+        local_runs: Arc<LocalRuns>,
+        commands: mpsc::WeakUnboundedSender<Command>,
+    ) -> Self {
+        let timer = CallTimer::by(runtime.clone());
+        Self::new(local_runs, Box::new(DriverDirectory(commands)), timer, runtime)
     }
 }
 

@@ -1,0 +1,154 @@
+//! Tests idle children, alarms and supervisor handles in a simulated cluster.
+
+use std::time::Duration;
+
+use pogo_core::{
+    id::ChildId,
+    node::{Listing, Status},
+    runtime::{Callable, Child, ChildContext, ChildKinds, Exit},
+    spec::ChildSpec,
+};
+use pogo_sim::{kit::SimCluster, plan::BackendKind};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(60 * 60);
+const ID: &str = "session/a";
+
+/// Stores a string, goes idle after a minute, and deletes itself three hours after the last write.
+struct Session;
+
+impl Child for Session {
+    const KIND: &'static str = "session";
+    type Args = ();
+    type State = String;
+
+    async fn run(&self, (): (), cx: ChildContext<String>) -> Exit {
+        let mut value = cx.inherited()?.unwrap_or_default();
+        cx.stop_when_idle(MINUTE);
+        cx.ready();
+        loop {
+            tokio::select! {
+                biased;
+                _ = cx.alarm() => {
+                    cx.finished();
+                    return Ok(());
+                }
+                next = cx.next_request::<Self>() => {
+                    let Some((write, reply)) = next else { return Ok(cx.hand_over(&value)?) };
+                    if let Some(written) = write {
+                        value = written;
+                        cx.set_alarm(HOUR * 3).await?;
+                        cx.checkpoint(&value).await?;
+                    }
+                    reply.send(value.clone());
+                }
+            }
+        }
+    }
+}
+
+impl Callable for Session {
+    type Request = Option<String>;
+    type Reply = String;
+}
+
+/// Creates a session through its own supervisor, and terminates it when its own alarm is due.
+struct Visitor;
+
+impl Child for Visitor {
+    const KIND: &'static str = "visitor";
+    type Args = ();
+    type State = ();
+
+    async fn run(&self, (): (), cx: ChildContext<()>) -> Exit {
+        cx.ready();
+        let supervisor = cx.supervisor()?;
+        let session = supervisor.on_demand::<Session>("a", &())?;
+        session.call(&Some("visited".to_owned())).await?;
+        cx.set_alarm(Duration::from_secs(10)).await?;
+        cx.alarm().await;
+        supervisor.terminate_child(session.id()).await?;
+        cx.stopping().await;
+        Ok(())
+    }
+}
+
+fn cluster(backend: BackendKind) -> SimCluster {
+    SimCluster::over(backend, 3, 5, || ChildKinds::default().kind(Session)?.kind(Visitor)).unwrap()
+}
+
+/// Calls the session through `via`, which creates or wakes it if necessary.
+fn visit(cluster: &mut SimCluster, via: &str, write: Option<&str>) -> String {
+    let session = cluster.supervisor(via).unwrap().on_demand::<Session>("a", &()).unwrap();
+    let write = write.map(str::to_owned);
+    cluster.block_on(async move { session.call(&write).await }).unwrap().unwrap()
+}
+
+fn status(cluster: &mut SimCluster, via: &str) -> Option<Status> {
+    let (supervisor, id) = (cluster.supervisor(via).unwrap(), ChildId::new(ID).unwrap());
+    let child = cluster.block_on(async move { supervisor.lookup(&id).await });
+    child.unwrap().unwrap().map(|it| it.status)
+}
+
+#[test]
+fn session_goes_idle_survives_a_crash_and_expires_by_its_alarm() {
+    let mut cluster = cluster(BackendKind::Hub);
+    assert_eq!(visit(&mut cluster, "m0", Some("cart")), "cart");
+    let holder = cluster.holders(ID).unwrap().remove(0);
+    cluster.run_for(MINUTE * 2).unwrap();
+    cluster.settle().unwrap();
+    assert_eq!(status(&mut cluster, "m0"), Some(Status::Idle));
+
+    cluster.crash(holder.as_str()).unwrap();
+    cluster.run_for(HOUR).unwrap();
+    let via = cluster.members().remove(0);
+    assert_eq!(visit(&mut cluster, via.as_str(), None), "cart");
+    cluster.run_for(HOUR + MINUTE * 55).unwrap();
+    assert_eq!(status(&mut cluster, via.as_str()), Some(Status::Idle));
+
+    cluster.run_for(MINUTE * 5).unwrap();
+    cluster.settle().unwrap();
+    assert_eq!(status(&mut cluster, via.as_str()), None);
+    assert_eq!(visit(&mut cluster, via.as_str(), None), "");
+    cluster.settle().unwrap();
+}
+
+#[test]
+fn child_creates_calls_and_terminates_another_child() {
+    for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = cluster(backend);
+        cluster.start_child(ChildSpec::new::<Visitor>("x", &()).unwrap()).unwrap();
+        cluster.run_for(Duration::from_secs(5)).unwrap();
+        assert_eq!(cluster.call::<Session>("m1", ID, &None).unwrap(), "visited");
+        cluster.run_for(Duration::from_secs(10)).unwrap();
+        cluster.settle().unwrap();
+        let supervisor = cluster.supervisor("m2").unwrap();
+        let listed =
+            cluster.block_on(async move { supervisor.which_children(Listing::Global).await });
+        assert_eq!(listed.unwrap().unwrap().len(), 1, "{backend:?}");
+    }
+}
+
+#[test]
+fn cluster_settles_with_a_paused_child() {
+    let mut cluster = cluster(BackendKind::Hub);
+    cluster.start_child(ChildSpec::new::<Session>("a", &()).unwrap()).unwrap();
+    cluster.settle().unwrap();
+    let (supervisor, id) = (cluster.supervisor("m1").unwrap(), ChildId::new(ID).unwrap());
+    let paused = cluster.block_on(async move { supervisor.pause_child(&id).await });
+    assert!(paused.unwrap().unwrap());
+    cluster.settle().unwrap();
+    assert_eq!(status(&mut cluster, "m2"), Some(Status::Paused));
+}
+
+#[test]
+fn snapshots_and_handles_of_crashed_members_fail() {
+    let mut cluster = cluster(BackendKind::Hub);
+    let supervisor = cluster.supervisor("m0").unwrap();
+    let saver = supervisor.clone();
+    let saved = cluster.block_on(async move { saver.save_snapshot().await.map(drop) });
+    let error = saved.unwrap().unwrap_err().to_string();
+    assert!(error.contains("does not support snapshots"), "{error}");
+    cluster.crash("m0").unwrap();
+    assert!(cluster.block_on(async move { supervisor.members().await }).unwrap().is_err());
+}
