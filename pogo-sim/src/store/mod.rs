@@ -50,6 +50,7 @@ use pogo_core::{
     membership::{Capabilities, Durability, Event, Guarantee, MembershipError},
     node::Answer,
     record::{Key, Record},
+    store::FeedRecord,
     time::Timestamp,
 };
 
@@ -366,8 +367,16 @@ impl StoreModel {
         self.told.push_back((session, told));
     }
 
+    /// Delivers a feed event. As in the etcd and Redis feeds, state records are replaced by their summaries (R9).
     fn emit_event(&mut self, session: SessionId, event: Event) {
-        self.emit(session, Told::Event(event));
+        let Event::Shared(records) = event else { return self.emit(session, Told::Event(event)) };
+        let records = records.into_iter().map(|(key, record)| {
+            let delivered = FeedRecord::of(&key, record);
+            (key, delivered)
+        });
+        for event in FeedRecord::events(records, usize::MAX) {
+            self.emit(session, Told::Event(event));
+        }
     }
 
     /// Returns how long a client waits for a response before it suspects the connection.

@@ -489,7 +489,7 @@ const fn event_name(event: &Event) -> &'static str {
         Event::Synced => "synced",
         Event::MemberUp(_) => "member up",
         Event::MemberDown(..) => "member down",
-        Event::Shared(_) => "shared",
+        Event::Shared(_) | Event::Summaries(_) => "shared",
         Event::Owned(..) => "owned",
         Event::ClaimFree(_) => "claim free",
         Event::Evicted => "evicted",

@@ -306,6 +306,9 @@ impl Folded {
             Event::Shared(records) => {
                 self.shared.extend(records.into_iter().map(|(k, r)| (k, r.stamp.version.hlc)));
             }
+            Event::Summaries(all) => {
+                self.shared.extend(all.into_iter().map(|(k, it)| (k, it.stamp().version.hlc)));
+            }
             _ => {}
         }
     }
