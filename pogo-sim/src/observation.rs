@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::id::{BootId, ChildId, MemberName, RunId};
+use pogo_core::{
+    id::{BootId, ChildId, MemberName, RunId},
+    time::WallTime,
+};
 
 /// An event in the simulated application.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,6 +74,32 @@ pub enum Observation {
     OlderListWritten,
     /// A member offered some of its children to other members (R21).
     Rebalanced(Pass),
+    /// An instance began to set or cancel its alarm.
+    AlarmRequested {
+        /// The instance's child.
+        child: ChildId,
+        /// The process that runs the instance.
+        boot: BootId,
+        /// The sequence number of the change.
+        number: u64,
+        /// The due time, or `None` for a cancellation.
+        at: Option<WallTime>,
+    },
+    /// The alarm change with this sequence number succeeded.
+    AlarmAcked(ChildId, u64),
+    /// An instance was notified of its alarm.
+    AlarmDelivered {
+        /// The instance's child.
+        child: ChildId,
+        /// The due time.
+        at: WallTime,
+        /// The time on the wall clock of the instance's member.
+        wall: WallTime,
+    },
+    /// Every process knows that this child has ended, and no request for it is pending.
+    LifeEnded(ChildId),
+    /// The wall clock of a process shows this time.
+    WallClock(BootId, WallTime),
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

@@ -47,6 +47,7 @@ mod s24_harmless_moves;
 mod s25_safe_stops;
 mod s26_suspension;
 mod s27_newest_list;
+mod s28_alarms;
 
 #[cfg(test)]
 mod fixture;
@@ -223,6 +224,7 @@ impl Laws {
             Box::new(s25_safe_stops::SafeStops::new(options.clone())),
             Box::new(s26_suspension::Suspension),
             Box::new(s27_newest_list::NewestList),
+            Box::new(s28_alarms::Alarms::new(knowledge.clone(), options.backend)),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),

@@ -1,8 +1,8 @@
 //! S26: in steady state, a child is paused if its last acknowledged request was a pause, and not otherwise (R32).
 //!
 //! Calls, restarts, replacements and lists do not resume it. All members agree on whether a child is paused, and a
-//! paused child has no instance. No child is still idle, because the harness calls every idle child. In
-//! the test kit, a child may stay idle if all members agree on that.
+//! paused child has no instance. No child is still idle, because the harness calls every idle child
+//! that no alarm must wake. In the test kit, a child may stay idle if all members agree on that.
 
 use pogo_core::{id::ChildId, node::Status, time::Timestamp};
 

@@ -246,6 +246,13 @@ pub enum Op {
         /// The behaviour of the children.
         plan: ChildPlan,
     },
+    /// Makes the instances of a child set, replace and cancel its alarm, until the plan ends.
+    Alarm {
+        /// The child that uses alarms.
+        child: ChildId,
+        /// The mean time between two changes, which is also the mean delay of an alarm.
+        every: Duration,
+    },
 }
 
 impl fmt::Display for Op {
@@ -272,6 +279,7 @@ impl fmt::Display for Op {
             Self::Busy { child, every } => write!(f, "busy {child} {}", millis(*every)),
             Self::Serve { child, each } => write!(f, "serve {child} {}", millis(*each)),
             Self::Idle { child, every } => write!(f, "idle {child} {}", millis(*every)),
+            Self::Alarm { child, every } => write!(f, "alarm {child} {}", millis(*every)),
             Self::PauseChild { via, child } => write!(f, "pause-child {via} {child}"),
             Self::ResumeChild { via, child } => write!(f, "resume-child {via} {child}"),
             Self::Apply { via, revision, children, plan } => {
@@ -331,6 +339,7 @@ impl FromStr for Op {
             "busy" => Self::Busy { child: words.id()?, every: words.millis()? },
             "serve" => Self::Serve { child: words.id()?, each: words.millis()? },
             "idle" => Self::Idle { child: words.id()?, every: words.millis()? },
+            "alarm" => Self::Alarm { child: words.id()?, every: words.millis()? },
             "pause-child" => Self::PauseChild { via: words.id()?, child: words.id()? },
             "resume-child" => Self::ResumeChild { via: words.id()?, child: words.id()? },
             "apply" => {

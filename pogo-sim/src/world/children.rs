@@ -194,6 +194,7 @@ impl World {
             | ChildStep::Writes
             | ChildStep::Checkpoints
             | ChildStep::Busy(_)
+            | ChildStep::Alarm(_)
             | ChildStep::Replies
             | ChildStep::Unfit(_)
                 if is_blocked => {}
@@ -208,6 +209,7 @@ impl World {
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
             ChildStep::Suspends => self.suspend(process, child, run),
+            ChildStep::Alarm(step) => self.alarm_step(process, child, run, step),
             ChildStep::Replies => self.reply(process, child, run),
             ChildStep::Quiesces => self.report_requests(process, child, run),
             ChildStep::Unfit(defect) => self.fail_start(process, child, run, defect),

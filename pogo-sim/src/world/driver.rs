@@ -302,15 +302,11 @@ impl World {
                 self.await_requests(name, child, run, Some(number));
             }
             Output::ResumeRequests { child, run } => self.await_requests(name, child, run, None),
-            Output::AlarmDue { run, number, at, .. } => {
-                if let Some(real) = self.real(name) {
-                    real.alarm_due(run, number, at);
-                }
+            Output::AlarmDue { child, run, number, at } => {
+                self.alarm_due(name, child, run, number, at)
             }
-            Output::AlarmStored { run, number, refusal, .. } => {
-                if let Some(real) = self.real(name) {
-                    real.alarm_stored(run, number, refusal.as_deref());
-                }
+            Output::AlarmStored { child, run, number, refusal } => {
+                self.alarm_stored(name, child, run, number, refusal.as_deref());
             }
             Output::CheckChild(spec) => self.begin_check(name, spec),
             Output::Reply(id, reply) => self.replied(name, id, &reply),

@@ -9,6 +9,7 @@ use pogo_core::{
 };
 
 use super::{
+    alarms::AlarmStep,
     backend::{BackendOutput, Session},
     clients::Attempt,
 };
@@ -127,6 +128,8 @@ pub(super) enum ChildStep {
     Busy(bool),
     /// The idle timeout of the instance expires.
     Suspends,
+    /// The instance changes or handles its alarm.
+    Alarm(AlarmStep),
     /// The instance replies to its request.
     Replies,
     /// The instance's mailbox responds to the node's wait for requests.

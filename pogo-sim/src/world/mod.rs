@@ -4,6 +4,7 @@
 //! the children. Its behaviour depends only on the plan and keyed randomness (S19). Each observed
 //! event becomes a [`Fact`], which the invariants check.
 
+mod alarms;
 mod backend;
 mod busy_children;
 mod calls;
@@ -184,6 +185,7 @@ pub(crate) struct World {
     executor_factory: Option<ExecutorFactory>,
     direct: direct_requests::DirectRequests,
     idle: suspension::IdleChildren,
+    alarms: alarms::Alarms,
     lists: lists::Lists,
 }
 
@@ -239,6 +241,7 @@ impl World {
             executor_factory: None,
             direct: direct_requests::DirectRequests::default(),
             idle: suspension::IdleChildren::default(),
+            alarms: alarms::Alarms::default(),
             lists: lists::Lists::new(plan),
             options,
         }

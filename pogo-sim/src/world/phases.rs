@@ -62,6 +62,7 @@ impl World {
             let deadline = began.max(self.last_strike) + self.options.settle;
             // L5 accepts no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));
+            self.observe_wall_clocks();
             let checked = self.check_converged();
             match checked {
                 Ok(()) if self.now >= self.earliest_convergence => return true,

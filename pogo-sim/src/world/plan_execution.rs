@@ -92,6 +92,7 @@ impl World {
             Op::Busy { child, every } => self.begin_busy_period(child, every),
             Op::Serve { child, each } => self.begin_traffic(&child, each),
             Op::Idle { child, every } => self.idle_or_call(child, every),
+            Op::Alarm { child, every } => self.change_alarms(child, every),
             Op::PauseChild { via, child } => self.submit(via, Action::Pause(child)),
             Op::ResumeChild { via, child } => self.submit(via, Action::Resume(child)),
             Op::Apply { via, revision, children, plan } => {

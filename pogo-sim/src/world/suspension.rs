@@ -85,7 +85,7 @@ impl World {
         self.ask_of(host, Attempt { action: Action::Wake(child), tries: 0 });
     }
 
-    /// Calls each child that a member lists as idle, so that it must run again.
+    /// Calls each child that a member lists as idle, so that it must run again. A due alarm must do that by itself.
     pub(super) fn wake_idle_children(&mut self) {
         for child in self.idle.all.clone() {
             let lists_as_idle = |host: &&MemberName| {
@@ -93,7 +93,7 @@ impl World {
                 listed.is_some_and(|it| it.status == Status::Idle)
             };
             let caller = self.expected_hosts().find(lists_as_idle).cloned();
-            if let Some(host) = caller {
+            if let Some(host) = caller.filter(|_| !self.must_wake_by_alarm(&child)) {
                 self.wake_child(&host, child);
             }
         }

@@ -16,6 +16,16 @@ fn has_reached(outcome: &Outcome, state: &str) -> bool {
 }
 
 #[test]
+fn alarms_keep_their_guarantees_through_idle_periods_pauses_and_faults() {
+    let ops = "4000 start m0 a,b\n5000 alarm a 300ms\n5000 alarm b 1000ms\n5000 idle a 400ms\n\
+        7000 pause-child m0 b\n8000 crash m1 silent\n10000 boot m1\n11000 resume-child m0 b\n\
+        25000 heal";
+    for outcome in on_each_backend("", ops) {
+        assert_eq!(running(&outcome), "ab");
+    }
+}
+
+#[test]
 fn idle_children_store_their_state_and_wake_up_despite_faults() {
     let ops = "4000 start m0 a,b,c\n5000 idle a 50ms\n5000 idle b 200ms\n5000 checkpoint b 500ms\n\
         8000 crash m1 silent\n10000 boot m1\n12000 cut m2\n16000 heal\n20000 heal";

@@ -1,4 +1,4 @@
-//! Workloads that change whether a child should run: idle timeouts, pauses, declared sets and a short retention.
+//! Workloads that change whether a child should run: idle timeouts, alarms, pauses, declared sets and a short retention.
 
 use std::time::Duration;
 
@@ -38,6 +38,10 @@ impl Cluster {
         if self.builder.chance(400) && !loses_data {
             self.builder.plan.options.retention =
                 Duration::from_secs(self.builder.pick(&[10, 30]).unwrap_or(30));
+        }
+        self.builder.switch_random_stream("alarms");
+        if self.builder.chance(500) {
+            self.spread(from, 4, use_alarms);
         }
     }
 
@@ -80,6 +84,13 @@ fn idle_child(cluster: &mut Cluster) {
     cluster.builder.now /= 4;
     let every = cluster.builder.duration(50, 3_000);
     cluster.builder.op(Op::Idle { child, every });
+}
+
+fn use_alarms(cluster: &mut Cluster) {
+    let Some(child) = cluster.any_suspended_child() else { return };
+    cluster.builder.now /= 4;
+    let every = cluster.builder.duration(100, 3_000);
+    cluster.builder.op(Op::Alarm { child, every });
 }
 
 /// Pauses a child. Further requests for it follow, at once or after a while.

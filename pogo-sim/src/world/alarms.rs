@@ -1,0 +1,157 @@
+//! Simulated children that set, replace, cancel and handle alarms (R35).
+
+use std::{collections::BTreeMap, time::Duration};
+
+use pogo_core::{
+    id::{ChildId, MemberName, RunId},
+    node::{AlarmChange, Input},
+    time::WallTime,
+};
+
+use super::{
+    World,
+    events::{ChildStep, Process, SimEvent},
+};
+use crate::{observation::Observation, plan::Op};
+
+/// The shortest time between two changes, so that a mean of zero cannot stop virtual time.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+/// The mean time that an instance takes to handle an alarm.
+const HANDLING_TIME: Duration = Duration::from_millis(50);
+/// The share of changes that cancel the alarm, per mille.
+const CANCELS: u32 = 200;
+
+/// The children that use alarms.
+#[derive(Debug, Default)]
+pub(super) struct Alarms {
+    /// The mean delay of each child's alarms.
+    delays: BTreeMap<ChildId, Duration>,
+    /// The number of changes so far, which is also the sequence number of the latest one.
+    changes: u64,
+}
+
+/// An instance's action on its alarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum AlarmStep {
+    Changes,
+    /// The instance has handled the alarm with this number.
+    Handled(u64),
+}
+
+impl World {
+    /// Makes each running instance of `child` change its alarm, and schedules the next change.
+    pub(super) fn change_alarms(&mut self, child: ChildId, every: Duration) {
+        if self.is_healing {
+            return;
+        }
+        self.alarms.delays.insert(child.clone(), every);
+        let running = self.picture.of(&child).iter().filter(|it| it.is_running());
+        let runs: Vec<_> =
+            running.filter_map(|it| Some((self.process(&it.host)?.0, it.run))).collect();
+        for (process, run) in runs {
+            let step = ChildStep::Alarm(AlarmStep::Changes);
+            self.dispatch(SimEvent::Child(process, child.clone(), run, step));
+        }
+        let counter = self.now.as_nanos();
+        let after = self.draws.exponential("alarm change", child.as_str(), counter, every);
+        let next = SimEvent::Op(Op::Alarm { child, every });
+        self.queue.add(self.now + after.max(MIN_INTERVAL), next);
+    }
+
+    pub(super) fn alarm_step(
+        &mut self,
+        process: &Process,
+        child: &ChildId,
+        run: RunId,
+        step: AlarmStep,
+    ) {
+        // Real children manage their own alarms.
+        let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
+        let (boot, host, child) = (up.boot, &process.host, child.clone());
+        if let AlarmStep::Handled(number) = step {
+            return self.handle(
+                host,
+                "handled alarm",
+                Input::ChildHandledAlarm { child, run, number },
+            );
+        }
+        self.alarms.changes += 1;
+        let number = self.alarms.changes;
+        let mean = self.alarms.delays.get(&child).copied().unwrap_or_default();
+        let delay = self.draws.exponential("alarm delay", child.as_str(), number, mean);
+        let delay = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
+        let due = WallTime::from_millis(self.clock(host).wall.as_millis().saturating_add(delay));
+        let cancels = self.draws.chance("alarm cancelled", child.as_str(), number, CANCELS);
+        let at = (!cancels).then_some(due);
+        self.observe(&Observation::AlarmRequested { child: child.clone(), boot, number, at });
+        let change = at.map_or(AlarmChange::Cancel, AlarmChange::At);
+        self.handle(host, "sets alarm", Input::ChildSetsAlarm { child, run, number, change });
+    }
+
+    /// Executes `AlarmStored`.
+    pub(super) fn alarm_stored(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        run: RunId,
+        number: u64,
+        refusal: Option<&str>,
+    ) {
+        if let Some(real) = self.real(host) {
+            real.alarm_stored(run, number, refusal);
+        } else if refusal.is_none() {
+            self.observe(&Observation::AlarmAcked(child, number));
+        }
+    }
+
+    /// Executes `AlarmDue`.
+    pub(super) fn alarm_due(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        run: RunId,
+        number: u64,
+        at: WallTime,
+    ) {
+        if let Some(real) = self.real(host) {
+            return real.alarm_due(run, number, at);
+        }
+        let Some((process, _)) = self.process(host) else { return };
+        let wall = self.clock(host).wall;
+        self.observe(&Observation::AlarmDelivered { child: child.clone(), at, wall });
+        let after = self.draws.exponential("alarm handled", child.as_str(), number, HANDLING_TIME);
+        let step = ChildStep::Alarm(AlarmStep::Handled(number));
+        self.queue.add(self.now + after, SimEvent::Child(process, child, run, step));
+    }
+
+    /// Informs the invariants if every process knows that `child` has ended, so that a start begins a new life.
+    pub(super) fn observe_end_of_life(&mut self, child: &ChildId) {
+        let has_ended = |host| self.record_at(host, child).is_some_and(|(_, is_live)| !is_live);
+        if self.alarms.delays.contains_key(child)
+            && self.picture.of(child).is_empty()
+            && self.picture.open.values().flatten().all(|(other, _)| other != child)
+            && self.live().all(has_ended)
+        {
+            self.observe(&Observation::LifeEnded(child.clone()));
+        }
+    }
+
+    /// Passes the wall clock of each process to the invariants, before they look for overdue alarms.
+    pub(super) fn observe_wall_clocks(&mut self) {
+        let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
+        let clocks: Vec<_> = ups.map(|up| (up.boot, up.clock.read(self.now).wall)).collect();
+        for (boot, wall) in clocks {
+            self.observe(&Observation::WallClock(boot, wall));
+        }
+    }
+
+    /// Returns whether an alarm must wake `child` without a call: every member considers it due and knows an owner.
+    pub(super) fn must_wake_by_alarm(&self, child: &ChildId) -> bool {
+        self.expected_hosts().filter_map(|host| self.process(host)).all(|(_, up)| {
+            let (node, wall) = (up.node.inspect(), up.clock.read(self.now).wall);
+            node.is_ready()
+                && node.owner(child).is_some()
+                && node.alarm(child).is_some_and(|at| at <= wall)
+        })
+    }
+}
