@@ -303,7 +303,7 @@ impl World {
             }
             Output::ResumeRequests { child, run } => self.await_requests(name, child, run, None),
             Output::AlarmDue { child, run, number, at } => {
-                self.alarm_due(name, child, run, number, at)
+                self.alarm_due(name, child, run, number, at);
             }
             Output::AlarmStored { child, run, number, refusal } => {
                 self.alarm_stored(name, child, run, number, refusal.as_deref());

@@ -418,6 +418,10 @@ impl Node {
                 self.validity.returned = now;
                 self.losses.reset_agreement();
                 self.recount_losses();
+                // Instances without a run are dropped now, and not when their backoff ends.
+                for id in self.children.local_ids() {
+                    self.children.revisit(&id);
+                }
             }
         }
     }

@@ -111,8 +111,12 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
 /// Returns whether a rejected child has ended, runs here after all, or has no other member to go to.
 /// In the last case, retrying it here is better than leaving it pending (R31).
 fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
-    let has_alternative = child.is_held_elsewhere()
-        || child.owner().is_some_and(|owner| context.members.reads_rejections(owner));
+    // A duplicate is no alternative, because the local instance may be the one that survives.
+    let stays_elsewhere =
+        child.is_held_elsewhere() && !child.local().is_some_and(Local::is_instance);
+    let owner = child.owner().filter(|owner| *owner != context.me);
+    let has_alternative =
+        stays_elsewhere || owner.is_some_and(|it| context.members.reads_rejections(it));
     let runs_here = child.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }));
     child.live_spec().is_none() || runs_here || !has_alternative
 }
