@@ -3,13 +3,14 @@
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::MemberStatus,
-    node::{ChildInfo, Listing},
+    node::{ChildInfo, Inspect, Listing},
     record::Stamp,
 };
 
 use super::World;
 use crate::{
     invariant::Violation,
+    plan::{BackendKind, Options},
     steady_state::{Known, Listed, NodeView, Rest},
 };
 
@@ -134,14 +135,38 @@ impl World {
                 let what = format!("the views of {first} and {name} differ");
                 return Err(Violation { law: "L3 agreement", child: None, what });
             }
-            if other.specs_digest() != one.specs_digest() {
-                let differs = |child: &&ChildId| one.record(child) != other.record(child);
+            if self.specs_digest(other) != self.specs_digest(one) {
+                let differs = |child: &&ChildId| {
+                    self.agreed_record(one, child) != self.agreed_record(other, child)
+                };
                 let child = self.oracle.children().find(differs).cloned();
                 let what = format!("the specs of {first} and {name} differ");
                 return Err(Violation { law: "L3 agreement", child, what });
             }
         }
         Ok(())
+    }
+
+    /// Returns whether only some members may have collected the record of an ended child. On gossip, each member keeps
+    /// it until all peers that it knows of have it, including failed ones (R19).
+    fn collects_independently(&self) -> bool {
+        self.options.backend == BackendKind::Gossip
+            && self.options.retention < Options::default().retention
+    }
+
+    /// Returns the spec record on which all members must agree.
+    fn agreed_record(&self, node: Inspect<'_>, child: &ChildId) -> Option<(Stamp, bool)> {
+        let collected = self.oracle.collected(child).filter(|_| self.collects_independently());
+        node.record(child).filter(|(stamp, is_live)| *is_live || Some(*stamp) > collected)
+    }
+
+    /// Returns a digest of those records.
+    fn specs_digest(&self, node: Inspect<'_>) -> u64 {
+        if !self.collects_independently() {
+            return node.specs_digest();
+        }
+        let stamps = self.oracle.children().filter_map(|child| self.agreed_record(node, child));
+        stamps.fold(0, |digest, (it, _)| digest.wrapping_add(it.version.hlc ^ it.version.hash))
     }
 
     fn node_view(&self, name: &MemberName) -> Option<(MemberName, NodeView)> {
@@ -156,13 +181,13 @@ impl World {
             .map(|info| (info.id, Listed { member: info.member, status: info.status }));
         let known = self.oracle.children().map(|child| {
             let owner = inspect.owner(child).map(|owner| owner.name.clone());
-            (child.clone(), Known { record: inspect.record(child), owner })
+            (child.clone(), Known { record: self.agreed_record(inspect, child), owner })
         });
         let view = NodeView {
             cordoned: active.clone().filter(|it| it.cordoned).map(|it| it.id.boot).collect(),
             members: active.map(|member| member.id.boot).collect(),
             view: inspect.view().digest,
-            specs: inspect.specs_digest(),
+            specs: self.specs_digest(inspect),
             children: children.collect(),
             known: known.collect(),
             told_else,
