@@ -385,8 +385,8 @@ impl<'de> Deserialize<'de> for AppStatus {
 /// # Examples
 /// ```
 /// use std::time::Duration;
-/// use pogo_core::id::{ChildId, Kind};
-/// use pogo_core::spec::{Args, ChildSpec, Restart, Shutdown};
+/// # use pogo_core::id::{ChildId, Kind};
+/// # use pogo_core::spec::{Args, ChildSpec, Restart, Shutdown};
 ///
 /// let args = Args::new("orders.csv")?;
 /// let spec = ChildSpec::of_kind(ChildId::new("import/orders")?, Kind::new("import")?, args)

@@ -41,6 +41,7 @@ pub struct ChildInfo {
     pub labels: Labels,
     /// The application-defined status, such as whether a monitored service is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(alias = "app_status")]
     pub finding: Option<AppStatus>,
     /// The reason why the current run reports itself unhealthy, or `None` if it is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -115,7 +116,8 @@ pub enum Status {
     },
     /// The child was aborted but has not ended, because it blocks a thread.
     Stuck,
-    /// The child stopped for lack of requests. The next call starts it with its stored state.
+    /// The child stopped for lack of requests, or is an on-demand child that failed to start. The next call or its alarm
+    /// starts it with its stored state.
     Idle,
     /// The child was paused. It keeps its spec and state until it is resumed.
     Paused,

@@ -204,6 +204,7 @@ impl<B: Backends> Builder<B> {
     ///
     /// A list takes effect once all live members that declare the set have the same one. During a rolling deploy, the
     /// children therefore keep their old arguments until the last old member has left. A rollback works the same way.
+    /// If new arguments make a child fail, it therefore keeps failing until the rollback has reached every member.
     /// A new set starts immediately. A lasting disagreement is logged, and [`Supervisor::disagreements`] returns it.
     /// The arguments must serialize identically on every member, so use a `BTreeSet` instead of a `HashSet`.
     ///

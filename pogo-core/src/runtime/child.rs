@@ -16,7 +16,7 @@ use crate::{
 pub type ChildError = Box<dyn Error + Send + Sync>;
 
 /// The result of one run of a child. `Ok` means that the child completed, unless it had been asked
-/// to stop. After `Err`, the child is restarted with exponential backoff, if its restart setting
+/// to stop. After `Err` or a panic, the child is restarted with exponential backoff, if its restart setting
 /// allows that.
 pub type Exit = Result<(), ChildError>;
 
@@ -98,6 +98,12 @@ pub trait Child: Send + Sync + 'static {
 
     /// Runs one child. It should return when its work is done or [`ChildContext::stopping`]
     /// resolves.
+    ///
+    /// Call [`ChildContext::ready`] once the child has initialized. Until then it is starting, and the run fails after
+    /// the [start timeout](super::Builder::start_timeout).
+    ///
+    /// A panic fails the run like an `Err`. The current call returns [`CallError::Failed`](super::CallError::Failed),
+    /// and the next run inherits the last checkpoint.
     ///
     /// # Cancel safety
     /// The future is dropped at an await point if the child's grace period expires.

@@ -278,6 +278,8 @@ impl<S> ChildContext<S> {
 
     /// Marks the child as complete. After this run ends, no member restarts the child, regardless
     /// of the run's result and the restart setting.
+    ///
+    /// The child's state and alarm are deleted. A later call through [`Supervisor::on_demand`] creates a new child.
     pub fn finished(&self) {
         self.run.control().finished = true;
     }

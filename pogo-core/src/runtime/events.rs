@@ -65,8 +65,7 @@ pub(super) struct Subscription {
 ///
 /// # Examples
 /// ```
-/// use pogo_core::runtime::{EventItem, Events};
-///
+/// # use pogo_core::runtime::{EventItem, Events};
 /// async fn print_events(mut events: Events) {
 ///     while let Some(item) = events.next().await {
 ///         match item {

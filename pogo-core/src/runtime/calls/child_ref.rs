@@ -42,7 +42,15 @@ impl<B> Supervisor<B> {
     /// Returns a reference to the child `<kind>/<name>` whose calls create the child if it does not exist.
     ///
     /// That includes a child that was terminated or has finished. An existing child keeps its own
-    /// arguments. This method starts nothing and does not contact the backend.
+    /// arguments. This method starts nothing and does not contact the backend. The name may be empty or contain
+    /// `/`. The whole id is limited to 256 bytes, without control characters.
+    ///
+    /// If such a child fails before it is ready, the error is logged and the child becomes idle a second later. Only a
+    /// call starts it again. A call that times out meanwhile returns [`CallError::Failing`] with the error.
+    ///
+    /// To call the child without creating it, pass the reference's [id](ChildRef::id) to [`call`](Self::call), which
+    /// returns [`CallError::NotFound`] for a missing child. A child deletes itself with
+    /// [`finished`](crate::runtime::ChildContext::finished).
     ///
     /// # Errors
     /// Returns an error if the name or the arguments are invalid.

@@ -42,6 +42,7 @@ pub enum CallError {
     /// The request could not be serialised, or the child could not deserialise it. It was not
     /// executed.
     #[error("invalid request for {id:?}: {reason}")]
+    #[doc(alias("serialization", "InvalidRequest"))]
     Illegible {
         /// The child that was called.
         id: ChildId,
@@ -71,6 +72,7 @@ pub enum CallError {
     },
     /// This member cannot connect to the member that runs the child. The request was not executed.
     #[error("cannot connect to member {member:?}, which runs {id:?}: {reason}")]
+    #[doc(alias = "Unreachable")]
     NoWay {
         /// The child that was called.
         id: ChildId,
