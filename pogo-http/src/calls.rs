@@ -76,7 +76,7 @@ impl From<CallError> for ApiError {
             // The child may have processed the request.
             CallError::Timeout { .. }
             | CallError::Lost { .. }
-            | CallError::Failed { .. }
+            | CallError::Panicked { .. }
             | CallError::Reply { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
             CallError::Stopped(stopped) => return (*stopped).into(),
             CallError::OtherKind { .. } | _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),

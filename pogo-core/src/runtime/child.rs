@@ -102,7 +102,7 @@ pub trait Child: Send + Sync + 'static {
     /// Call [`ChildContext::ready`] once the child has initialized. Until then it is starting, and the run fails after
     /// the [start timeout](super::Builder::start_timeout).
     ///
-    /// A panic fails the run like an `Err`. The current call returns [`CallError::Failed`](super::CallError::Failed),
+    /// A panic fails the run like an `Err`. The current call returns [`CallError::Panicked`](super::CallError::Panicked),
     /// and the next run inherits the last checkpoint.
     ///
     /// # Cancel safety

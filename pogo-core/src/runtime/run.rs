@@ -499,6 +499,9 @@ struct ExitNotice {
 impl Drop for ExitNotice {
     fn drop(&mut self) {
         let has_failed = matches!(self.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        // A request that an error drops stays `Lost`, because released programs rely on that.
+        let panic =
+            if let ExitReason::Panicked(text) = &self.reason { Some(text.clone()) } else { None };
         let (explanations, finished, state) = {
             let mut control = self.run.control();
             control.stage = Stage::Ended;
@@ -509,7 +512,7 @@ impl Drop for ExitNotice {
                 self.run.report_usage(usage);
             }
             (
-                Explanations::take(&mut control, has_failed.then(|| self.reason.to_string())),
+                Explanations::take(&mut control, panic),
                 control.finished,
                 control.states.as_mut().and_then(|it| it.checkpoints.take_handover()),
             )

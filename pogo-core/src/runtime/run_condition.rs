@@ -8,20 +8,20 @@ use super::{
     run::{Control, Notice, Run, shorten},
 };
 
-/// Receives the failure that ended a run, or `None` if the run continues or ended normally.
+/// Receives the panic that ended a run, or `None` if the run continues or ended otherwise.
 type CauseCallback = Box<dyn FnOnce(Option<&str>) + Send>;
 
 #[derive(Default)]
 pub(super) struct Condition {
     /// The reason that the child gave to `set_unhealthy`.
     unhealthy: Option<String>,
-    failure: Option<String>,
+    panic: Option<String>,
     callbacks: Vec<CauseCallback>,
 }
 
 impl fmt::Debug for Condition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Condition").field("failure", &self.failure).finish_non_exhaustive()
+        f.debug_struct("Condition").field("panic", &self.panic).finish_non_exhaustive()
     }
 }
 
@@ -31,14 +31,14 @@ impl fmt::Debug for Condition {
 pub(super) struct Explanations(Vec<CauseCallback>, Option<String>);
 
 impl Explanations {
-    /// Takes the waiting callbacks, and records the `failure` that has ended the run, if any.
-    pub(super) fn take(control: &mut Control, failure: Option<String>) -> Self {
-        if failure.is_none() && !control.has_rare() {
+    /// Takes the waiting callbacks, and records the `panic` that has ended the run, if any.
+    pub(super) fn take(control: &mut Control, panic: Option<String>) -> Self {
+        if panic.is_none() && !control.has_rare() {
             return Self::default();
         }
         let condition = &mut control.rare().condition;
-        condition.failure.clone_from(&failure);
-        Self(std::mem::take(&mut condition.callbacks), failure)
+        condition.panic.clone_from(&panic);
+        Self(std::mem::take(&mut condition.callbacks), panic)
     }
 
     pub(super) fn deliver(self) {
@@ -49,7 +49,7 @@ impl Explanations {
 }
 
 impl Run {
-    /// Finds out why the run has dropped a reply handle. A panic or an error drops the handle before its message is
+    /// Finds out why the run has dropped a reply handle. A panic drops the handle before its message is
     /// known, so `callback` waits for the end of the run's current poll.
     pub(super) fn explain_loss(&self, callback: impl FnOnce(Option<&str>) + Send + 'static) {
         let mut known = Explanations::default();
@@ -57,7 +57,7 @@ impl Run {
             let is_over = control.is_over;
             let condition = &mut control.rare().condition;
             if is_over {
-                known = Explanations(vec![Box::new(callback)], condition.failure.clone());
+                known = Explanations(vec![Box::new(callback)], condition.panic.clone());
             } else {
                 condition.callbacks.push(Box::new(callback));
             }

@@ -79,12 +79,12 @@ async fn panic_reaches_its_caller_is_counted_and_does_not_raise_the_backoff() {
         for _ in 0..10 {
             call(member, Order::Reply).await.unwrap();
             let error = call(member, Order::Panic).await.unwrap_err();
-            let is_explained = matches!(&error, CallError::Failed { reason, .. } if reason.contains("bad request"));
+            let is_explained = matches!(&error, CallError::Panicked { reason, .. } if reason.contains("bad request"));
             assert!(is_explained && error.may_have_run(), "{error}");
         }
         let metrics = member.metrics().await.unwrap();
         let calls = &metrics.calls["worker"];
-        assert_eq!(calls.outcomes, [("failed", 10), ("ok", 10)].into());
+        assert_eq!(calls.outcomes, [("ok", 10), ("panicked", 10)].into());
         assert_eq!(calls.latency.count(), 20);
     }
 }

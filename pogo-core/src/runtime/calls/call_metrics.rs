@@ -13,7 +13,7 @@ use crate::runtime::Histogram;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CallMetrics {
-    /// The number of calls by outcome: `ok`, `timeout`, `failed`, `unavailable`, `lost`, `busy`, `not-found`, `paused`
+    /// The number of calls by outcome: `ok`, `timeout`, `panicked`, `unavailable`, `lost`, `busy`, `not-found`, `paused`
     /// or `invalid`. Calls that the caller cancelled are not counted.
     pub outcomes: BTreeMap<&'static str, u64>,
     /// The duration of those calls.
@@ -44,7 +44,7 @@ impl CallCounter {
 const fn outcome(error: &CallError) -> &'static str {
     match error {
         CallError::Timeout { .. } => "timeout",
-        CallError::Failed { .. } => "failed",
+        CallError::Panicked { .. } => "panicked",
         CallError::Failing { .. }
         | CallError::NoWay { .. }
         | CallError::NotStarted { .. }

@@ -112,12 +112,12 @@ pub enum CallError {
         /// The reason why the start failed.
         error: Box<StartChildError>,
     },
-    /// The child panicked or returned an error before it replied. The request may have been executed.
-    #[error("{id:?} {reason}; it may have executed the request")]
-    Failed {
+    /// The child panicked before it replied. The request may have been executed.
+    #[error("{id:?} panicked: {reason}; it may have executed the request")]
+    Panicked {
         /// The child that was called.
         id: ChildId,
-        /// The child's error or panic message, after `failed: ` or `panicked: `.
+        /// The panic message.
         reason: String,
     },
     /// The call timed out because the child fails to start, or waits for a restart. The request was not executed.
@@ -144,7 +144,7 @@ impl CallError {
     pub const fn may_have_run(&self) -> bool {
         match self {
             Self::Timeout { may_have_run, .. } => *may_have_run,
-            Self::Lost { .. } | Self::Failed { .. } | Self::Reply { .. } => true,
+            Self::Lost { .. } | Self::Panicked { .. } | Self::Reply { .. } => true,
             Self::NotFound { .. }
             | Self::OtherKind { .. }
             | Self::TooLarge { .. }
@@ -171,7 +171,7 @@ impl CallError {
                 | Self::Timeout { .. }
                 | Self::NoWay { .. }
                 | Self::Lost { .. }
-                | Self::Failed { .. }
+                | Self::Panicked { .. }
                 | Self::Failing { .. }
         )
     }

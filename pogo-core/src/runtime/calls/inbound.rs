@@ -222,7 +222,7 @@ impl Inbound {
         }
     }
 
-    /// Responds to a request that its run has dropped, with the run's failure if that is the cause.
+    /// Responds to a request that its run has dropped, with the run's panic if that is the cause.
     pub(super) fn answer_lost(self: Arc<Self>, number: u64) {
         let run = self.lock().requests.get(&number).map(|it| Arc::clone(&it.run));
         if let Some(run) = run {

@@ -447,7 +447,7 @@ impl Envelope {
 }
 
 /// A handle for replying to one request. Dropping it fails the call with
-/// [`CallError::Lost`](super::CallError::Lost), or with [`CallError::Failed`](super::CallError::Failed) if the run fails.
+/// [`CallError::Lost`](super::CallError::Lost), or with [`CallError::Panicked`](super::CallError::Panicked) if the run panics.
 pub struct ReplyTo<R> {
     to: ReplyChannel<R>,
     ticket: Ticket,

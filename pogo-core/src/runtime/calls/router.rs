@@ -600,12 +600,12 @@ impl AttemptError {
         )
     }
 
-    /// Returns the error for a request that the child has dropped. `reason` is empty unless its run has failed.
+    /// Returns the error for a request that the child has dropped. `reason` is empty unless its run has panicked.
     fn unanswered(id: &ChildId, reason: String) -> Self {
         if reason.is_empty() {
             return Self::lost(id);
         }
-        Self::Fatal(CallError::Failed { id: id.clone(), reason })
+        Self::Fatal(CallError::Panicked { id: id.clone(), reason })
     }
 
     fn lost(id: &ChildId) -> Self {

@@ -47,7 +47,7 @@ pub(super) enum Outcome {
     Taken,
     /// The child has not read the request and never will.
     Unread(Unread),
-    /// The child read the request but will not reply. If its run has failed, the frame's body holds the reason.
+    /// The child read the request but will not reply. If its run has panicked, the frame's body holds the message.
     Lost,
     /// The child replied, but the reply could not be sent for the given reason.
     Unsaid(String),
