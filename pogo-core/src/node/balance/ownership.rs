@@ -24,6 +24,11 @@ impl Child {
         self.local().is_some_and(|it| it.is_busy)
     }
 
+    /// Returns whether a move of the local instance would have to wait, or has just been undone.
+    pub(super) fn is_hard_to_move(&self) -> bool {
+        self.local().is_some_and(|it| it.is_busy || it.state.store_error().is_some())
+    }
+
     /// Returns whether any instance is ready.
     pub(in crate::node) fn is_ready(&self) -> bool {
         self.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }))

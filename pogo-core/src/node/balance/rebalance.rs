@@ -90,8 +90,9 @@ impl Pass<'_> {
         self.movable_from(id).is_some_and(|from| from != to) && self.planner.can_receive_id(to, id)
     }
 
-    /// Lists the movable children by member, cheapest to move last. Busy children cost the most, then the
-    /// ready replicas of a `spread` group, and then those that prefer their member. One child represents a colocate group.
+    /// Lists the movable children by member, cheapest to move last. Busy children and those with unstored state
+    /// cost the most, then the ready replicas of a `spread` group, and then those that prefer their member.
+    /// One child represents a colocate group.
     fn movable(&self, mut children: Vec<ChildId>) -> BTreeMap<BootId, Vec<ChildId>> {
         children.sort_by_cached_key(|id| {
             let child = self.planner.children.get(id);
@@ -101,7 +102,7 @@ impl Pass<'_> {
             });
             let is_replica = matches!(self.loads.group_of(id), Some((GroupKey::Spread { .. }, _)));
             let is_serving = !is_replica || child.is_some_and(Child::is_ready);
-            Reverse((child.is_some_and(Child::is_busy_here), is_serving, matched, id.clone()))
+            Reverse((child.is_some_and(Child::is_hard_to_move), is_serving, matched, id.clone()))
         });
         let (mut movable, mut listed) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
         for id in children {

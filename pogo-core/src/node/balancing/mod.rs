@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// Publishes or withdraws the offer of the local instance.
-    fn set_offer(&mut self, id: &ChildId, offer: Option<Offer>) {
+    pub(super) fn set_offer(&mut self, id: &ChildId, offer: Option<Offer>) {
         let Some(child) = self.children.get_mut(id) else { return };
         let Some(local) = child.local_mut().filter(|it| it.extras().offer != offer) else { return };
         local.extras_mut().offer = offer;

@@ -8,7 +8,7 @@ use crate::{
     node::{
         Event, ExitReason, Feature, Node, RunEnd, StateUsage,
         cluster::Child,
-        history::{Content, Delivery, Step},
+        history::{Content, Delivery, Entry, Step},
         runs::{AfterExport, Local, Phase, StopCause},
     },
 };
@@ -39,8 +39,7 @@ impl Node {
                 return self.undo_stop(id, state, &error);
             }
             if self.may_restart_with_state(id, then) {
-                self.restart_here(id);
-                return self.retain_state(id, state, &error);
+                return self.restart_with_state(id, state, &error);
             }
             self.report_state_lost(id, error);
         }
@@ -78,6 +77,9 @@ impl Node {
             self.export_outdated(id, &Write::new(state, Step::Fork(content)), then);
         } else if let Some(to) = recipient.filter(|_| !self.has_winning_history(child, local)) {
             self.export_superseded(id, state, content, to);
+        } else if then == AfterExport::Idle && self.state_quorum(&local.spec).is_some() {
+            // No successor confirms this state, so a minority must not take it for stored.
+            self.begin_export(id, Write::new(state, Step::QuorumCheckpoint), then);
         } else {
             self.begin_export(id, Write::new(state, Step::Final(content)), then);
         }
@@ -124,6 +126,22 @@ impl Node {
             self.send_fork(id, &entry, to, Delivery::ADDRESSED);
         }
         self.after_export(id, then, None);
+    }
+
+    /// Continues after a quorum has stored the final state of an idle child, which may take several writes.
+    pub(super) fn on_idle_state_stored(&mut self, id: &ChildId, write: Write, entry: Entry) {
+        let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
+        let progress = local.state.progress_mut();
+        let (is_complete, is_outdated) =
+            (progress.writer.acknowledge(&entry), progress.is_outdated);
+        self.observe_own(id, entry, is_complete && !is_outdated);
+        if is_complete {
+            self.on_exported(id, write.sequence);
+        } else if is_outdated {
+            self.export_again(id, write.state);
+        } else {
+            self.write_state(id, write);
+        }
     }
 
     /// Continues after the backend has acknowledged the final state as the entry `sequence`.

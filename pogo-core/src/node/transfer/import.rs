@@ -126,7 +126,8 @@ impl Node {
         }
         let (inheritance, head) = (child.inheritance(local), child.state_head());
         let known = local.state.progress().filter(|it| {
-            local.attempt > 1 && !it.is_outdated && head.is_none_or(|head| it.writer.knows(head))
+            let is_continued = local.attempt > 1 || it.writer != Writer::default();
+            is_continued && !it.is_outdated && head.is_none_or(|head| it.writer.knows(head))
         });
         // The previous attempt's last checkpoint may still be on its way to the backend.
         let pending = local.state.unacknowledged().filter(|_| known.is_some()).cloned();

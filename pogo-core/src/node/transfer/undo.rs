@@ -57,10 +57,27 @@ impl Node {
             && !self.session.is_displaced
     }
 
+    /// Starts the child's new spec version on this member, with a `state` that is too large to store.
+    pub(super) fn restart_with_state(&mut self, id: &ChildId, state: Bytes, error: &str) {
+        // A checkpoint that is still in flight must not make the new instance outdated.
+        let progress =
+            self.children.get(id).and_then(Child::local).and_then(|it| it.state.progress());
+        let writer = progress.filter(|it| it.write.is_some()).map(|it| it.writer.clone());
+        self.restart_here(id);
+        self.retain_state(id, state, error);
+        if let Some((writer, local)) =
+            writer.zip(self.children.get_mut(id).and_then(Child::local_mut))
+        {
+            local.state.progress_mut().writer = writer;
+        }
+    }
+
     /// Starts another attempt with `state`, and reports the child as unhealthy until the backend stores its state.
     pub(super) fn undo_stop(&mut self, id: &ChildId, state: Bytes, error: &str) {
         self.outbox.cancel_state_writes(id);
         self.retain_state(id, state, error);
+        // Another child may be able to restore the balance instead (R21).
+        self.set_offer(id, None);
         self.emit_event(Event::StopUndone { id: id.clone(), reason: error.to_owned() });
         let Some(child) = self.children.get(id) else { return };
         let waits =
@@ -93,7 +110,7 @@ impl Node {
     }
 
     /// Keeps state in memory for the next attempt of the local instance.
-    pub(super) fn retain_state(&mut self, id: &ChildId, state: Bytes, error: &str) {
+    fn retain_state(&mut self, id: &ChildId, state: Bytes, error: &str) {
         let is_too_large = self.size_error(&state).is_some();
         let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
         let progress = local.state.progress_mut();

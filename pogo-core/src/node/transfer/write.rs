@@ -12,7 +12,7 @@ use crate::{
     node::{
         Feature, Node,
         cluster::Child,
-        history::{Author, Draft, Entry},
+        history::{Author, Draft, Entry, Step},
         session::Purpose,
         wire::state_key,
     },
@@ -67,8 +67,8 @@ impl Node {
         let record = write
             .legacy_recipient
             .map_or_else(|| entry.to_record(), |to| entry.to_legacy_record(to));
-        let local =
-            self.children.get(id).and_then(Child::local).filter(|_| write.waiters.is_some());
+        let needs_quorum = write.step == Step::QuorumCheckpoint;
+        let local = self.children.get(id).and_then(Child::local).filter(|_| needs_quorum);
         let quorum = local.and_then(|it| self.state_quorum(&it.spec));
         let expect = if self.session.has_compare_and_set() {
             stored.map_or(Expect::Absent, Expect::Exactly)
@@ -145,6 +145,9 @@ impl Node {
         }
         match write {
             Some(write) if write.waiters.is_some() => self.on_checkpoint_stored(id, write, entry),
+            Some(write) if write.step == Step::QuorumCheckpoint => {
+                self.on_idle_state_stored(id, write, entry);
+            }
             Some(write) if write.legacy_recipient.is_some() => self.on_exported(id, sequence),
             write => {
                 self.observe_own(id, entry, false);
