@@ -43,12 +43,13 @@ impl Policy {
     }
 
     pub(super) fn balances(&self, child: &Child) -> bool {
-        self.applies_to(child) && child.suspension().is_none()
+        child.live_spec().is_some_and(|(spec, _)| self.applies_to(spec))
+            && child.suspension().is_none()
     }
 
-    /// Returns whether the child is balanced whenever it is neither idle nor paused.
-    pub(super) fn applies_to(&self, child: &Child) -> bool {
-        !self.is_suspended && child.live_spec().is_some_and(|(spec, _)| self.covers(spec))
+    /// Returns whether a child with this spec is balanced whenever it is neither idle nor paused.
+    pub(super) fn applies_to(&self, spec: &ChildSpec) -> bool {
+        !self.is_suspended && self.covers(spec)
     }
 }
 
@@ -63,9 +64,9 @@ impl Balancer {
         self.policy.balances(child)
     }
 
-    /// Returns whether the child is balanced whenever it is neither idle nor paused.
-    pub(in crate::node) fn applies_to(&self, child: &Child) -> bool {
-        self.policy.applies_to(child)
+    /// Returns whether a child with this spec is balanced whenever it is neither idle nor paused.
+    pub(in crate::node) fn applies_to(&self, spec: &ChildSpec) -> bool {
+        self.policy.applies_to(spec)
     }
 
     /// Returns the name of the `spread` group of a balanced child.

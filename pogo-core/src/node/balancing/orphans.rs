@@ -50,28 +50,40 @@ impl Node {
         self.begin_release(id, to, state);
     }
 
-    /// Makes this member wait like its peers after it withdraws an expired release (R7). The
-    /// recipient's report may be in transit, or unread because this process was suspended. Claims
-    /// and the view barrier already protect exclusive children.
-    pub(in crate::node) fn await_late_recipient(&mut self, id: &ChildId) {
-        let is_available = |child: &Child| {
-            child
-                .live_spec()
-                .is_some_and(|(spec, _)| self.exclusivity_of(spec) == Exclusivity::Available)
+    /// Prevents a second start through a release, before the local instance or release of a child is removed.
+    pub(in crate::node) fn guard_release(&mut self, id: &ChildId) {
+        let Some((child, local)) = self.children.get(id).and_then(|it| Some((it, it.local()?)))
+        else {
+            return;
         };
-        let child =
-            self.children.get(id).filter(|it| self.balancer.balances(it) && is_available(it));
-        let Some(to) = child.and_then(Child::local_release) else { return };
-        let now = self.now.mono;
-        if let Some(child) = self.children.get_mut(id) {
-            child.change_rare(|it| it.passed_on = Some((to, now)));
+        // The recipient may already see a stopped child started again, or a suspended one woken (R32).
+        let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);
+        if !self.balancer.applies_to(spec) {
+            return;
+        }
+        let awaited = match (self.exclusivity_of(spec), child.local_release()) {
+            (Exclusivity::Quorum { .. }, Some(_)) => return self.raise_view_barrier(),
+            // The recipient's report may be in transit, or unread because this process was suspended.
+            (Exclusivity::Available, Some(to)) => {
+                Some(to).filter(|it| child.report_by(*it).is_none())
+            }
+            // This member has used the release, so its author may have withdrawn it and may start the child.
+            (Exclusivity::Available, None) if local.attempt > 0 => child
+                .reports()
+                .find(|it| it.report.released_to() == Some(self.boot))
+                .map(|it| it.by),
+            (Exclusivity::Available | Exclusivity::Quorum { .. } | Exclusivity::Strict, _) => None,
+        };
+        if let Some((member, child)) = awaited.zip(self.children.get_mut(id)) {
+            child.change_rare(|it| it.passed_on = Some((member, self.now.mono)));
         }
     }
 
-    /// A suspended child counts too, because the recipient of its release may already see it woken (R32).
     fn is_balanced_quorum_child(&self, child: &Child) -> bool {
-        let mode = || child.live_spec().map(|(spec, _)| self.exclusivity_of(spec));
-        self.balancer.applies_to(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
+        child.live_spec().is_some_and(|(spec, _)| {
+            self.balancer.applies_to(spec)
+                && matches!(self.exclusivity_of(spec), Exclusivity::Quorum { .. })
+        })
     }
 
     /// Returns whether a quorum orphan must wait until all views are equal.
@@ -86,16 +98,12 @@ impl Node {
             && !self.members.views_agree()
     }
 
-    /// Makes every member publish a new view if the local instance, which is about to be removed,
-    /// is the release of a balanced quorum child.
-    pub(in crate::node) fn raise_view_barrier(&mut self, id: &ChildId) {
-        let released = self.children.get(id).filter(|child| child.local_release().is_some());
-        if released.is_some_and(|child| self.is_balanced_quorum_child(child)) {
-            // The parity, which says whether this member is cordoned, is unchanged.
-            self.session.cordons = self.session.cordons.wrapping_add(2);
-            let view = self.members.view(self.session.cordons);
-            self.on_member_view(self.boot, Some(view));
-        }
+    /// Makes every member publish a new view.
+    fn raise_view_barrier(&mut self) {
+        // The parity, which says whether this member is cordoned, is unchanged.
+        self.session.cordons = self.session.cordons.wrapping_add(2);
+        let view = self.members.view(self.session.cordons);
+        self.on_member_view(self.boot, Some(view));
     }
 
     /// Retries the starts that wait for equal views, if the views are equal now.

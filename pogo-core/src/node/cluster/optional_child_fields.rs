@@ -103,7 +103,8 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) former: Option<Box<FailureHistory>>,
     /// The end of the failover delay after the child's member crashed (R14).
     pub(in crate::node) not_before: Option<Timestamp>,
-    /// The receiver of the last withdrawn release, and the time of the withdrawal (R7).
+    /// The receiver of the last withdrawn release, or the author of a release that this member has used, and since when
+    /// that member may have the child (R7).
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,

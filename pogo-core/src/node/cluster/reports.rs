@@ -202,13 +202,19 @@ impl Child {
             let offered = seen.report.offer().filter(|_| report.is_none());
             seen.report.released_to().or_else(|| offered.map(|offer| offer.to))
         };
+        let is_new = |report: &Report| {
+            former.as_ref().is_none_or(|it| {
+                (&it.report.phase, it.report.version) != (&report.phase, report.version)
+            })
+        };
+        let has_changed = report.as_ref().is_some_and(is_new);
         if let Some(to) = former.as_ref().and_then(recipient)
             && report.as_ref().and_then(Report::released_to) != Some(to)
             && to != by
             && self.report_by(to).is_none()
         {
             self.change_rare(|it| it.passed_on = Some((to, now)));
-        } else if report.is_some() && self.rare().passed_on.is_some_and(|it| it.0 == by) {
+        } else if has_changed && self.rare().passed_on.is_some_and(|it| it.0 == by) {
             self.change_rare(|it| it.passed_on = None);
         }
         let Some(report) = report else {
@@ -220,7 +226,7 @@ impl Child {
         };
         let (since, saw_ready) = former.map_or((now, false), |former| {
             let was = &former.report;
-            if was.phase == report.phase && was.version == report.version {
+            if !has_changed {
                 return (former.since, former.saw_ready);
             }
             (now, was.phase == ReportPhase::Starting && report.phase == ReportPhase::Running)

@@ -132,6 +132,7 @@ fn plan_suspended(
         Step::Stop(StopCause::Suspended(suspension))
     } else if let Phase::Released { to, until, lineage: Some(_) } = local.phase
         && context.leaving == Leaving::No
+        && !context.members.get(to).is_some_and(Member::keeps)
     {
         // A resume can reach the recipient before the state. The release tells it to read that state.
         plan_released(child, to, until, context)
@@ -545,7 +546,8 @@ fn remote_status<'a>(
             // The completion of another spec version is irrelevant.
             ReportPhase::Done => {}
             ReportPhase::Released { to, .. } if *to == context.me => {
-                if !context.is_release_void(spec, &seen) {
+                let is_used = child.rare().passed_on.is_some_and(|(member, _)| member == seen.by);
+                if !is_used && !context.is_release_void(spec, &seen) {
                     remote_status = RemoteStatus::ReleasedToMe;
                 }
             }

@@ -186,7 +186,6 @@ impl Node {
             }
             DropReason::NotTakenOver => {
                 self.departure.note_left_behind(id);
-                self.await_late_recipient(id);
                 self.resume_quarantine(id);
                 "released, but no member took over"
             }
@@ -217,7 +216,7 @@ impl Node {
 
     /// Removes the local instance. Reconciliation then decides whether to create a new one.
     pub(in crate::node) fn drop_local(&mut self, id: &ChildId, note: &'static str) {
-        self.raise_view_barrier(id);
+        self.guard_release(id);
         self.report_unused_announcement(id);
         self.abandon_state_write(id);
         self.discard_retained_state(id);
