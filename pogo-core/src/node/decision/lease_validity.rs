@@ -277,6 +277,8 @@ impl Node {
         }
         self.validity.quorums.insert(size, Timestamp::ZERO);
         self.recount_losses();
+        // The lease that was read last may already give this quorum. That must count as a gain before any start.
+        self.check_validity();
         self.await_validity();
     }
 
