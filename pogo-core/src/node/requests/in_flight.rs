@@ -139,7 +139,7 @@ impl Change {
 /// Identifies one change of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct ChangeId {
-    pub(super) child: ChildId,
+    pub(in crate::node) child: ChildId,
     pub(in crate::node) request: RequestId,
     /// The index of the change within its request.
     pub(super) slot: usize,

@@ -91,6 +91,8 @@ pub(in crate::node) enum Purpose {
     MemberChange(RequestId),
     /// A background write that is retried until it succeeds.
     Fact,
+    /// A spec record that the store has lost (R15).
+    WriteBack,
 }
 
 impl Purpose {
@@ -99,7 +101,12 @@ impl Purpose {
     pub(super) const fn is_mark(&self) -> bool {
         matches!(
             self,
-            Self::Spent(_) | Self::Done(_) | Self::Repair(_) | Self::Crashes(_) | Self::Fact
+            Self::Spent(_)
+                | Self::Done(_)
+                | Self::Repair(_)
+                | Self::Crashes(_)
+                | Self::Fact
+                | Self::WriteBack
         )
     }
 
@@ -123,7 +130,8 @@ impl Purpose {
             | Self::Forward(_)
             | Self::Crashes(_)
             | Self::Alarm(_)
-            | Self::Fact => None,
+            | Self::Fact
+            | Self::WriteBack => None,
         }
     }
 }

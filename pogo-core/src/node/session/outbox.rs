@@ -124,10 +124,10 @@ impl Outbox {
         self.put(Put { key, record, expect: Expect::Newer }, Purpose::Fact);
     }
 
-    /// Queues a background write that must not overtake the write of `earlier`, if that was just queued.
-    pub(in crate::node) fn put_behind(&mut self, earlier: &Key, key: Key, record: Record) {
+    /// Queues a lost record. It does not overtake the write of `earlier`, if that was just queued.
+    pub(in crate::node) fn write_back(&mut self, earlier: &Key, key: Key, record: Record) {
         let put = Put { key, record, expect: Expect::Newer };
-        let write = Write { put, purpose: Purpose::Fact, since: self.now };
+        let write = Write { put, purpose: Purpose::WriteBack, since: self.now };
         let is_last =
             |it: &Window<Write>| it.waiting().next_back().is_some_and(|it| it.put.key == *earlier);
         let lane = self.puts.iter().find(|(_, window)| is_last(window)).map(|(lane, _)| *lane);
@@ -245,16 +245,16 @@ impl Outbox {
         })
     }
 
-    fn retain_unsent(&mut self, matches: impl Fn(&Purpose) -> bool) {
-        self.failed.puts.retain(|it| matches(&it.purpose));
+    fn retain_unsent(&mut self, matches: impl Fn(&Write) -> bool) {
+        self.failed.puts.retain(&matches);
         for window in self.puts.values_mut() {
-            window.retain(|it| matches(&it.purpose));
+            window.retain(&matches);
         }
     }
 
     /// Drops the unsent operations of a failed client request. Returns the purposes of its writes in flight.
     pub(in crate::node) fn forget_request(&mut self, request: RequestId) -> Vec<Purpose> {
-        self.retain_unsent(|it| it.request() != Some(request));
+        self.retain_unsent(|it| it.purpose.request() != Some(request));
         let is_other = |(_, lookup): &(Key, Lookup)| lookup.request() != Some(request);
         self.failed.gets.retain(is_other);
         for window in self.gets.values_mut() {
@@ -279,7 +279,7 @@ impl Outbox {
 
     /// Drops the unsent state writes of a child's instance.
     pub(in crate::node) fn cancel_state_writes(&mut self, child: &ChildId) {
-        self.retain_unsent(|it| !matches!(it, Purpose::State { id, .. } if id == child));
+        self.retain_unsent(|it| !matches!(&it.purpose, Purpose::State { id, .. } if id == child));
     }
 
     /// Iterates over all unacknowledged writes.
@@ -290,10 +290,16 @@ impl Outbox {
         self.failed.puts.iter().chain(open.flatten()).chain(waiting)
     }
 
-    /// Returns the keys of unacknowledged background writes.
-    pub(in crate::node) fn facts(&self) -> BTreeSet<Key> {
-        let facts = self.unwritten().filter(|it| it.purpose == Purpose::Fact);
-        facts.map(|it| it.put.key.clone()).collect()
+    /// Returns the keys of the lost records that are still being written back.
+    pub(in crate::node) fn write_backs(&self) -> BTreeSet<Key> {
+        let writes = self.unwritten().filter(|it| it.purpose == Purpose::WriteBack);
+        writes.map(|it| it.put.key.clone()).collect()
+    }
+
+    /// Drops the unsent background writes of collected records. With the tombstone gone, they would create the child
+    /// again (R19).
+    pub(in crate::node) fn cancel_background_writes(&mut self, keys: &BTreeSet<Key>) {
+        self.retain_unsent(|it| it.purpose != Purpose::Fact || !keys.contains(&it.put.key));
     }
 
     /// Iterates over the children whose forwarded state is not acknowledged yet (R9).

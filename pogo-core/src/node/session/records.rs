@@ -44,7 +44,7 @@ impl Node {
         }
         if let Some(record) = self.known_record(id) {
             // A member that has just joined starts the child with its spec, and would not wait for its state.
-            self.outbox.put_behind(&state_key(id), spec_key(id), record);
+            self.outbox.write_back(&state_key(id), spec_key(id), record);
         }
     }
 

@@ -78,6 +78,9 @@ impl Node {
             PutOutcome::Applied => {
                 let Put { key, record, .. } = put;
                 self.merge_answered(&key, record.clone());
+                if let Purpose::Change(id) = &purpose {
+                    self.merge_overtaken(&id.child, &record);
+                }
                 self.on_written(purpose, &record);
             }
             // An earlier attempt was applied, and the child has since started or completed (R3).
@@ -134,7 +137,7 @@ impl Node {
             Purpose::MemberChange(request) => self.on_member_change_written(request),
             Purpose::Forward(id) => self.on_fork_sent(&id, record),
             Purpose::Alarm(id) => self.on_alarm_written(&id, record.stamp, None),
-            Purpose::Fact => {}
+            Purpose::Fact | Purpose::WriteBack => {}
         }
     }
 
@@ -152,7 +155,7 @@ impl Node {
             Purpose::Crashes(id) => self.put_crashes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
             Purpose::Alarm(id) => self.on_alarm_conflict(&id, put.record.stamp),
-            Purpose::Forward(_) | Purpose::Fact => {}
+            Purpose::Forward(_) | Purpose::Fact | Purpose::WriteBack => {}
         }
     }
 
@@ -223,7 +226,8 @@ impl Node {
             | Purpose::Done(_)
             | Purpose::Repair(_)
             | Purpose::Crashes(_)
-            | Purpose::Fact => {
+            | Purpose::Fact
+            | Purpose::WriteBack => {
                 self.emit_event(Event::Bug {
                     what: format!("the backend rejected an internal record: {error}"),
                 });

@@ -1,7 +1,7 @@
 //! Merges shared records into the local copy of the cluster state. The highest stamp wins (R2,
 //! R15).
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     id::{ChildId, MemberName},
@@ -101,6 +101,24 @@ impl Node {
             self.reconsider_rejection(id);
         }
         Ok(())
+    }
+
+    /// Merges this member's write `own` with a concurrent record that has replaced it before the acknowledgement.
+    /// No other member may ever have known both (R2, R32).
+    pub(in crate::node) fn merge_overtaken(&mut self, id: &ChildId, own: &Record) {
+        let current = self.children.get(id).and_then(Child::desired);
+        let is_ordered = self.session.has_compare_and_set();
+        let Some(current) = current.filter(|it| !is_ordered && it.version > own.stamp.version)
+        else {
+            return;
+        };
+        let value = own.value.as_ref().and_then(|bytes| SpecRecord::read(bytes).ok());
+        let own = Desired::new(own.clone(), value, self.now.mono);
+        let context = register::Context { id, is_ordered, sets: &self.sets };
+        if let Some(winner) = register::merge(Some(&own), current, context) {
+            self.outbox.put_in_background(spec_key(id), winner.clone());
+            self.merge_shared(&spec_key(id), winner);
+        }
     }
 
     /// Stores a newer spec record, and deletes the state of a life that it ends (R9).
@@ -216,11 +234,13 @@ impl Node {
     /// (R15).
     pub(in crate::node) fn sweep_shared(&mut self, gone: &Gone) {
         // Records that an earlier session began to write back must not be dropped.
-        let restored = self.outbox.facts();
+        let restored = self.outbox.write_backs();
+        let mut collected = BTreeSet::new();
         for id in self.children.ids() {
             let spec = spec_key(&id);
             if !gone.rolled_back() && gone.shared(&spec) && !restored.contains(&spec) {
                 self.drop_shared(&spec);
+                collected.insert(spec);
             }
             if gone.shared(&state_key(&id)) {
                 self.on_state_absent(&id, gone.rolled_back());
@@ -234,6 +254,7 @@ impl Node {
                 self.drop_shared(&crashes_key(&id));
             }
         }
+        self.outbox.cancel_background_writes(&collected);
         let forks = self.forks.records().map(|(key, ..)| key).filter(|it| gone.shared(it));
         for key in forks.collect::<Vec<_>>() {
             self.drop_shared(&key);
