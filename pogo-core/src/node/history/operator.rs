@@ -21,9 +21,12 @@ pub(in crate::node) fn decide(
 ) -> Option<Record> {
     let [ours, theirs] =
         [chosen, current].map(|it| it.map(|it| it.history.position).unwrap_or_default());
+    // A child that only hands over must not begin to inherit old state after a crash.
+    let is_checkpoint = chosen.is_some()
+        && chosen.into_iter().chain(current).any(|it| it.content == Content::Checkpoint);
     let position = Position {
         decisions: ours.decisions.max(theirs.decisions).saturating_add(1),
-        checkpoints: ours.checkpoints.max(chosen.is_some().into()),
+        checkpoints: ours.checkpoints.max(is_checkpoint.into()),
         term: ours.term,
         sequence: ours.sequence.max(theirs.sequence).max(announced).saturating_add(1),
     };
@@ -32,7 +35,8 @@ pub(in crate::node) fn decide(
     let branch = Branch::new(author, &[hlc, position.sequence]);
     let (content, history, state) = match chosen {
         Some(it) => {
-            (Content::Checkpoint, it.history.descendant(life, position, branch), it.state()?)
+            let content = if is_checkpoint { Content::Checkpoint } else { Content::Handover };
+            (content, it.history.descendant(life, position, branch), it.state()?)
         }
         None => (Content::Empty, History::root(life, position, branch), Bytes::new()),
     };
