@@ -94,7 +94,9 @@ impl Sides {
         live: &[MemberName],
     ) -> BTreeMap<(usize, usize), Vec<(Key, Record)>> {
         let rest = groups.len();
-        let mut sources = BTreeSet::from([(self.groups.len(), rest)]);
+        let authority = largest(&groups, live);
+        // The records follow the claims, so that a strict child never continues from an older checkpoint.
+        let mut sources = BTreeSet::from([(self.groups.len(), rest), (self.authority, authority)]);
         for name in groups.iter().chain(&self.groups).flatten().chain(live) {
             sources.insert((self.of(name), side_of(&groups, name)));
         }
@@ -113,7 +115,7 @@ impl Sides {
         };
         let news = sources.into_iter().filter_map(unseen).collect();
         self.tables = tables;
-        self.authority = largest(&groups, live);
+        self.authority = authority;
         self.groups = groups;
         news
     }
