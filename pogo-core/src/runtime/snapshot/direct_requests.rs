@@ -34,14 +34,45 @@ impl DirectRequests {
     }
 
     /// Returns the node's input for any backend response. The response to a direct request goes to
-    /// its caller. The node then receives the written records, which a feed need not echo.
+    /// its caller. The node then receives the stored records, which a feed need not echo.
     pub(in crate::runtime) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
         let Some((puts, reply)) = self.open.remove(&id) else { return Input::Answer(id, answer) };
         let outcomes = if let Answer::Put(outcomes) = &answer { outcomes.as_slice() } else { &[] };
-        let applied = puts.into_iter().zip(outcomes).filter(|(_, it)| **it == PutOutcome::Applied);
-        let written = applied.map(|(put, _)| (put.key, put.record)).collect();
+        let stored = puts.into_iter().zip(outcomes).filter_map(|(put, outcome)| match outcome {
+            PutOutcome::Applied => Some((put.key, put.record)),
+            // This may be an earlier attempt whose response was lost.
+            PutOutcome::Stale { current } => Some((put.key, current.clone()?)),
+            PutOutcome::Ambiguous => None,
+        });
+        let stored = stored.collect();
         // The caller may have stopped waiting.
         drop(reply.send(answer));
-        Input::Membership(Event::Shared(written))
+        Input::Membership(Event::Shared(stored))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        id::BootId,
+        membership::Expect,
+        record::{Key, Record, Stage, Stamp, Version},
+    };
+
+    #[test]
+    fn node_receives_the_record_that_a_repeated_write_finds() {
+        let version = Version::of(1, BootId::from_random(1), None);
+        let record = Record { stamp: Stamp { version, stage: Stage::Live }, value: None };
+        let put = Put { key: Key::new("spec/a"), record: record.clone(), expect: Expect::Absent };
+        let mut requests = DirectRequests::NONE;
+        let id = requests.begin(&MembershipRequest::Put(vec![put.clone()]), oneshot::channel().0);
+
+        let input =
+            requests.route(id, Answer::Put(vec![PutOutcome::Stale { current: Some(record) }]));
+
+        assert!(
+            matches!(input, Input::Membership(Event::Shared(it)) if it == [(put.key, put.record)])
+        );
     }
 }
