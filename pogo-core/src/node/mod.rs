@@ -32,7 +32,8 @@
 //! | `alarms` | Durable alarms |
 //! | `signals` | Notifications for children |
 //! | `garbage_collection` | Removal of ended children's records |
-//! | `snapshot` | Snapshot format and restore rules |
+//! | `snapshot` | Snapshot format |
+//! | `saved_child` | How a child in a snapshot is restored |
 //! | `wire` | Record keys and formats |
 
 pub mod config;
@@ -56,6 +57,7 @@ mod invariants;
 mod register;
 mod requests;
 mod runs;
+mod saved_child;
 mod session;
 pub(crate) mod sets;
 mod signals;
@@ -108,6 +110,7 @@ pub use self::{
     cluster::AllowList as Only,
     history::after_state_merge,
     requests::ListRequest,
+    saved_child::{RestorePlan, SavedChild, Stored},
     wire::{Declaration, StateSummary, is_state_key},
 };
 #[cfg(feature = "runtime")]

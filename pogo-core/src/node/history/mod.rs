@@ -31,15 +31,12 @@ mod merge;
 mod operator;
 mod order;
 mod replica;
-#[cfg(feature = "runtime")]
 mod restore;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use self::merge::after_state_merge;
-#[cfg(feature = "runtime")]
-pub(super) use self::restore::{Restore, restore, restore_new};
 pub(super) use self::{
     entry::{Content, Entry},
     fork::Delivery,
@@ -47,5 +44,6 @@ pub(super) use self::{
     operator::decide,
     order::{Branch, History},
     replica::{Inheritance, Observer, Replica},
+    restore::{Restore, restore, restore_new},
     writer::{Author, Draft, Step, Writer},
 };

@@ -12,7 +12,6 @@
 
 mod merge;
 #[cfg(test)]
-#[cfg(feature = "runtime")]
 mod tests;
 mod version;
 mod write;

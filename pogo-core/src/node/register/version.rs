@@ -109,7 +109,6 @@ impl Version {
     }
 
     /// Returns the version under which a snapshot restores this one. Only an initial child is raised.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) const fn restored(self) -> Self {
         if self.is_initial() && !self.is_update() {
             Self { author: BootId::from_random(UPDATE_TAG - 1), ..self }

@@ -161,7 +161,6 @@ fn decision_outranks_a_longer_history() {
     assert!(chosen.history.contains(&short.history));
 }
 
-#[cfg(feature = "runtime")]
 #[test]
 fn restore_replaces_a_shorter_history_and_retains_the_loser() {
     let (short, long) = (run(None, 1, &[Step::Checkpoint]), run(None, 2, &[Step::Checkpoint; 5]));

@@ -18,20 +18,24 @@ use crate::{
 
 /// The records that a backend has for one child.
 #[derive(Debug)]
-pub(crate) struct Stored {
-    pub(crate) state: Option<Record>,
-    pub(crate) spec: Option<Record>,
+pub struct Stored {
+    /// The record `state/ID`.
+    pub state: Option<Record>,
+    /// The record `spec/ID`.
+    pub spec: Option<Record>,
 }
 
 /// The writes for one saved child, in order.
 #[derive(Debug, Default)]
-pub(crate) struct RestorePlan {
+pub struct RestorePlan {
     /// Retains the state that loses, which is the saved one or the cluster's.
-    pub(crate) fork: Option<Put>,
-    pub(crate) state: Option<Put>,
-    pub(crate) spec: Option<Put>,
+    pub fork: Option<Put>,
+    /// Stores the saved state.
+    pub state: Option<Put>,
+    /// Stores the spec. It must not be sent unless `state` has been applied.
+    pub spec: Option<Put>,
     /// Whether the cluster's own child takes precedence. Otherwise no writes mean that it equals the snapshot or is newer.
-    pub(crate) is_skipped: bool,
+    pub is_skipped: bool,
 }
 
 impl RestorePlan {
@@ -40,13 +44,7 @@ impl RestorePlan {
 
 impl SavedChild {
     /// Plans the restore of this child. `is_held` means that the target has an instance of it.
-    pub(crate) fn plan(
-        &self,
-        stored: &Stored,
-        is_held: bool,
-        revive: bool,
-        now: WallTime,
-    ) -> RestorePlan {
+    pub fn plan(&self, stored: &Stored, is_held: bool, revive: bool, now: WallTime) -> RestorePlan {
         let mut spec = self.spec.clone();
         let current = stored.spec.as_ref();
         if current.is_none_or(|it| it.stamp.version != spec.stamp.version) {
