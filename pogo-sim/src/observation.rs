@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
+    record::Version,
     time::WallTime,
 };
 
@@ -100,6 +101,15 @@ pub enum Observation {
     LifeEnded(ChildId),
     /// The wall clock of a process shows this time.
     WallClock(BootId, WallTime),
+    /// A restore is about to write the state or the spec of a child.
+    Restoring {
+        /// The saved child.
+        child: ChildId,
+        /// The number of the saved state.
+        state: Option<u64>,
+        /// The version of the spec, if the child may have ended and is started again.
+        revived: Option<Version>,
+    },
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

@@ -103,6 +103,8 @@ pub(crate) enum Toggle {
     Resume,
     /// The change may create or remove the child, which ends a pause.
     MayReset,
+    /// A restore starts the child again, and it is paused if it was when it was saved.
+    Revive,
 }
 
 /// The position of a change in its child's history.
@@ -219,6 +221,10 @@ impl Oracle {
                 .filter(|it| it.boot != change.boot && it.outcome != Outcome::Refused);
             others.any(|it| !self.follows(it, change) && !self.follows(change, it))
         };
+        let mut all = self.toggles.iter();
+        if all.any(|((id, _), toggle)| id == child && *toggle == Toggle::Revive) {
+            return None;
+        }
         let toggles = changes.iter().enumerate().filter_map(|(index, change)| {
             let toggle = *self.toggles.get(&(child.clone(), index))?;
             let is_certain = change.outcome == Outcome::Refused

@@ -178,7 +178,16 @@ pub(super) const STATES: &[State] = &[
     ),
     state("ended child collected", By::Observation(|it, _| *it == Observation::Collected)),
     store("tombstone collected while a member was away", By::Observation(collected_while_away)),
-    waits("snapshot restored", "a restore planner that is public and needs no runtime"),
+    state(
+        "child revived with its saved state",
+        By::Observation(|it, _| {
+            matches!(it, Observation::Restoring { state: Some(_), revived: Some(_), .. })
+        }),
+    ),
+    state(
+        "lost records restored from a snapshot",
+        By::Observation(|it, _| matches!(it, Observation::Restoring { revived: None, .. })),
+    ),
     waits("queue full", "connections with a byte limit"),
     waits(
         "data loss detected after a restore with a raised revision",

@@ -233,7 +233,11 @@ impl Law for DuplicatesEnd {
                     self.note_end(now, child, told);
                 }
             }
-            Fact::Exited { host, child, run, .. } => {
+            Fact::Exited { host, child, run, exported, .. } => {
+                // The final state of a child that has a checkpoint is a checkpoint too (R9).
+                if let Some(writers) = self.checkpoint_writers.get_mut(child) {
+                    writers.extend(exported.and(picture.hosts.get(host)).map(|it| it.boot));
+                }
                 let mut all = picture.of(child).iter();
                 let told = all.find(|one| one.host == *host && one.run == *run);
                 if let Some(told) = told {

@@ -49,6 +49,8 @@ pub(super) struct Quiet {
     moving: BTreeSet<ChildId>,
     /// The balanced quorum children. A move of one changes every view digest (R21).
     balanced_quorum: BTreeSet<ChildId>,
+    /// The rejections that have not been withdrawn. A withdrawal changes its member's view digest (R31).
+    rejections: BTreeSet<(MemberName, ChildId)>,
     /// Whether one of `balanced_quorum` has moved in this phase, or is failing and may move.
     digests_may_change: bool,
     since: Option<Timestamp>,
@@ -100,6 +102,29 @@ impl Quiet {
         self.moves_left -= 1;
         self.digests_may_change |= self.balanced_quorum.contains(child);
         self.moving.insert(child.clone())
+    }
+
+    /// Returns the child whose move begins with this fact, if convergence did not wait for that move.
+    fn moving_unhealthy_child<'a>(&self, fact: &'a Fact) -> Option<&'a ChildId> {
+        let Fact::StopAsked { child, reason: "moving", .. } = fact else { return None };
+        Some(child).filter(|it| !self.healthy.contains(*it) && !self.causes.contains(*it))
+    }
+
+    /// Returns whether a member rejects an unhealthy child, which may end at any time.
+    fn may_withdraw_rejection(&self) -> bool {
+        self.rejections.iter().any(|(_, child)| !self.healthy.contains(child))
+    }
+
+    fn track_balanced_quorum(&mut self, fact: &Fact, picture: &Picture) {
+        if let Fact::Started(started) = fact
+            && matches!(started.exclusivity, Exclusivity::Quorum { .. })
+            && self.options.balances(&started.child)
+        {
+            self.balanced_quorum.insert(started.child.clone());
+            // Convergence does not wait for the release of an unhealthy child to be taken.
+            self.digests_may_change |= !self.healthy.contains(&started.child)
+                && !picture.is_restart(&started.child, started.boot);
+        }
     }
 
     fn begin_phase(&mut self, now: Timestamp, phase: &str) {
@@ -187,8 +212,12 @@ impl Law for Quiet {
         picture: &Picture,
     ) -> Result<(), Violation> {
         // A failing child that changes members (R31) also changes the loads and its group (R21).
-        if let Observation::Rejected(_, child) = observation {
+        if let Observation::Rejected(host, child) = observation {
             self.allow_rebalancing_after(child, picture);
+            self.rejections.insert((host.clone(), child.clone()));
+        } else if let Observation::RejectionWithdrawn(host, child) = observation {
+            self.digests_may_change |= self.may_withdraw_rejection();
+            self.rejections.remove(&(host.clone(), child.clone()));
         }
         Ok(())
     }
@@ -213,16 +242,13 @@ impl Law for Quiet {
         if let Fact::Phase(phase) = fact {
             self.begin_phase(now, phase);
         }
-        if let Fact::Started(started) = fact
-            && matches!(started.exclusivity, Exclusivity::Quorum { .. })
-            && self.options.balances(&started.child)
-        {
-            self.balanced_quorum.insert(started.child.clone());
-        }
+        self.track_balanced_quorum(fact, picture);
         if self.since.is_none() {
             return Ok(());
         }
-        if let Some(child) = completed_child(fact, picture) {
+        if let Some(child) =
+            completed_child(fact, picture).or_else(|| self.moving_unhealthy_child(fact))
+        {
             self.allow_rebalancing_after(child, picture);
         }
         match fact {
@@ -232,7 +258,7 @@ impl Law for Quiet {
             {
                 let has_same_members =
                     picture.hosts.get(host).is_some_and(|it| it.view.keys().eq(members));
-                if self.digests_may_change && has_same_members {
+                if (self.digests_may_change || self.may_withdraw_rejection()) && has_same_members {
                     return Ok(());
                 }
                 self.broken(None, format_args!("the view of {host} changed in steady state"))

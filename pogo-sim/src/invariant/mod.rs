@@ -48,6 +48,7 @@ mod s25_safe_stops;
 mod s26_suspension;
 mod s27_newest_list;
 mod s28_alarms;
+mod s29_revival;
 
 #[cfg(test)]
 mod fixture;
@@ -225,6 +226,7 @@ impl Laws {
             Box::new(s26_suspension::Suspension),
             Box::new(s27_newest_list::NewestList),
             Box::new(s28_alarms::Alarms::new(knowledge.clone(), options.backend)),
+            Box::new(s29_revival::Revival::new(knowledge.clone())),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),

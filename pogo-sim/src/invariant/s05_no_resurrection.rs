@@ -18,6 +18,7 @@ use super::{
     knowledge::{AckedWrite, Knowledge},
 };
 use crate::{
+    observation::Observation,
     observed_state::Picture,
     oracle::Expected,
     steady_state::Rest,
@@ -81,6 +82,20 @@ impl Law for NoResurrection {
             ),
             _ => Ok(()),
         }
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        // After the retention, a restore writes the saved record again, although it is older than the stop.
+        if let Observation::Restoring { child, revived: Some(_), .. } = observation {
+            self.acted_on.retain(|(_, id), _| id != child);
+            self.spent.retain(|(id, _), _| id != child);
+        }
+        Ok(())
     }
 
     fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {

@@ -8,7 +8,7 @@
 //!
 //! A balanced available child may also overlap if another member's wait for its recipient's report expired (R21). That
 //! wait is `handover_timeout` from the release, or `view_settle` from when the release disappeared. The report must have
-//! been delayed by a fault or a slow backend.
+//! been delayed by a fault or a slow backend. There is no wait if a partition hides the release.
 //!
 //! An eviction counts as a fault until the member tries to rejoin, which waits for its strict
 //! children to stop (R15). A member whose name is taken may never rejoin. It must ask its instances
@@ -115,13 +115,17 @@ impl Overlap {
             let was_too_short = |since: Timestamp, wait: Duration| {
                 let is_slow = self.way + picture.delay * 3 >= wait;
                 // The member measures the wait with its own clock, which may drift or jump.
-                since + wait <= decided + jumped + wait / 50
+                since + wait <= decided + jumped + (wait + started.decided) / 50
                     && ((is_slow && is_in_flight) || (had_fault && is_unknown))
             };
+            // A member cannot wait for a release that a partition hides from it.
+            let is_hidden = picture.divided
+                && !self.knowledge.must_know(owner, (release.by, release.published), now, picture);
+            let wait = if is_hidden { Duration::ZERO } else { self.view_settle };
             was_too_short(release.published, self.handover_timeout)
                 || self
                     .disappearance(release, owner, picture)
-                    .is_some_and(|at| was_too_short(at, self.view_settle))
+                    .is_some_and(|at| was_too_short(at, wait))
         };
         let is_late_recipient = |boot: BootId, held: Timestamp| {
             // A release explains nothing if its recipient has since taken the child and given it up.

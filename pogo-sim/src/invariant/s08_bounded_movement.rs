@@ -11,7 +11,6 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{
     id::{BootId, ChildId},
     record::{Stage, Stamp},
-    spec::Exclusivity,
     time::Timestamp,
 };
 
@@ -35,6 +34,8 @@ pub(super) struct BoundedMovement {
     release: Duration,
     /// When a member last rejected each child (R31).
     rejected: BTreeMap<ChildId, Timestamp>,
+    /// When a change of each child was last requested or answered.
+    changed: BTreeMap<ChildId, Timestamp>,
     offers: Offers,
     options: Options,
 }
@@ -49,6 +50,7 @@ impl BoundedMovement {
             quarantine,
             release: Duration::ZERO,
             rejected: BTreeMap::new(),
+            changed: BTreeMap::new(),
             offers: Offers::default(),
             options: Options::default(),
         }
@@ -115,12 +117,12 @@ impl BoundedMovement {
         if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        // A balanced orphan need not return to its last holder. A failed instance leaves an orphan only after a
-        // fault, or if its member has just gained a quorum (R17).
+        // A balanced orphan need not return to its last holder. A failed instance leaves an orphan only after a fault,
+        // or if its member has seen a new spec before the starter (R21).
         let is_orphan = last.stopping.map_or_else(
             || {
-                matches!(last.exclusivity, Exclusivity::Quorum { .. })
-                    || !self.knowledge.is_stable_since(last.held, picture)
+                !self.knowledge.is_stable_since(last.held, picture)
+                    || self.changed.get(&started.child).is_some_and(|at| *at >= last.since)
             },
             |reason| reason != "moving",
         );
@@ -133,14 +135,8 @@ impl BoundedMovement {
         let Some(to) = picture.hosts.get(&started.host) else { return false };
         let gives_up =
             from.boot != last.boot || from.leaving || !from.view.contains_key(&last.boot);
-        // After a partition, the holder may follow the offer of a duplicate that rejected the child earlier.
-        let may_follow_duplicate = self.options.balances(&started.child)
-            && !self.knowledge.is_connected_since(last.held, picture);
         gives_up
-            || self
-                .rejected
-                .get(&started.child)
-                .is_some_and(|at| *at >= last.held || may_follow_duplicate)
+            || self.rejected.get(&started.child).is_some_and(|at| *at >= last.held)
             || last_cordon(picture) + self.in_flight(picture) >= last.held
             || self.gained_since(from, started.boot, last, picture)
             || self.gained_since(to, last.boot, last, picture)
@@ -179,6 +175,7 @@ impl Law for BoundedMovement {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        self.changed.extend(picture.changes_by(fact).iter().map(|(child, _)| (child.clone(), now)));
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);
         let last = picture.last.get(&started.child);

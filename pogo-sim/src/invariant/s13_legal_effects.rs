@@ -49,7 +49,10 @@ impl LegalEffects {
             return self
                 .broken(child, format_args!("{name} started the child before its first snapshot"));
         }
-        let restarts = picture.is_restart(&started.child, started.boot);
+        // A child whose state is too large to store continues on its member, whatever stopped it (R30).
+        let last = picture.last.get(&started.child).filter(|it| it.boot == started.boot);
+        let has_unstored_state = started.inherited.is_some() && last.is_some_and(|it| it.plan.huge);
+        let restarts = has_unstored_state || picture.is_restart(&started.child, started.boot);
         if host.leaving && !restarts && !self.is_spent(now, started) {
             return self.broken(child, format_args!("{name} started the child while leaving"));
         }

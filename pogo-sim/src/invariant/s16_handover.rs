@@ -46,6 +46,7 @@ struct State {
     used: Option<(BootId, Timestamp)>,
     /// Whether a start may skip this state, for example because its loss was reported.
     is_lost: bool,
+    is_unstored: bool,
 }
 
 /// The state history of one child.
@@ -64,10 +65,13 @@ struct StateHistory {
 
 impl StateHistory {
     /// Records a `HandoverLost` event. The event names no state, so it covers the latest state, the
-    /// reporter's own latest state, and all consumed states.
+    /// reporter's own latest state and those that it could not store, and all consumed states.
     fn lose(&mut self, reporter: Option<BootId>) {
         self.owed = None;
-        self.states.iter_mut().for_each(|state| state.is_lost |= state.used.is_some());
+        self.states.iter_mut().for_each(|state| {
+            state.is_lost |=
+                state.used.is_some() || (state.is_unstored && Some(state.by) == reporter);
+        });
         if let Some(last) = self.states.last_mut() {
             last.is_lost = true;
         }
@@ -169,6 +173,8 @@ impl HandedOver {
     fn on_termination(&mut self, now: Timestamp, child: ChildId) {
         let history = self.histories.entry(child).or_default();
         (history.owed, history.terminated) = (None, Some(now));
+        // A pruned child keeps only what has been stored (R34).
+        history.states.iter_mut().for_each(|it| it.is_lost |= it.is_unstored);
     }
 
     fn on_end(
@@ -193,9 +199,11 @@ impl HandedOver {
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
         // The member may already know that the child is stopped, and then writes no state.
+        // A state that is too large exists only in its member's memory (R30).
+        let is_unstored = ended.plan.huge;
         let is_lost = is_absorbed
             || history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
-        history.states.push(State { number, at: now, by, began, used: None, is_lost });
+        history.states.push(State { number, at: now, by, began, used: None, is_lost, is_unstored });
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
         let goes_on = matches!(told, "moving" | "replaced" | "restarted" | "idle" | "paused")
@@ -246,6 +254,12 @@ impl Law for HandedOver {
         observation: &Observation,
         _: &Picture,
     ) -> Result<(), Violation> {
+        // A revived child continues from its saved state, which S29 checks.
+        if let Observation::Restoring { child, revived: Some(_), .. } = observation {
+            let history = self.histories.entry(child.clone()).or_default();
+            history.owed = None;
+            history.states.iter_mut().for_each(|it| (it.is_lost, it.used) = (true, None));
+        }
         if let Observation::CheckpointRequested(it) = observation {
             let history = self.histories.entry(it.child.clone()).or_default();
             history.has_checkpoints = true;
@@ -258,6 +272,7 @@ impl Law for HandedOver {
                 began: now,
                 used: None,
                 is_lost: true,
+                is_unstored: false,
             });
         }
         Ok(())

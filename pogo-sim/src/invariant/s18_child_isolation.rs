@@ -97,7 +97,8 @@ impl NoHarm {
                 // Allow for clock drift.
                 let timeout = self.start_timeout.mul_f64(0.99);
                 let hangs = one.ready.is_none() && one.since + timeout <= now;
-                hangs || asked_since || has_fault
+                // A start that precedes the idle mark gets a new version from that mark and the wake (R32).
+                hangs || asked_since || has_fault || has_gone_idle
             }
             "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,

@@ -36,6 +36,8 @@ pub(super) struct Absorbed {
     due: VecDeque<(Timestamp, ChildId, u64)>,
     /// When a client last changed each child.
     asked: BTreeMap<ChildId, Timestamp>,
+    /// When a client last made a change that ends the child's life, and with it the state of its instances (R9).
+    ended: BTreeMap<ChildId, Timestamp>,
     /// When a process last crashed. Its instances can supersede others until the crash is detected.
     lost: Option<Timestamp>,
 }
@@ -47,6 +49,7 @@ impl Absorbed {
             owed: BTreeMap::new(),
             due: VecDeque::new(),
             asked: BTreeMap::new(),
+            ended: BTreeMap::new(),
             lost: None,
         }
     }
@@ -70,7 +73,8 @@ impl Absorbed {
         let is_detected = |at| self.knowledge.is_detected(at, now, picture);
         let was_asked = self.asked.get(child).is_some_and(|at| !is_detected(*at));
         let is_fault_free = self.lost.is_none_or(is_detected) && all_reachable(picture);
-        let is_owed = yields && is_fault_free && !was_asked;
+        let is_outlived = self.ended.get(child).is_some_and(|at| *at >= ended.held);
+        let is_owed = yields && is_fault_free && !was_asked && !is_outlived;
         let Some(state) = state.filter(|_| is_owed) else { return };
         let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
         let third = picture
@@ -136,7 +140,10 @@ impl Law for Absorbed {
             Fact::Crashed { .. } | Fact::Abandoned { .. } => self.lost = Some(now),
             Fact::HandoverLost { child, .. } => drop(self.owed.remove(child)),
             Fact::Asked { .. } | Fact::Replied { .. } => {
-                for (child, _) in picture.changes_by(fact) {
+                for (child, wanted) in picture.changes_by(fact) {
+                    if wanted.is_none_or(|it| it.may_complete()) {
+                        self.ended.insert(child.clone(), now);
+                    }
                     self.owed.remove(child);
                     self.asked.insert(child.clone(), now);
                 }

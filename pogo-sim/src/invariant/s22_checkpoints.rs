@@ -66,8 +66,8 @@ struct History {
     may_complete: bool,
     /// The processes that have had a checkpoint acknowledged since the last stop request.
     witnesses: BTreeSet<BootId>,
-    /// Whether an operator has let the child start empty.
-    is_reset: bool,
+    /// When an operator first let the child start empty.
+    reset: Option<Timestamp>,
 }
 
 impl History {
@@ -127,7 +127,7 @@ impl Checkpoints {
     ) -> Result<(), Violation> {
         let Some(history) = self.histories.get(&started.child) else { return Ok(()) };
         let Started { host, boot, inherited, .. } = started;
-        let must_wait = started.exclusivity != Exclusivity::Available && !history.is_reset;
+        let must_wait = started.exclusivity != Exclusivity::Available && history.reset.is_none();
         if must_wait && inherited.is_none() && history.witnesses.contains(boot) {
             let what =
                 format_args!("{host} started the child empty, although it has had a checkpoint");
@@ -136,9 +136,15 @@ impl Checkpoints {
         let source = history.source_of(*inherited);
         let decided = now.earlier_by(started.decided);
         for writer in history.writers.iter().rev().filter(|it| !it.acked.is_empty()) {
+            // An instance that started after a data loss may have forked from an entry or a choice that appears later.
+            let may_have_missed =
+                |at: Timestamp| at <= self.last_loss && self.last_loss <= writer.started;
+            if inherited.is_none() && history.reset.is_some_and(may_have_missed) {
+                continue;
+            }
             let is_newer = |state: u64| {
                 source.is_none_or(|source| {
-                    source.precedes(writer)
+                    (source.precedes(writer) && !may_have_missed(source.started))
                         || history.derives_from(writer, source, *inherited)
                         || ((source.boot, source.run) == (writer.boot, writer.run)
                             && *inherited < Some(state))
@@ -174,7 +180,10 @@ impl Checkpoints {
         let writers = || self.histories.get(child).into_iter().flat_map(|it| &it.writers);
         let found = writers().find_map(|it| Some((it, *it.states.get(state)?)));
         let Some((writer, requested)) = found else { return Ok(()) };
-        let has_one_history = self.backend == BackendKind::Store && !writer.is_start_first;
+        // An instance that has outlived a data loss may have the longer of two histories (R9).
+        let has_one_history = self.backend == BackendKind::Store
+            && !writer.is_start_first
+            && writer.started >= self.last_loss;
         for other in writers().filter(|it| it.boot != *boot) {
             let is_newer = |state| {
                 (writer.is_exclusive && writer.precedes(other))
@@ -291,7 +300,7 @@ impl Law for Checkpoints {
                 self.record_ack(now, checkpoint, picture);
             }
             Observation::StartedEmpty(child) => {
-                self.histories.entry(child.clone()).or_default().is_reset = true;
+                self.histories.entry(child.clone()).or_default().reset.get_or_insert(now);
             }
             Observation::WritesLost => {
                 self.last_loss = now;

@@ -164,6 +164,12 @@ impl Law for Alarms {
                     history.ended = history.changes.len();
                 }
             }
+            // The snapshot has the alarm of the life that is revived.
+            Observation::Restoring { child, revived: Some(_), .. } => {
+                if let Some(history) = self.children.get_mut(child) {
+                    history.ended = 0;
+                }
+            }
             Observation::WallClock(boot, wall) => {
                 self.clocks.insert(*boot, *wall);
             }

@@ -253,6 +253,18 @@ pub enum Op {
         /// The mean time between two changes, which is also the mean delay of an alarm.
         every: Duration,
     },
+    /// Saves a snapshot, which replaces the previous one.
+    SaveSnapshot {
+        /// The member that reads the records.
+        via: MemberName,
+    },
+    /// Restores the latest snapshot into the running cluster.
+    RestoreSnapshot {
+        /// The member that writes the records.
+        via: MemberName,
+        /// Whether children that were stopped after the save are restored too.
+        revive: bool,
+    },
 }
 
 impl fmt::Display for Op {
@@ -309,6 +321,10 @@ impl fmt::Display for Op {
             Self::Clog { from, to, by } => {
                 write!(f, "clog {}>{} {}", join(from), join(to), millis(*by))
             }
+            Self::SaveSnapshot { via } => write!(f, "save-snapshot {via}"),
+            Self::RestoreSnapshot { via, revive } => {
+                write!(f, "restore-snapshot {via}{}", if *revive { " revive" } else { "" })
+            }
             Self::Store(op) => write!(f, "store {op}"),
         }
     }
@@ -360,6 +376,10 @@ impl FromStr for Op {
             }
             "jump" => Self::Jump { member: words.id()?, by: words.millis()? },
             "step" => Self::Step { members: words.ids()?, millis: words.signed_millis()? },
+            "save-snapshot" => Self::SaveSnapshot { via: words.id()? },
+            "restore-snapshot" => {
+                Self::RestoreSnapshot { via: words.id()?, revive: words.ends_with("revive") }
+            }
             "store" => Self::Store(StoreOp::read(&mut words)?),
             other => Self::on_links(other, &mut words)?,
         };

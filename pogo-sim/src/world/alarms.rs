@@ -125,9 +125,11 @@ impl World {
     }
 
     /// Informs the invariants if every process knows that `child` has ended, so that a start begins a new life.
+    /// Pruning does not end a life (R34).
     pub(super) fn observe_end_of_life(&mut self, child: &ChildId) {
         let has_ended = |host| self.record_at(host, child).is_some_and(|(_, is_live)| !is_live);
         if self.alarms.delays.contains_key(child)
+            && !self.oracle.is_declared(child)
             && self.picture.of(child).is_empty()
             && self.picture.open.values().flatten().all(|(other, _)| other != child)
             && self.live().all(has_ended)

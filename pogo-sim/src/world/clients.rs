@@ -73,6 +73,11 @@ pub(super) struct Clients {
 }
 
 impl Clients {
+    pub(super) const fn next_request(&mut self) -> RequestId {
+        self.asked += 1;
+        RequestId::new(self.asked)
+    }
+
     /// Takes the error message of the latest start request, if it was rejected.
     pub(super) fn take_refusal(&mut self) -> Option<String> {
         self.refusal.take()
@@ -202,8 +207,7 @@ impl World {
         let boot = self.process(host)?.1.boot;
         let kind = Kind::new(KIND).ok()?;
         let request = ask.action.request(host, &kind, &self.options);
-        self.clients.asked += 1;
-        let id = RequestId::new(self.clients.asked);
+        let id = self.clients.next_request();
         let (mut requested, mut changes) = (Vec::new(), Vec::new());
         let what = if let Action::Forwarded(_, request) = &ask.action {
             for action in self.equivalent_actions(host, request) {

@@ -41,7 +41,7 @@ const REPORT_PREFIX: &str = "r/";
 impl World {
     /// Starts the process of a host.
     pub(super) fn boot(&mut self, name: &MemberName) {
-        let metadata = self.metadata(name);
+        let metadata = self.metadata(self.hosts.get(name).map_or(name, |it| &it.name));
         let Some(host) = self.hosts.get_mut(name).filter(|host| host.up.is_none()) else { return };
         host.starts += 1;
         let start = host.starts;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName},
     node::MembershipRequest,
-    record::Stamp,
+    record::{Stamp, Version},
     time::Timestamp,
 };
 
@@ -29,6 +29,8 @@ impl World {
     /// Checks that a change that a gossip member acknowledged has been replicated to another
     /// member.
     pub(super) fn check_replicated(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
+        // The member may already have combined its change with another, which raises only the hash (R32).
+        let stamp = Stamp { version: Version { hash: 0, ..stamp.version }, ..stamp };
         if self.options.backend != BackendKind::Gossip || self.is_held_elsewhere(host, child, stamp)
         {
             return;

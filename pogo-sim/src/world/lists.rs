@@ -1,6 +1,7 @@
 //! Clients that apply lists to a declared set, in the steps of `Supervisor::apply_set` (R33).
 //!
-//! A client gives up at its first error. After the faults have healed, the newest list is applied again, unless the
+//! A client reads the manifest again if its write is not acknowledged, and gives up at any other error.
+//! After the faults have healed, the newest list is applied again, unless the
 //! process that completed it still runs.
 
 use std::{
@@ -21,6 +22,7 @@ use super::{
     World,
     backend::spec_key,
     clients::{Action, Attempt},
+    direct_requests::{Continuation, is_ambiguous},
     events::Process,
     manifest,
 };
@@ -174,7 +176,7 @@ impl World {
         if !apply.has_written_specs && self.options.backend != BackendKind::Gossip {
             keys.extend(apply.list.children.iter().map(spec_key));
         }
-        self.send_direct(host, MembershipRequest::Get(keys), Some(apply));
+        self.send_direct(host, MembershipRequest::Get(keys), Continuation::List(apply));
     }
 
     /// Continues after the backend has responded to a read or to the write of a manifest.
@@ -193,7 +195,9 @@ impl World {
             (_, Answer::Put(outcomes)) if outcomes == [PutOutcome::Applied] => {
                 self.write_children(host, apply);
             }
-            (_, Answer::Put(outcomes)) if outcomes != [PutOutcome::Ambiguous] => {
+            (MembershipRequest::Put(_), answer)
+                if matches!(answer, Answer::Put(_)) || is_ambiguous(&answer) =>
+            {
                 self.read_manifest(host, apply);
             }
             _ => self.end_list(host, &apply.list, false),
@@ -234,7 +238,7 @@ impl World {
         } else if known >= Some(manifest::rank(*revision, prunes)) {
             self.write_children(host, apply);
         } else if let Some(put) = manifest::put(*revision, prunes, specs, stored) {
-            self.send_direct(host, MembershipRequest::Put(vec![put]), Some(apply));
+            self.send_direct(host, MembershipRequest::Put(vec![put]), Continuation::List(apply));
         }
     }
 

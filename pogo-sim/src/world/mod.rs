@@ -30,6 +30,7 @@ mod plan_execution;
 mod real_children;
 mod rebalancing;
 mod requests;
+mod snapshots;
 mod stalls;
 mod store;
 mod supervisor_handles;
@@ -187,6 +188,8 @@ pub(crate) struct World {
     idle: suspension::IdleChildren,
     alarms: alarms::Alarms,
     lists: lists::Lists,
+    /// The latest snapshot that was saved.
+    snapshot: snapshots::Snapshot,
 }
 
 impl World {
@@ -243,6 +246,7 @@ impl World {
             idle: suspension::IdleChildren::default(),
             alarms: alarms::Alarms::default(),
             lists: lists::Lists::new(plan),
+            snapshot: snapshots::Snapshot::default(),
             options,
         }
     }

@@ -9,6 +9,7 @@ use pogo_core::{
 
 use super::{
     World,
+    direct_requests::Continuation,
     events::{Process, SimEvent},
 };
 use crate::observation::Observation;
@@ -32,7 +33,7 @@ impl World {
             return;
         };
         self.observe(&Observation::StartedEmpty(child.clone()));
-        self.send_direct(&process.host, MembershipRequest::Put(vec![put]), None);
+        self.send_direct(&process.host, MembershipRequest::Put(vec![put]), Continuation::None);
         self.alert_operator(&process.host, child);
     }
 }

@@ -98,6 +98,8 @@ impl World {
             Op::Apply { via, revision, children, plan } => {
                 self.apply_list(&via, revision, children, plan);
             }
+            Op::SaveSnapshot { via } => self.save_snapshot(&via),
+            Op::RestoreSnapshot { via, revive } => self.restore_snapshot(&via, revive),
             Op::Unfit { member, child, defect } => self.defects.extend([((member, child), defect)]),
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),

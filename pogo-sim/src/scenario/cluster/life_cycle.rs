@@ -1,4 +1,5 @@
-//! Workloads that change whether a child should run: idle timeouts, alarms, pauses, declared sets and a short retention.
+//! Workloads that change whether a child should run: idle timeouts, alarms, pauses, declared sets, snapshots and a short
+//! retention.
 
 use std::time::Duration;
 
@@ -42,6 +43,10 @@ impl Cluster {
         self.builder.switch_random_stream("alarms");
         if self.builder.chance(500) {
             self.spread(from, 4, use_alarms);
+        }
+        self.builder.switch_random_stream("snapshots");
+        if self.builder.chance(300) {
+            self.spread(from, 3, restore_snapshot);
         }
     }
 
@@ -91,6 +96,26 @@ fn use_alarms(cluster: &mut Cluster) {
     cluster.builder.now /= 4;
     let every = cluster.builder.duration(100, 3_000);
     cluster.builder.op(Op::Alarm { child, every });
+}
+
+/// Saves a snapshot and restores it later. In between, a child that writes checkpoints may be stopped.
+fn restore_snapshot(cluster: &mut Cluster) {
+    let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_suspended_child()) else {
+        return;
+    };
+    cluster.builder.now /= 2;
+    let every = cluster.builder.duration(300, 3_000);
+    cluster.builder.op(Op::Checkpoint { child: child.clone(), every });
+    cluster.builder.wait(0, 5_000);
+    cluster.builder.op(Op::SaveSnapshot { via: via.clone() });
+    let longest = cluster.builder.pick(&[300, 5_000, 15_000]).unwrap_or(0);
+    cluster.builder.wait(0, longest);
+    if cluster.builder.chance(500) {
+        cluster.builder.op(Op::Terminate { via, child });
+    }
+    cluster.builder.wait(0, longest);
+    let (Some(via), revive) = (cluster.any_member(), cluster.builder.chance(500)) else { return };
+    cluster.builder.op(Op::RestoreSnapshot { via, revive });
 }
 
 /// Pauses a child. Further requests for it follow, at once or after a while.
