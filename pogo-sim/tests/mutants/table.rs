@@ -128,7 +128,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "additions settle at once",
         "a new member starts children before it knows what is running (R6)",
         hub("swarm"),
-        100,
+        2_000,
     ),
     of(
         "start before its report is told",
@@ -183,7 +183,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of("back-off starts over", "the restart delay does not grow (R11)", hub("swarm"), 50),
     of("nothing is quarantined", "a failing child restarts forever (R11)", hub("swarm"), 50),
     of("hanging start is left alone", "a hung start never times out (R10)", hub("swarm"), 50),
-    of("leaver takes children", "a leaving member starts children (R23)", hub("swarm"), 100),
+    of("leaver takes children", "a leaving member starts children (R23)", hub("swarm"), 500),
     of(
         "leaves before its children",
         "a drain finishes before its children have stopped (R23)",
