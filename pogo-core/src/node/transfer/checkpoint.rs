@@ -112,6 +112,7 @@ impl Node {
         }
     }
 
+    /// Handles an acknowledged checkpoint. One without waiters is the final state of an idle quorum child (R32).
     pub(super) fn on_checkpoint_stored(&mut self, id: &ChildId, mut write: Write, entry: Entry) {
         write.may_have_applied = true;
         let local = self.children.get(id).and_then(Child::local);
@@ -128,6 +129,8 @@ impl Node {
         let is_inherited = is_complete && head.is_some_and(|it| it.history.descends_from(&history));
         if is_outdated && !is_inherited {
             self.fail_checkpoint(id, write, OUTDATED);
+        } else if is_complete && write.waiters.is_none() {
+            self.on_exported(id, write.sequence);
         } else if is_complete {
             self.finish_checkpoint(id, write, Outcome::Stored);
         } else {
@@ -146,6 +149,9 @@ impl Node {
     }
 
     pub(super) fn fail_checkpoint(&mut self, id: &ChildId, write: Write, reason: &str) {
+        if write.waiters.is_none() {
+            return self.on_export_refused(id, write, reason);
+        }
         let failure = if write.may_have_applied { Outcome::Unknown } else { Outcome::Refused };
         self.finish_checkpoint(id, write, failure(reason));
     }

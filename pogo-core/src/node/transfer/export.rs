@@ -8,7 +8,7 @@ use crate::{
     node::{
         Event, ExitReason, Feature, Node, RunEnd, StateUsage,
         cluster::Child,
-        history::{Content, Delivery, Entry, Step},
+        history::{Content, Delivery, Step},
         runs::{AfterExport, Local, Phase, StopCause},
     },
 };
@@ -126,22 +126,6 @@ impl Node {
             self.send_fork(id, &entry, to, Delivery::ADDRESSED);
         }
         self.after_export(id, then, None);
-    }
-
-    /// Continues after a quorum has stored the final state of an idle child, which may take several writes.
-    pub(super) fn on_idle_state_stored(&mut self, id: &ChildId, write: Write, entry: Entry) {
-        let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
-        let progress = local.state.progress_mut();
-        let (is_complete, is_outdated) =
-            (progress.writer.acknowledge(&entry), progress.is_outdated);
-        self.observe_own(id, entry, is_complete && !is_outdated);
-        if is_complete {
-            self.on_exported(id, write.sequence);
-        } else if is_outdated {
-            self.export_again(id, write.state);
-        } else {
-            self.write_state(id, write);
-        }
     }
 
     /// Continues after the backend has acknowledged the final state as the entry `sequence`.

@@ -144,9 +144,8 @@ impl Node {
             self.clear_store_error(id, true);
         }
         match write {
-            Some(write) if write.waiters.is_some() => self.on_checkpoint_stored(id, write, entry),
-            Some(write) if write.step == Step::QuorumCheckpoint => {
-                self.on_idle_state_stored(id, write, entry);
+            Some(write) if matches!(write.step, Step::Checkpoint | Step::QuorumCheckpoint) => {
+                self.on_checkpoint_stored(id, write, entry);
             }
             Some(write) if write.legacy_recipient.is_some() => self.on_exported(id, sequence),
             write => {
