@@ -70,6 +70,12 @@ fn store_sole_cordoned_member_starts_nothing() {
     assert_eq!(starts_of(STARTS_NOTHING), 0);
 }
 
+/// S7 would allow the second start, because the holder's feed lags.
+#[test]
+fn holder_waits_for_a_cordoned_recipient_that_has_taken_the_child() {
+    assert_eq!(starts_of("holder-waits-for-cordoned-recipient.plan"), 6);
+}
+
 /// Healthy children were blamed for a poison child's crashes and were retried together with it
 /// forever (R11).
 #[test]

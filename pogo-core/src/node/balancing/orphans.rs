@@ -58,21 +58,25 @@ impl Node {
         };
         // The recipient may already see a stopped child started again, or a suspended one woken (R32).
         let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);
-        if !self.balancer.applies_to(spec) {
-            return;
-        }
-        let awaited = match (self.exclusivity_of(spec), child.local_release()) {
-            (Exclusivity::Quorum { .. }, Some(_)) => return self.raise_view_barrier(),
-            // The recipient's report may be in transit, or unread because this process was suspended.
-            (Exclusivity::Available, Some(to)) => {
-                Some(to).filter(|it| child.report_by(*it).is_none())
+        let awaited = match self.exclusivity_of(spec) {
+            Exclusivity::Quorum { .. }
+                if child.local_release().is_some() && self.balancer.applies_to(spec) =>
+            {
+                return self.raise_view_barrier();
             }
-            // This member has used the release, so its author may have withdrawn it and may start the child.
-            (Exclusivity::Available, None) if local.attempt > 0 => child
-                .reports()
-                .find(|it| it.report.released_to() == Some(self.boot))
-                .map(|it| it.by),
-            (Exclusivity::Available | Exclusivity::Quorum { .. } | Exclusivity::Strict, _) => None,
+            Exclusivity::Available => {
+                // The recipient's report may be in transit, or unread because this process was suspended.
+                let is_unseen =
+                    |to: &BootId| !child.report_by(*to).is_some_and(|it| it.is_holder());
+                // The author of a release that this member has used may have withdrawn it, and may start the child.
+                let used = || {
+                    child
+                        .reports()
+                        .find(|it| local.attempt > 0 && it.report.released_to() == Some(self.boot))
+                };
+                child.local_release().filter(is_unseen).or_else(|| Some(used()?.by))
+            }
+            Exclusivity::Quorum { .. } | Exclusivity::Strict => None,
         };
         if let Some((member, child)) = awaited.zip(self.children.get_mut(id)) {
             child.change_rare(|it| it.passed_on = Some((member, self.now.mono)));
