@@ -210,4 +210,9 @@ mod tests {
         assert_eq!(stage([0, 0, 0], Announcement::Sent), Stage::Announced);
         assert_eq!(stage([0, 0, 0], Announcement::Seen), Stage::Stopping);
     }
+
+    #[test]
+    fn delay_is_displayed_as_its_reason() {
+        assert_eq!(StopDelay::Busy.to_string(), "the child is busy");
+    }
 }

@@ -12,6 +12,7 @@
 
 mod merge;
 #[cfg(test)]
+#[cfg(feature = "runtime")]
 mod tests;
 mod version;
 mod write;

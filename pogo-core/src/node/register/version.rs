@@ -145,4 +145,36 @@ mod tests {
         let exhausted = version(900, 2).succeeding(start.pinned());
         assert!(exhausted > start.pinned() && !exhausted.is_declared());
     }
+
+    #[test]
+    fn write_that_cannot_be_an_update_keeps_its_plain_version() {
+        let update = version(200, 2).updating(version(100, 1));
+        for write in [version(150, 2), version(200, 2), version((1 << 48) + 300, 2)] {
+            assert_eq!(write.updating(update), write);
+        }
+    }
+
+    #[test]
+    fn successor_is_higher_and_belongs_to_the_same_change() {
+        let base = Version { hash: 0xFFFF, ..version(100, 1) };
+        let next = Version { hash: 0, ..base }.succeeding(base);
+        assert!(next > base && next.is_same_change(base));
+        assert!(!version(100, 2).is_same_change(base));
+    }
+
+    #[test]
+    fn tombstone_of_a_list_names_its_set_and_revision() {
+        let [set, other] = ["a", "b"].map(|it| it.parse().unwrap());
+        let tombstone = Version::pruned(100, &set, 7);
+        assert_eq!((tombstone.pruned_by(&set), tombstone.pruned_by(&other)), (Some(7), None));
+        assert_eq!(version(100, 7).form(), Form::Plain);
+    }
+
+    #[test]
+    fn restore_raises_only_an_initial_child_and_keeps_it_below_updates() {
+        let initial = version(100, 1).initial();
+        let (restored, update) = (initial.restored(), version(200, 0).updating(initial));
+        assert!(version(100, UPDATE_TAG - 2).initial() < restored && !restored.is_update());
+        assert_eq!((update.restored(), version(100, 1).restored()), (update, version(100, 1)));
+    }
 }

@@ -1,5 +1,7 @@
 //! Unit tests of a single node, with a fake backend, children and clock.
 
+#[cfg(feature = "runtime")]
+mod agreement;
 mod alarms;
 mod allow_lists;
 mod backpressure;

@@ -1,6 +1,8 @@
 //! Tests of the order of entries, and of what members do with them.
 
+mod entries;
 mod model;
+mod replicas;
 
 use bytes::Bytes;
 
@@ -27,13 +29,19 @@ fn replica_of(entry: Option<&Entry>) -> Replica {
     replica
 }
 
+const fn author(boot: u128) -> Author {
+    Author { boot: BootId::from_random(boot), launched: 0, has_older_member: false }
+}
+
+fn draft(step: Step) -> Draft {
+    Draft { kind: kind(), life: FIRST_LIFE, step, state: "7".into() }
+}
+
 /// Returns the last entry of an instance on the member `boot` that starts from `replica` and takes `steps`.
 fn run_on(replica: &mut Replica, boot: u128, steps: &[Step]) -> Entry {
     let mut writer = Writer::new(replica, FIRST_LIFE);
-    let author = Author { boot: BootId::from_random(boot), launched: 0, has_older_member: false };
     let entries = steps.iter().map(|step| {
-        let draft = Draft { kind: kind(), life: FIRST_LIFE, step: *step, state: "7".into() };
-        let entry = writer.append(replica, draft, author, replica.stamp()).unwrap();
+        let entry = writer.append(replica, draft(*step), author(boot), replica.stamp()).unwrap();
         writer.acknowledge(&entry);
         replica.observe(entry::live(entry.version), Some(entry.clone()), OBSERVER);
         entry

@@ -2,6 +2,7 @@
 //! that the replicas converge and that repairs end.
 
 mod model;
+mod writes;
 
 use self::model::{Clocks, Model, Op, args_of, suspension_of};
 use crate::node::wire::Suspension;

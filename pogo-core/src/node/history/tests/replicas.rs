@@ -1,0 +1,165 @@
+//! What one member keeps, writes back and waits for.
+
+use super::{
+    super::entry::{deletion_of, live},
+    *,
+};
+
+const WITNESS: Observer = Observer { keeps_value: false, ..OBSERVER };
+/// The child was started again, and this member does not know whether a stop came in between.
+const RESTARTED: Observer =
+    Observer { life: Life { after: None, at: SpecPosition(200, 200) }, ..OBSERVER };
+
+fn checkpoint() -> Entry {
+    run(None, 1, &[Step::Checkpoint])
+}
+
+/// Shows `entry` to the replica as the stored record, whatever its stamp. Returns the entry to retain.
+fn show(replica: &mut Replica, entry: &Entry, observer: Observer) -> Option<Entry> {
+    replica.roll_back();
+    replica.observe(live(entry.version), Some(entry.clone()), observer)
+}
+
+fn seen_by(observer: Observer, entry: &Entry) -> Replica {
+    let mut replica = Replica::default();
+    show(&mut replica, entry, observer);
+    replica
+}
+
+fn in_second_life(entry: Entry) -> Entry {
+    Entry { history: History { life: SECOND_LIFE, ..entry.history }, ..entry }
+}
+
+fn survives(mut replica: Replica, tombstone: Version, observer: Observer) -> bool {
+    replica.observe(live(tombstone), None, observer);
+    replica.has_state()
+}
+
+#[test]
+fn only_a_member_without_a_copy_must_read_the_value() {
+    let (holder, witness) = (seen_by(OBSERVER, &checkpoint()), seen_by(WITNESS, &checkpoint()));
+    let facts = |it: &Replica| (it.has_state(), it.has_copy(), it.lacks_value(FIRST_LIFE));
+    assert_eq!(facts(&Replica::default()), (false, false, false));
+    assert_eq!(facts(&holder), (true, true, false));
+    assert_eq!(facts(&witness), (true, false, true));
+}
+
+#[test]
+fn copy_survives_only_the_deletion_of_an_earlier_life() {
+    let until =
+        |end| deletion_of(9_000, Life { after: Some(SpecPosition(end, end)), ..SECOND_LIFE });
+    let holder = || seen_by(OBSERVER, &checkpoint());
+    assert_eq!(
+        [99, 100, 101].map(|end| survives(holder(), until(end), OBSERVER)),
+        [true, false, false]
+    );
+    assert!(!survives(seen_by(WITNESS, &checkpoint()), until(99), OBSERVER));
+    assert!(!survives(seen_by(OBSERVER, &legacy(1, true, 100)), until(99), OBSERVER));
+}
+
+#[test]
+fn only_a_copy_of_a_live_childs_checkpoint_survives_the_tombstone_of_an_older_release() {
+    let tombstone = Version::of(9_000, BootId::from_random(9), None);
+    let holder = || seen_by(OBSERVER, &checkpoint());
+    assert!(survives(holder(), tombstone, OBSERVER));
+    assert!(!survives(holder(), tombstone, Observer { is_live: false, ..OBSERVER }));
+    assert!(!survives(holder(), tombstone, RESTARTED));
+    assert!(!survives(seen_by(WITNESS, &checkpoint()), tombstone, OBSERVER));
+    let handover = run(None, 1, &[Step::Final(Content::Handover)]);
+    assert!(!survives(seen_by(OBSERVER, &handover), tombstone, OBSERVER));
+}
+
+#[test]
+fn own_quorum_checkpoint_is_retained_only_if_it_was_acknowledged() {
+    let (own, winner) =
+        (run(None, 1, &[Step::QuorumCheckpoint]), run(None, 2, &[Step::Checkpoint; 5]));
+    for is_acknowledged in [false, true] {
+        let mut replica = Replica::default();
+        replica.observe_own(own.clone(), is_acknowledged, WITNESS);
+        assert_eq!(show(&mut replica, &winner, WITNESS).is_some(), is_acknowledged);
+    }
+}
+
+#[test]
+fn summary_of_the_head_does_not_discard_the_copy() {
+    let mut replica = seen_by(OBSERVER, &checkpoint());
+    show(&mut replica, &Entry { value: None, ..checkpoint() }, WITNESS);
+    assert!(replica.has_copy());
+}
+
+#[test]
+fn copy_is_written_back_unless_an_older_release_may_have_started_a_new_life() {
+    let long = run(None, 1, &[Step::Checkpoint; 5]);
+    let keeps_head = |stored: &Entry| {
+        let mut replica = seen_by(OBSERVER, &long);
+        show(&mut replica, stored, RESTARTED);
+        replica.head(FIRST_LIFE) == Some(&long)
+    };
+    assert!(keeps_head(&run(None, 2, &[Step::Checkpoint])));
+    assert!(!keeps_head(&legacy(1, true, 9_000)));
+}
+
+#[test]
+fn rollback_loses_a_checkpoint_but_not_a_handover() {
+    for (step, is_lost) in [(Step::Checkpoint, true), (Step::Final(Content::Handover), false)] {
+        let ancestor = run(None, 1, &[step]);
+        let head = run(Some(&ancestor), 2, &[step]);
+        let mut replica = seen_by(WITNESS, &head);
+        show(&mut replica, &ancestor, WITNESS);
+        assert_eq!(replica.inheritance(FIRST_LIFE, &kind()).is_lost, is_lost);
+        show(&mut replica, &head, WITNESS);
+        assert!(!replica.inheritance(FIRST_LIFE, &kind()).is_lost);
+    }
+}
+
+#[test]
+fn entry_of_an_ended_life_does_not_hide_a_loss() {
+    let observer = Observer { life: SECOND_LIFE, ..WITNESS };
+    let mut replica = seen_by(observer, &in_second_life(checkpoint()));
+    replica.observe_absence();
+    show(&mut replica, &run(None, 2, &[Step::Checkpoint]), observer);
+    assert!(replica.inheritance(SECOND_LIFE, &kind()).is_lost);
+}
+
+#[test]
+fn start_waits_for_no_loser_of_its_own_life() {
+    let loser = run(None, 2, &[Step::Final(Content::Handover); 5]);
+    let sequence = loser.history.sequence();
+    let mut replica = seen_by(OBSERVER, &checkpoint());
+    assert!(replica.lacks(sequence));
+    assert_eq!(show(&mut replica, &loser, OBSERVER).as_ref(), Some(&loser));
+    assert!(!replica.lacks(sequence));
+
+    let observer = Observer { life: SECOND_LIFE, ..OBSERVER };
+    let mut replica = seen_by(observer, &in_second_life(checkpoint()));
+    assert_eq!(show(&mut replica, &loser, observer), None);
+    assert!(replica.lacks(sequence));
+}
+
+#[test]
+fn announcement_ends_with_a_ready_run_or_with_its_life() {
+    let ends: [fn(&mut Replica); 2] = [Replica::waive, |it| it.end_life(SECOND_LIFE)];
+    for end in ends {
+        let mut replica = Replica::default();
+        replica.announce(StateSequence::new(3));
+        assert!(replica.has_state());
+        end(&mut replica);
+        assert!(!replica.has_state());
+    }
+}
+
+#[test]
+fn later_start_may_have_followed_a_stop() {
+    let replica = seen_by(OBSERVER, &checkpoint());
+    assert!(replica.is_of_latest_start(FIRST_LIFE) && !replica.is_of_latest_start(RESTARTED.life));
+}
+
+#[test]
+fn ended_life_is_deleted_below_the_entries_of_the_next() {
+    let mut replica = seen_by(OBSERVER, &checkpoint());
+    assert_eq!(replica.deletion(FIRST_LIFE, true), None);
+    let deletion = replica.deletion(SECOND_LIFE, false).unwrap().stamp.version;
+    assert_eq!(replica.barrier(SECOND_LIFE, None), Some(deletion));
+    replica.end_life(SECOND_LIFE);
+    assert!(!replica.has_copy());
+}
