@@ -25,7 +25,7 @@ pub(crate) fn seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs()
 }
 
-/// Runs `command` and returns its trimmed stdout, or an error that includes its stderr.
+/// Runs `command` and returns its trimmed stdout, or an error that includes all its output.
 pub(crate) async fn output(command: Command) -> Result<String, String> {
     let program = format!("{:?}", command.as_std());
     on_shared_runtime(async move {
@@ -35,7 +35,9 @@ pub(crate) async fn output(command: Command) -> Result<String, String> {
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
         } else {
-            Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr)))
+            let [stdout, stderr] =
+                [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+            Err(format!("{program}: {stderr}{stdout}"))
         }
     })
     .await
