@@ -1,8 +1,10 @@
 //! The JSON encoding of spec records.
 //!
-//! Every member decodes and stores every spec, so default values are omitted.
+//! Every member decodes and stores every spec, so default values are omitted. Most records differ
+//! only in id, kind and arguments. A fast path matches the rest as fixed byte strings instead of
+//! parsing it.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{borrow::Cow, str::FromStr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,6 +18,13 @@ use crate::{
     spec::{ChildSpec, may_be_misread},
 };
 
+/// The fixed JSON before a spec's id, kind and arguments.
+const ID: &str = r#"{"id":""#;
+const KIND: &str = r#"","kind":""#;
+const ARGS: &str = r#"","args":"#;
+/// The maximum argument size in bytes for which the fast path is tried on the short encoding.
+const SHORT_ARGS: usize = 64;
+
 /// The two encodings of a spec record. Every release can read both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum Encoding {
@@ -27,6 +36,24 @@ pub(in crate::node) enum Encoding {
 
 impl Encoding {
     const ALL: [Self; 2] = [Self::Short, Self::Full];
+
+    /// Returns the fixed prefix of a new child's record.
+    const fn head(self) -> &'static str {
+        match self {
+            Self::Short => r#"{"generation":1,"restarts-asked":0,"spec":"#,
+            Self::Full => r#"{"generation":1,"restarts-asked":0,"over":null,"spec":"#,
+        }
+    }
+
+    /// Returns the fixed suffix of a spec whose other settings are all defaults.
+    const fn tail(self) -> &'static str {
+        match self {
+            Self::Short => "}",
+            Self::Full => {
+                r#","restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}"#
+            }
+        }
+    }
 }
 
 /// The value of `spec/<id>`; a tombstone has none.
@@ -110,6 +137,11 @@ impl SpecRecord {
 
     /// Encodes the record as JSON.
     pub(in crate::node) fn write(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
+        let parts = self.plain_parts(encoding);
+        parts.map_or_else(|| self.write_whole(encoding), |parts| Ok(parts.concat().into()))
+    }
+
+    fn write_whole(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
         let Self {
             generation,
             restarts_asked,
@@ -143,11 +175,32 @@ impl SpecRecord {
 
     /// Returns the encoding that reproduces `bytes` exactly, if any.
     pub(in crate::node) fn encoding_of(&self, bytes: &[u8]) -> Option<Encoding> {
-        Encoding::ALL.into_iter().find(|it| self.write(*it).is_ok_and(|json| json == bytes))
+        Encoding::ALL.into_iter().find(|encoding| {
+            let Some(parts) = self.plain_parts(*encoding) else {
+                return self.write_whole(*encoding).is_ok_and(|json| json == bytes);
+            };
+            let rest =
+                parts.iter().try_fold(bytes, |rest, part| rest.strip_prefix(part.as_bytes()));
+            rest.is_some_and(<[u8]>::is_empty)
+        })
+    }
+
+    /// Returns the JSON as string fragments if the fast path applies.
+    fn plain_parts(&self, encoding: Encoding) -> Option<[&str; 9]> {
+        let ChildSpec { id, kind, args, .. } = &*self.spec;
+        let is_plain = self.is_new()
+            && *self.spec == ChildSpec::of_kind(id.clone(), kind.clone(), args.clone())
+            && is_verbatim(id.as_str())
+            && is_verbatim(kind.as_str())
+            && self.round_trips();
+        let (head, tail) = (encoding.head(), encoding.tail());
+        is_plain
+            .then(|| [head, ID, id.as_str(), KIND, kind.as_str(), ARGS, args.as_json(), tail, "}"])
     }
 
     pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, RecordError> {
-        from_json(bytes)
+        let new = Encoding::ALL.into_iter().find_map(|it| spec_of_a_new_child(bytes, it));
+        new.map_or_else(|| from_json(bytes), |spec| Ok(Self::of_a_new_child(spec.into())))
     }
 }
 
@@ -204,6 +257,37 @@ impl From<Short<ChildSpec>> for SpecRecord {
     }
 }
 
+/// Decodes a new child's record on the fast path. Returns `None` if a full parse is needed,
+/// including for invalid input.
+fn spec_of_a_new_child(record: &[u8], encoding: Encoding) -> Option<ChildSpec> {
+    let spec = record.strip_prefix(encoding.head().as_bytes())?.strip_suffix(b"}")?;
+    let spec = str::from_utf8(spec).ok()?;
+    let spec = plain_spec(spec, encoding).or_else(|| serde_json::from_str(spec).ok())?;
+    // Skipping the outer object allows one more nesting level than other releases can read.
+    spec.args.excessive_depth().is_none().then_some(spec)
+}
+
+fn plain_spec(json: &str, encoding: Encoding) -> Option<ChildSpec> {
+    let (id, rest) = name(json.strip_suffix(encoding.tail())?.strip_prefix(ID)?)?;
+    let (kind, rest) = name(rest.strip_prefix(KIND)?)?;
+    // In the short encoding, other fields may follow the arguments, which forces a second parse.
+    // Risk that only for small arguments.
+    let is_worth_it = |args: &&str| encoding == Encoding::Full || args.len() <= SHORT_ARGS;
+    let args = rest.strip_prefix(ARGS).filter(is_worth_it)?;
+    Some(ChildSpec::of_kind(id, kind, serde_json::from_str(args).ok()?))
+}
+
+/// Parses a name up to the next quotation mark. Returns it with the remaining input.
+fn name<T: FromStr>(json: &str) -> Option<(T, &str)> {
+    let (name, rest) = json.split_at_checked(json.bytes().position(|byte| byte == b'"')?)?;
+    Some((name.parse().ok().filter(|_| is_verbatim(name))?, rest))
+}
+
+/// Returns whether a name needs no JSON escaping. Names never contain control characters.
+fn is_verbatim(name: &str) -> bool {
+    !name.bytes().any(|byte| matches!(byte, b'"' | b'\\'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,6 +339,17 @@ mod tests {
         spec_records().into_iter().flat_map(|record| Encoding::ALL.map(|it| (record.clone(), it)))
     }
 
+    #[test]
+    fn fast_encoder_matches_serde_json() {
+        for (record, encoding) in in_each_encoding() {
+            assert_eq!(record.write(encoding), record.write_whole(encoding));
+        }
+        for (usual, encoding) in in_each_encoding().take(Encoding::ALL.len()) {
+            let [_, spec @ .., _] = usual.plain_parts(encoding).unwrap();
+            assert_eq!(plain_spec(&spec.concat(), encoding).as_ref(), Some(&*usual.spec));
+        }
+    }
+
     /// If the defaults changed, two releases would interpret the same record differently.
     #[test]
     fn omitted_fields_have_the_defaults_of_the_first_release() {
@@ -274,13 +369,24 @@ mod tests {
     }
 
     #[test]
-    fn decoded_record_reproduces_its_bytes_in_both_encodings() {
+    fn fast_decoder_matches_serde_json_on_valid_and_corrupt_input() {
+        let more =
+            [r#""restart":"transient","#, r#""later":1,"#, r#"},"later":{"#, "\"", " ", "\\", "\n"];
         for (record, encoding) in in_each_encoding() {
-            let bytes = record.write(encoding).unwrap();
-            let read = SpecRecord::read(&bytes).unwrap();
-            assert_eq!(read, record);
-            assert_eq!(read.write(read.encoding_of(&bytes).unwrap()).unwrap(), bytes);
-            assert_eq!(read.encoding_of(&[&bytes[..], b" "].concat()), None);
+            let bytes = record.write_whole(encoding).unwrap();
+            assert_eq!(SpecRecord::read(&bytes), Ok(record));
+            for at in 0..bytes.len() {
+                let (before, after) = bytes.split_at(at);
+                let longer = more.map(|more| [before, more.as_bytes(), after].concat());
+                for bytes in longer.into_iter().chain([[before, &after[1..]].concat()]) {
+                    let read = SpecRecord::read(&bytes);
+                    assert_eq!(read, from_json(&bytes));
+                    if let Ok(read) = read {
+                        let is_it = |it: &Encoding| read.write_whole(*it).unwrap() == bytes;
+                        assert_eq!(read.encoding_of(&bytes), Encoding::ALL.into_iter().find(is_it));
+                    }
+                }
+            }
         }
     }
 
