@@ -20,11 +20,14 @@ trap 'rm -rf "$folder"' EXIT
 
 # Sets `counts` for a run of these steps.
 count() {
-    local tool messages
+    local tool process processes=()
     for tool in dhat callgrind; do
-        messages=$(valgrind --tool=$tool "--$tool-out-file=$folder/out" --log-file="$folder/$tool" "$program" $CHILDREN "$@")
+        valgrind --tool=$tool "--$tool-out-file=$folder/$tool.out" --log-file="$folder/$tool" "$program" $CHILDREN "$@" \
+            >"$folder/$tool.messages" &
+        processes+=($!)
     done
-    counts=("$messages" "$(each dhat 'Total:.* in')" "$(each callgrind 'Collected :')" "$(each dhat 'At t-gmax:')")
+    for process in "${processes[@]}"; do wait "$process"; done
+    counts=("$(<"$folder/callgrind.messages")" "$(each dhat 'Total:.* in')" "$(each callgrind 'Collected :')" "$(each dhat 'At t-gmax:')")
 }
 
 # The number behind $2 in what tool $1 said, for each child.

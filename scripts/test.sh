@@ -46,7 +46,7 @@ stages:
   agent       the pogo program and the examples, as real processes
   doctest     the code examples in the documentation
   doc         the API documentation builds without warnings
-  package     the crates can be packaged, and examples build outside the checkout from the packages and from git
+  package     the crates can be packaged, and examples build outside the checkout from the packages (soak: and from git)
   demo        the demo kills members, loses no child and runs none twice
   sim         random clusters keep every invariant in the simulator
   counts      messages, allocations, instructions and memory stay within their limits

@@ -108,12 +108,14 @@ stage_package() {
     } >>"$USER_PROJECT/Cargo.toml"
     build_user_project "$USER_PROJECT"
 
-    # Only Pogo's own crates are compiled again. In offline mode, cargo would not clone even a local repository.
+    # In offline mode, cargo would not clone even a local repository.
     snapshot_repository "$repository"
     write_user_project "$USER_PROJECT" "git = \"file://$repository\""
     cargo fetch --quiet --manifest-path "$USER_PROJECT/Cargo.toml"
-    build_user_project "$USER_PROJECT"
-    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; two examples build from them and from git"
+    # The repository contains every file of the packages, so the default tier checks only that its crates resolve.
+    if is_soak; then build_user_project "$USER_PROJECT"; fi
+    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; two examples build from them," \
+        "and $(by_tier resolve build) from git"
 }
 
 stage_demo() {
