@@ -204,15 +204,13 @@ stage_stores() {
     build_programs
     # Not nextest: with a process for each test, the conformance cases could not share a server container.
     local run=(timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}")
-    if is_soak; then
-        # At their soak size, these tests take so much CPU that the leases of other tests would expire.
-        "${run[@]}" --skip garbage_collection:: --skip jobs_due_together --skip with_large_states || status=$?
-        "${run[@]}" garbage_collection:: || status=$?
-        "${run[@]}" jobs_due_together || status=$?
-        "${run[@]}" with_large_states || status=$?
-    else
-        "${run[@]}" || status=$?
-    fi >"$LOGS/stores.tests" 2>&1
+    # These tests run alone, because leases expire if they compete for CPU time. The first has 50 members on one thread.
+    local alone=(many_members_that_join_at_once) filter
+    if is_soak; then alone+=(garbage_collection:: jobs_due_together with_large_states); fi
+    {
+        "${run[@]}" "${alone[@]/#/--skip=}" || status=$?
+        for filter in "${alone[@]}"; do "${run[@]}" "$filter" || status=$?; done
+    } >"$LOGS/stores.tests" 2>&1
     count_passed <"$LOGS/stores.tests"
     return "$status"
 }
