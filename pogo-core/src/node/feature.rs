@@ -27,6 +27,7 @@ macro_rules! features {
     };
 }
 
+// Append new features. The order defines the discriminants and `Ord`, which are part of the public API.
 features! {
     /// Placement follows allow-lists that change while their member runs.
     AllowListUpdates => "allow-list-updates",
@@ -46,10 +47,10 @@ features! {
     Sets => "sets",
     /// Scheduled jobs can be triggered, and accept `@every`, `CRON_TZ=` and steps such as `0/5`.
     ExtendedSchedules => "extended-schedules",
-    /// The agent's programs can choose their stop signal, and the syntax of their environment files.
-    StopSignalsAndDotenv => "stop-signals-and-dotenv",
     /// Idle and paused children keep their spec and state, and are not started.
     Suspension => "suspension",
+    /// The agent's programs can choose their stop signal, and the syntax of their environment files.
+    StopSignalsAndDotenv => "stop-signals-and-dotenv",
     /// State records name their life and ancestry, and losing state is retained.
     StateHistory => "state-history",
     /// The specs from before a deploy are stored in the cluster, so that any client can roll it back.
