@@ -23,6 +23,8 @@ stage_msrv() {
 
 # Before version 1.0, the tool would accept any change in a new minor version. `--release-type` makes it check them.
 stage_semver() {
+    # The tool gives each crate its own target directory. With a shared build directory, they share their dependencies.
+    export CARGO_BUILD_BUILD_DIR=$TARGET/semver-checks/build
     semver_checks --workspace --all-features --baseline-rev "$RELEASED" --release-type minor
     echo "summary: compatible with ${RELEASED:0:7}"
 }
