@@ -47,8 +47,9 @@ pub(crate) enum SnapshotCommand {
     },
     /// Merges a snapshot from any backend into the cluster
     ///
-    /// Running children and newer changes are left alone, so restoring twice is safe. Nothing is
-    /// changed if the file is damaged or the cluster cannot run one of its children.
+    /// Newer changes are left alone, so restoring twice is safe. A running child restarts only if
+    /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged or the
+    /// cluster cannot run one of its children.
     Restore {
         /// File written by `pogo snapshot save`; - reads standard input
         file: PathBuf,
