@@ -1,6 +1,6 @@
 //! The handler for `/v1/apply`, which makes children equal to a list of specs.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Json,
@@ -52,6 +52,8 @@ pub(super) struct Difference {
     unchanged: Vec<ChildId>,
     previous: Vec<Arc<ChildSpec>>,
     finished: Vec<ChildId>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sets: BTreeMap<ChildId, SetName>,
     failed: Vec<Failure>,
     #[serde(skip_serializing_if = "Option::is_none")]
     superseded_by: Option<u64>,
@@ -108,6 +110,7 @@ pub(super) async fn apply(
         unchanged: report.unchanged,
         previous: report.previous,
         finished: report.finished,
+        sets: report.sets,
         failed,
         superseded_by: report.superseded_by,
     }))

@@ -86,6 +86,28 @@ fn named_rollback_leaves_other_groups_and_later_changes_alone() {
 }
 
 #[test]
+fn stopped_replicas_return_to_their_sets() {
+    let cluster = Cluster::start(1);
+    let agent = &cluster.agents[0];
+    let files = |replicas| json!(["a", "b", "c", "d"].map(|id| idle(id, 1, replicas)));
+    cluster.expect(0, &idle("a", 1, 2), &["--set", "one"]);
+    cluster.expect(0, &idle("b", 1, 2), &["--set", "two"]);
+    cluster.expect(0, &files(2), &[]);
+    let before = cluster.specs();
+    agent.ask("POST", "/v1/apply?set=revised&revision=1", Some(&json!({"specs": before[6..]})));
+
+    assert!(cluster.expect(0, &files(1), &[]).contains("4 stopped"));
+    let text = expect(agent, 0, "rollback --healthy-for 0s");
+    assert!(text.contains("set \"revised\" has a revision"), "{text}");
+    assert_eq!(cluster.specs(), before);
+    let report = agent.ask("POST", "/v1/apply?dry_run=true", Some(&json!({"specs": before})));
+    assert_eq!(
+        report.json()["sets"],
+        json!({"a-0": "one", "a-1": "one", "b-0": "two", "b-1": "two", "d-0": "revised"})
+    );
+}
+
+#[test]
 fn failing_dependant_blocks_neither_a_rollback_nor_the_earlier_files() {
     let cluster = Cluster::start(1);
     let files = |api, worker| {

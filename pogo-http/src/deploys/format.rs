@@ -41,6 +41,9 @@ pub(super) struct Change {
     /// The child's member before the deploy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<MemberName>,
+    /// The set of a stopped child, if the deploy named none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) set: Option<SetName>,
 }
 
 impl Deploy {

@@ -129,7 +129,7 @@ mod tests {
                 self.specs.insert(spec.id.clone(), spec.clone());
                 deploy.changes.insert(
                     spec.id.clone(),
-                    Change { previous: None, applied: Some(spec), member: None },
+                    Change { previous: None, applied: Some(spec), member: None, set: None },
                 );
             }
             let (id, writes) = plan(self.slots.clone(), deploy, &self.specs.iter().collect(), 100);

@@ -64,7 +64,7 @@ impl Journal {
                 .get(id)
                 .map_or_else(|| Role::of(spec) == Role::Service, |it| it.generation == expected);
             let (previous, applied) = (entry.previous.clone(), Some(spec.clone()));
-            is_current.then(|| (id.clone(), Change { previous, applied, member: None }))
+            is_current.then(|| (id.clone(), Change { previous, applied, member: None, set: None }))
         };
         unchanged.iter().filter_map(change).collect()
     }

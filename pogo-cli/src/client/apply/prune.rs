@@ -3,14 +3,14 @@
 //! The children are stopped by id. Pruning through the agent would also delete the records of finished
 //! jobs, and the next `pogo apply` that lists such a job would repeat it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use pogo::{ChildId, ChildInfo};
+use pogo::{ChildId, ChildInfo, ChildSpec};
 
 use super::{
     Children, names, note,
     plan::Plan,
-    record::{Change, Record},
+    record::{Change, Changes, Record},
     requests::Cluster,
     watch::is_suspended,
 };
@@ -37,6 +37,8 @@ pub(super) async fn run(
         child.labels.get(REPLICA_OF).is_some_and(|group| files.replicated.contains(group))
     });
     let mut ids: BTreeSet<_> = surplus.map(|child| child.id.clone()).collect();
+    // Pruning covers only the deploy's own set, so only a surplus replica can be in another.
+    let surplus = if cluster.set.is_none() { ids.clone() } else { BTreeSet::new() };
     if all || (cluster.set.is_some() && !ids.is_empty()) {
         let prunable: BTreeSet<_> = cluster.prunable(&keep).await?.into_iter().collect();
         // Without a set, the surplus replicas are stopped even if they are in one.
@@ -48,7 +50,8 @@ pub(super) async fn run(
         }
     }
     let is_recorded = !dry_run && !ids.is_empty() && !cluster.is_legacy;
-    let specs = if is_recorded { cluster.specs().await? } else { Vec::new() };
+    let changes =
+        if is_recorded { changes_of_stop(cluster, &ids, &surplus).await? } else { Changes::new() };
     if is_safe && !ids.is_empty() {
         let children = cluster.children().await?;
         scheduled_runs::warn(ids.iter().filter_map(|id| children.get(id)), dry_run);
@@ -68,15 +71,31 @@ pub(super) async fn run(
         let is_stopped = |id: &ChildId| {
             plan.stopped.binary_search(id).is_ok() && !before.get(id).is_some_and(is_suspended)
         };
-        for spec in specs.into_iter().filter(|spec| is_stopped(&spec.id)) {
-            record.changes.insert(
-                spec.id.clone(),
-                Change { previous: Some(spec), applied: None, member: None },
-            );
-        }
+        record.changes.extend(changes.into_iter().filter(|(id, _)| is_stopped(id)));
         record.save(cluster).await;
     }
     Ok(())
+}
+
+/// Reads what a rollback needs to create the children `ids` again: their specs, and the sets of those in `surplus`.
+async fn changes_of_stop(
+    cluster: &Cluster<'_>,
+    ids: &BTreeSet<ChildId>,
+    surplus: &BTreeSet<ChildId>,
+) -> Result<Changes, ClientError> {
+    let mut specs = cluster.specs().await?;
+    specs.retain(|spec| ids.contains(&spec.id));
+    let surplus: Vec<_> = specs.iter().filter(|spec| surplus.contains(&spec.id)).collect();
+    let mut sets = if surplus.is_empty() {
+        BTreeMap::new()
+    } else {
+        cluster.apply(&surplus, true).await?.sets
+    };
+    let change = |spec: ChildSpec| {
+        let set = sets.remove(&spec.id);
+        (spec.id.clone(), Change { previous: Some(spec), applied: None, member: None, set })
+    };
+    Ok(specs.into_iter().map(change).collect())
 }
 
 /// Warns about the children that a spec had before `replicas` was added to it or removed from it.

@@ -50,6 +50,9 @@ pub(super) struct Change {
     pub(super) applied: Option<ChildSpec>,
     /// The member on which the child ran before the deploy.
     pub(super) member: Option<MemberName>,
+    /// The set of a stopped child, if the deploy named none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) set: Option<String>,
 }
 
 impl Record {
@@ -90,7 +93,7 @@ impl Record {
         for id in report.created.iter().chain(&report.changed) {
             let [previous, applied] = [&previous, specs].map(|it| it.get(id).copied().cloned());
             let member = before.get(id).and_then(home_of);
-            self.changes.insert(id.clone(), Change { previous, applied, member });
+            self.changes.insert(id.clone(), Change { previous, applied, member, set: None });
         }
     }
 

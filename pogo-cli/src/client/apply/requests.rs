@@ -1,6 +1,6 @@
 //! The HTTP requests of `pogo apply`. Long lists are split into as few requests as possible.
 
-use std::{io, mem};
+use std::{collections::BTreeMap, io, mem};
 
 use hyper::Method;
 use pogo::{ChildId, ChildInfo, ChildSpec, MemberView};
@@ -25,6 +25,8 @@ pub(super) struct Report {
     pub(super) previous: Vec<ChildSpec>,
     /// The one-off jobs that had finished before the request.
     pub(super) finished: Vec<ChildId>,
+    /// The set of each listed child that is in one, if the request named none.
+    pub(super) sets: BTreeMap<ChildId, String>,
     pub(super) failed: Vec<Failure>,
 }
 
@@ -120,6 +122,10 @@ impl<'a> Cluster<'a> {
         if self.is_legacy {
             return legacy::apply(self, specs, dry_run).await;
         }
+        // With a set, the agent can refuse even an empty list.
+        if specs.is_empty() && self.set.is_none() {
+            return Ok(Report::default());
+        }
         let specs: Vec<_> = specs.iter().map(|spec| spec.without_defaults()).collect();
         let lists = text::in_bodies_of(text::BODY_BYTES - OPEN.len() - 1, &specs, false);
         let mut all = Report::default();
@@ -132,6 +138,7 @@ impl<'a> Cluster<'a> {
             all.unchanged.extend(part.unchanged);
             all.previous.extend(part.previous);
             all.finished.extend(part.finished);
+            all.sets.extend(part.sets);
             all.failed.extend(part.failed);
         }
         Ok(all)

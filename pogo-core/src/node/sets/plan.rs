@@ -28,6 +28,8 @@ pub(crate) struct Step {
     pub(crate) action: Result<Action, StartChildError>,
     /// The child's stored spec.
     pub(crate) previous: Option<Arc<ChildSpec>>,
+    /// The set in which the child stays, if the list names none.
+    pub(crate) set: Option<SetName>,
     pub(crate) is_finished: bool,
 }
 
@@ -95,9 +97,12 @@ impl Stored<'_> {
                 action = validate(&spec, is_first).map_or(action, Err);
             }
             let child = self.children.get(&spec.id);
-            let previous = child.and_then(Child::desired).and_then(Desired::written_spec).cloned();
+            let desired = child.and_then(Child::desired);
+            let previous = desired.and_then(Desired::written_spec).cloned();
+            let set =
+                desired.filter(|_| list.set.is_none()).and_then(|it| it.declaration()?.set.clone());
             let is_finished = previous.is_some() && child.is_none_or(|it| self.is_finished(it));
-            Step { spec: Arc::new(spec), action, previous, is_finished }
+            Step { spec: Arc::new(spec), action, previous, set, is_finished }
         };
         specs.into_iter().map(plan).collect()
     }

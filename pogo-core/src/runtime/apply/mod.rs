@@ -2,7 +2,7 @@
 
 mod steps;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Stopped, Supervisor};
 use crate::{
@@ -47,6 +47,8 @@ pub struct ApplyReport {
     pub previous: Vec<Arc<ChildSpec>>,
     /// The children in `changed` and `unchanged` that had finished before the call.
     pub finished: Vec<ChildId>,
+    /// The set of each listed child that is in one. It is empty if the options name a set.
+    pub sets: BTreeMap<ChildId, SetName>,
     /// Changes that were refused or not confirmed. See [`ApplyError::Incomplete`].
     pub failed: Vec<(ChildId, StartChildError)>,
     /// The set's newer revision, if it has one. The call made no changes after it found that revision.

@@ -168,8 +168,9 @@ impl Apply<'_> {
             }
             join_all(chunks).await;
         }
-        for Step { spec, action, previous, is_finished } in steps {
+        for Step { spec, action, previous, set, is_finished } in steps {
             let id = spec.id.clone();
+            self.report.sets.extend(set.map(|set| (id.clone(), set)));
             if is_finished && action.is_ok() {
                 self.report.finished.push(id.clone());
             }

@@ -24,7 +24,7 @@ use super::{
     pacer::{Pacer, Turn},
     plan::Plan,
     record::Changes,
-    requests::Cluster,
+    requests::{Cluster, Report},
     watch::{Outcome, Role, Times, Watch},
 };
 use crate::client::{ClientError, scheduled_runs};
@@ -179,16 +179,42 @@ impl<'a> Rollback<'a> {
         if ids.is_empty() || !self.is_still_in_charge().await? {
             return Ok(Vec::new());
         }
-        let mut specs = self.previous(ids);
-        let report = self.cluster.apply_with_retry(&specs).await?;
+        let mut by_set: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for change in ids.iter().filter_map(|id| self.changes.get(id)) {
+            by_set.entry(change.set.as_deref()).or_default().extend(&change.previous);
+        }
+        let mut stored = Vec::new();
+        for (set, specs) in by_set {
+            let report = self.apply_in(set, &specs).await?;
+            let failed: BTreeSet<_> = report.failed.iter().map(|it| &it.id).collect();
+            stored.extend(specs.into_iter().filter(|spec| !failed.contains(&spec.id)));
+            self.plan.record_changes(report);
+        }
         self.handled.extend(ids.iter().map(|id| (id.clone(), false)));
-        let failed: BTreeSet<_> = report.failed.iter().map(|it| &it.id).collect();
-        specs.retain(|spec| !failed.contains(&spec.id));
-        for spec in &specs {
+        for spec in &stored {
             self.conflicts.mark_applied(&spec.id);
         }
-        self.plan.record_changes(report);
-        Ok(specs)
+        Ok(stored)
+    }
+
+    /// Applies `specs` in `set`, or else in the deploy's set.
+    async fn apply_in(
+        &self,
+        set: Option<&str>,
+        specs: &[&ChildSpec],
+    ) -> Result<Report, ClientError> {
+        if let Some(name) = set {
+            let cluster = Cluster { set, members: self.cluster.members.clone(), ..*self.cluster };
+            match cluster.apply_with_retry(specs).await {
+                Err(ClientError::Refused { code, .. }) if code == "revision_conflict" => {
+                    note(format_args!(
+                        "warning: set {name:?} has a revision, so its children rejoin it only with its next list"
+                    ));
+                }
+                result => return result,
+            }
+        }
+        self.cluster.apply_with_retry(specs).await
     }
 
     async fn is_still_in_charge(&mut self) -> Result<bool, ClientError> {

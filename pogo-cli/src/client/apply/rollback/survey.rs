@@ -133,7 +133,12 @@ mod tests {
                 let spec = json!({"id": "w", "kind": "idle", "args": version, "restart": restart});
                 (version > 0).then(|| crate::text::spec(spec).unwrap())
             };
-            let change = Change { previous: spec(previous), applied: spec(applied), member: None };
+            let change = Change {
+                previous: spec(previous),
+                applied: spec(applied),
+                member: None,
+                set: None,
+            };
             let step = step(&change, spec(current).as_ref(), has_finished);
             assert_eq!(step, expected, "{restart} {previous} {applied} {current}");
         }
