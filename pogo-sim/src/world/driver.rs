@@ -205,6 +205,7 @@ impl World {
         up.node.handle(clock, input);
         let mut outputs = std::mem::take(&mut self.outputs);
         outputs.extend(std::iter::from_fn(|| up.node.poll_output()));
+        self.output_hash.add(&outputs, up.node.poll_timeout());
         let next = up.deadline(now);
         let wakes = next.filter(|_| next != up.wakes_at);
         up.wakes_at = next;

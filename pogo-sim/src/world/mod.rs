@@ -25,6 +25,7 @@ mod host;
 mod lists;
 mod manifest;
 mod operator;
+mod output_hash;
 mod phases;
 mod plan_execution;
 mod real_children;
@@ -98,7 +99,7 @@ pub struct Stats {
 /// The result of running a plan.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// A hash of all events. It is the same for every run of a plan (S19).
+    /// A hash of the whole trace, and of every output and timer deadline of every node.
     pub trace_hash: u64,
     /// The run's statistics.
     pub stats: Stats,
@@ -151,6 +152,7 @@ pub(crate) struct World {
     watch: Watch,
     trace: Vec<(Timestamp, Fact)>,
     trace_hash: TraceHash,
+    output_hash: output_hash::OutputHash,
     stats: Stats,
     violation: Option<(Timestamp, Violation)>,
     running: BTreeMap<ChildId, MemberName>,
@@ -224,6 +226,7 @@ impl World {
             watch: Watch::new(),
             trace: Vec::new(),
             trace_hash: TraceHash::default(),
+            output_hash: output_hash::OutputHash::default(),
             stats: Stats::default(),
             violation: None,
             running: BTreeMap::new(),
@@ -257,7 +260,7 @@ impl World {
         }
         let virtual_time = self.now.since(Timestamp::ZERO);
         Outcome {
-            trace_hash: self.trace_hash.value(),
+            trace_hash: self.trace_hash.value() ^ self.output_hash.value(),
             stats: Stats { virtual_time, ..self.stats },
             violation: self.violation,
             trace: self.trace,
