@@ -10,11 +10,11 @@ use std::{
 
 use super::{
     Feature, Inspect, Node, Output, RequestError,
-    cluster::{Alarm, Child},
+    child::{Alarm, Child},
     history::SpecPosition,
+    outbox::Purpose,
     register,
     runs::{Local, Phase},
-    session::Purpose,
     timers::Timer,
     wire::{AlarmRecord, RecordError, Suspension, alarm_key, from_json, spec_key, to_json},
 };

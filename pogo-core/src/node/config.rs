@@ -7,7 +7,7 @@ use crate::{
     id::{Kind, SetName},
     membership::MemberMetadata,
     placement::MaxLoad,
-    spec::Exclusivity,
+    spec::{ChildSpec, Exclusivity},
 };
 
 /// The settings of a node.
@@ -145,5 +145,15 @@ impl Default for RestartPolicy {
             patience: Some(Duration::from_secs(600)),
             quarantine_retry: Duration::from_secs(120),
         }
+    }
+}
+
+impl Config {
+    pub(super) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
+        spec.exclusivity.unwrap_or(self.exclusivity)
+    }
+
+    pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
+        self.exclusivity_of(spec) == Exclusivity::Strict
     }
 }

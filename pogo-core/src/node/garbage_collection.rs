@@ -10,9 +10,10 @@ use std::{
 
 use super::{
     Feature, MembershipRequest, Node,
-    cluster::{Child, Desired},
+    child::Child,
     history::Delivery,
-    session::{Lookup, Open},
+    outbox::{Lookup, Open},
+    register::Desired,
     wire::{SharedKey, alarm_key, crashes_key, spec_key, state_key},
 };
 use crate::{

@@ -21,7 +21,7 @@ impl Node {
                 if runs != local.run.is_some() {
                     return violation(format!("{id}: a run and its phase disagree"));
                 }
-                let held = !self.is_strict(&local.spec)
+                let held = !self.config.is_strict(&local.spec)
                     || child.detail().claim.token().is_some()
                     || matches!(local.phase, Phase::Stopping { .. } | Phase::Stuck { .. });
                 if runs && !held {

@@ -46,6 +46,7 @@ pub mod request;
 mod alarms;
 mod balance;
 mod balancing;
+mod child;
 mod claim;
 mod cluster;
 mod decision;
@@ -54,6 +55,7 @@ mod feature;
 mod garbage_collection;
 mod history;
 mod invariants;
+mod outbox;
 mod register;
 mod requests;
 mod runs;
@@ -64,6 +66,7 @@ mod signals;
 #[cfg(feature = "runtime")]
 pub(crate) mod snapshot;
 mod status_json;
+mod table;
 mod timers;
 mod transfer;
 mod updates;
@@ -71,12 +74,32 @@ mod wire;
 
 use std::{collections::VecDeque, time::Duration};
 
+use self::{
+    balance::Balancer,
+    cluster::{Members, Session},
+    decision::{Gates, LostMembers, Moves, Validity},
+    disruption::Disruptions,
+    garbage_collection::Collector,
+    outbox::Outbox,
+    requests::{Departure, Requests},
+    runs::OwnRejections,
+    session::Publisher,
+    table::Children,
+    timers::{Timer, Timers},
+    updates::MemberFailures,
+};
+use crate::{
+    id::{BootId, RunId},
+    random::Rng,
+    record::Hlc,
+    time::{Now, Timestamp},
+};
+
 pub(crate) use self::wire::claim_of_state;
 pub use self::{
     alarms::AlarmChange,
-    cluster::{AllowList, AllowListError},
+    cluster::{AllowList, AllowListError, is_long_enough_a_lease, lease_margin},
     config::{Config, MissingState, RestartPolicy},
-    decision::{is_long_enough_a_lease, lease_margin},
     disruption::StopDelay,
     event::{Event, StopReason},
     feature::Feature,
@@ -93,18 +116,6 @@ pub use self::{
     requests::Inspect,
     signals::Signal,
 };
-use self::{
-    balance::Balancer,
-    cluster::{Children, Members},
-    decision::{Gates, LostMembers, Moves, Validity},
-    disruption::Disruptions,
-    garbage_collection::Collector,
-    requests::{Departure, Requests},
-    runs::OwnRejections,
-    session::{Outbox, Publisher, Session},
-    timers::{Timer, Timers},
-    updates::MemberFailures,
-};
 #[doc(hidden)]
 pub use self::{
     cluster::AllowList as Only,
@@ -120,12 +131,6 @@ pub(crate) use self::{
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
-use crate::{
-    id::{BootId, RunId},
-    random::Rng,
-    record::Hlc,
-    time::{Now, Timestamp},
-};
 
 /// A member's state machine.
 #[derive(Debug, Clone)]

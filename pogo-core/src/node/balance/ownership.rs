@@ -8,7 +8,9 @@ use super::{
 use crate::{
     id::{BootId, ChildId},
     node::{
-        cluster::{Child, Desired, Member},
+        child::Child,
+        cluster::Member,
+        register::Desired,
         runs::{Local, Phase},
         wire::{MoveReason, Offer, Report},
     },
@@ -29,20 +31,8 @@ impl Child {
         self.local().is_some_and(|it| it.is_busy || it.state.store_error().is_some())
     }
 
-    /// Returns whether any instance is ready.
-    pub(in crate::node) fn is_ready(&self) -> bool {
-        self.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }))
-            || self.reports().any(|seen| seen.is_running())
-    }
-
     fn local_offer(&self) -> Option<Offer> {
         self.local_instance()?.extras().offer
-    }
-
-    /// Returns the member to which this member has released the child.
-    pub(in crate::node) fn local_release(&self) -> Option<BootId> {
-        let Phase::Released { to, .. } = self.local()?.phase else { return None };
-        Some(to)
     }
 
     /// Returns whether this member has the only instance, and can begin to move it.

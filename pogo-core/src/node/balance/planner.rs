@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId},
-    node::cluster::{Child, Children, Members},
+    node::{child::Child, cluster::Members, table::Children},
     placement::{Candidate, ChildKey, precedes},
 };
 

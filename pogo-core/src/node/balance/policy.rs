@@ -7,7 +7,8 @@ use crate::{
     id::{BootId, ChildId},
     node::{
         Feature,
-        cluster::{Child, Member, Members},
+        child::Child,
+        cluster::{Member, Members},
     },
     placement::MaxLoad,
     spec::ChildSpec,

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId, MemberName},
-    node::{Feature, cluster::Child},
+    node::{Feature, child::Child},
 };
 
 impl Balance<'_> {

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     id::{BootId, ChildId},
     node::{
-        cluster::Child,
+        child::Child,
         wire::{MoveReason, Offer},
     },
 };

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     id::ChildId,
-    node::{cluster::Child, wire::Offer},
+    node::{child::Child, wire::Offer},
     time::Timestamp,
 };
 

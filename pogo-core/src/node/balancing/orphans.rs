@@ -6,7 +6,7 @@ use crate::{
     id::{BootId, ChildId},
     node::{
         Node,
-        cluster::Child,
+        child::Child,
         runs::Local,
         wire::{MoveReason, Offer},
     },
@@ -58,7 +58,7 @@ impl Node {
         };
         // The recipient may already see a stopped child started again, or a suspended one woken (R32).
         let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);
-        let awaited = match self.exclusivity_of(spec) {
+        let awaited = match self.config.exclusivity_of(spec) {
             Exclusivity::Quorum { .. }
                 if child.local_release().is_some() && self.balancer.applies_to(spec) =>
             {
@@ -86,7 +86,7 @@ impl Node {
     fn is_balanced_quorum_child(&self, child: &Child) -> bool {
         child.live_spec().is_some_and(|(spec, _)| {
             self.balancer.applies_to(spec)
-                && matches!(self.exclusivity_of(spec), Exclusivity::Quorum { .. })
+                && matches!(self.config.exclusivity_of(spec), Exclusivity::Quorum { .. })
         })
     }
 

@@ -6,7 +6,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Node,
-        cluster::Child,
+        child::Child,
         runs::{Local, Phase, StopCause},
     },
     record::Key,
@@ -25,7 +25,7 @@ impl Node {
     /// Returns whether the child has a local strict instance, which may run only while the claim is
     /// held.
     pub(in crate::node) fn needs_claim(&self, child: &Child) -> bool {
-        child.local().is_some_and(|local| self.is_strict(&local.spec))
+        child.local().is_some_and(|local| self.config.is_strict(&local.spec))
     }
 
     /// Requests the claim. If a release is pending, the request is made when that release

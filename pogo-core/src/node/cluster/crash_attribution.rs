@@ -34,7 +34,7 @@ impl Crashes {
     pub(in crate::node) const NONE: Self = Self(None);
 
     /// Returns whether no crash or crash record has ever been seen.
-    pub(super) const fn is_untouched(&self) -> bool {
+    pub(in crate::node) const fn is_untouched(&self) -> bool {
         self.0.is_none()
     }
 
@@ -147,7 +147,7 @@ impl Crashes {
         self.0.as_ref().is_none_or(|it| it.seen.is_subset(&it.recorded))
     }
 
-    pub(super) fn names(&self, boot: BootId) -> bool {
+    pub(in crate::node) fn names(&self, boot: BootId) -> bool {
         self.0.as_ref().is_some_and(|it| it.seen.contains(&boot) || it.recorded.contains(&boot))
     }
 

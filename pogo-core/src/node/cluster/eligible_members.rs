@@ -101,7 +101,7 @@ impl Eligible {
 
 impl Pools {
     /// Returns the pool for `spec`, creating it if needed.
-    pub(super) fn intern(&mut self, spec: &ChildSpec, members: &Members) -> PoolId {
+    pub(in crate::node) fn intern(&mut self, spec: &ChildSpec, members: &Members) -> PoolId {
         let class = self.allowed.class(spec);
         let requirements = (spec.kind.clone(), spec.placement.require.clone(), class);
         if let Some(id) = self.index.get(&requirements) {
@@ -122,7 +122,7 @@ impl Pools {
 
     /// Records a member's allow-lists. Returns the kinds whose children may now belong to other
     /// pools.
-    pub(super) fn learn(&mut self, boot: BootId, members: &Members) -> BTreeSet<Kind> {
+    pub(in crate::node) fn learn(&mut self, boot: BootId, members: &Members) -> BTreeSet<Kind> {
         let member = members.get(boot);
         let kinds = member.map(|member| self.allowed.extend(&member.allowed)).unwrap_or_default();
         // If an example's value is now listed, it no longer represents the unlisted values.
@@ -134,7 +134,7 @@ impl Pools {
     }
 
     /// Updates every pool after a member changed, and returns how its eligibility changed.
-    pub(super) fn update(&mut self, boot: BootId, members: &Members) -> EligibilityChange {
+    pub(in crate::node) fn update(&mut self, boot: BootId, members: &Members) -> EligibilityChange {
         let mut shift = EligibilityChange::default();
         for pool in &mut self.all {
             let now = eligible(&pool.example, members, boot);
@@ -166,7 +166,7 @@ impl Pools {
     }
 
     /// Returns a pool member's shared boot id and its placement score for the child.
-    pub(super) fn owner_and_score(
+    pub(in crate::node) fn owner_and_score(
         &self,
         pool: PoolId,
         child: ChildKey,
@@ -177,7 +177,7 @@ impl Pools {
     }
 
     /// Returns whether the member `boot` outranks the child's current owner, given with its score.
-    pub(super) fn takes(
+    pub(in crate::node) fn takes(
         &self,
         pool: PoolId,
         child: ChildKey,
@@ -222,11 +222,11 @@ impl Pools {
 
 /// The change in one member's eligibility across all pools.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct EligibilityChange {
-    pub(super) lost: bool,
+pub(in crate::node) struct EligibilityChange {
+    pub(in crate::node) lost: bool,
     /// If the member joined a pool: its key, and an upper bound on the ratio of its weight to any
     /// other.
-    pub(super) gained: Option<(MemberKey, u16)>,
+    pub(in crate::node) gained: Option<(MemberKey, u16)>,
 }
 
 fn eligible(spec: &ChildSpec, members: &Members, boot: BootId) -> Option<Eligible> {

@@ -486,6 +486,11 @@ impl Members {
                 .is_some_and(|view| view.digest == mine.digest && view.members == mine.members)
         })
     }
+
+    /// Returns whether a live member [keeps](Member::keeps) its children under a cordon.
+    pub(in crate::node) fn keeps(&self, boot: BootId) -> bool {
+        self.get(boot).is_some_and(Member::keeps)
+    }
 }
 
 /// Appends a length-prefixed string, so that adjacent strings hash unambiguously.

@@ -1,32 +1,26 @@
-//! The local copy of the cluster state: members, children and the reports of their instances.
+//! What this member knows about the cluster as a whole: the members, its session, and its lease or quorum.
 //!
-//! This is data with its indexes, and has no access to the node. `updates` changes it.
+//! This is data with its indexes. `updates` and `session` change it.
 
-mod alarm;
 mod allow_list;
-mod child;
-mod child_columns;
-mod child_table;
-mod children;
 mod crash_attribution;
-mod desired;
 mod eligible_members;
 mod features;
+mod liveness;
 mod members;
-mod optional_child_fields;
 mod rejections;
-mod reports;
+mod session;
 
-pub(super) use self::alarm::Alarm;
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
-pub use self::allow_list::{AllowList, AllowListError};
+pub use self::{
+    allow_list::{AllowList, AllowListError},
+    liveness::{is_long_enough_a_lease, lease_margin},
+};
 pub(in crate::node) use self::{
-    child::Child,
-    child_table::PREFETCH_BATCH,
-    children::Children,
     crash_attribution::Crashes,
-    desired::Desired,
+    eligible_members::{PoolId, Pools},
+    liveness::{Liveness, Requirement, grace, requirement},
     members::{Member, Members, ViewChange},
-    reports::RemoteReport,
+    session::{Leaving, Session, SessionState},
 };

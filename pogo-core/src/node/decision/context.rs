@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    lease_validity::{Requirement, Validity, requirement},
+    lease_validity::Validity,
     lost_members::{LostMembers, Wait},
 };
 use crate::{
@@ -12,7 +12,8 @@ use crate::{
     node::{
         Config, MissingState, Node, PendingReason,
         balance::Balancer,
-        cluster::{Child, Members, RemoteReport},
+        child::{Child, RemoteReport},
+        cluster::{Leaving, Members, Requirement, requirement},
         runs::{Local, Needs, Phase},
     },
     spec::{ChildSpec, Exclusivity},
@@ -48,26 +49,21 @@ pub(in crate::node) struct PlanContext<'a> {
 
 impl PlanContext<'_> {
     fn requirement(&self, spec: &ChildSpec) -> Option<Requirement> {
-        let exclusivity = spec.exclusivity.unwrap_or(self.config.exclusivity);
+        let exclusivity = self.config.exclusivity_of(spec);
         requirement(exclusivity, spec.shutdown, self.ttl)
-    }
-
-    pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
-        spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Strict
     }
 
     /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a
     /// report, so an available child starts without one (R11).
     pub(super) fn is_prepared(&self, spec: &ChildSpec, mut needs: Needs) -> bool {
-        needs.report &= !(self.is_read_only
-            && spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Available);
+        needs.report &=
+            !(self.is_read_only && self.config.exclusivity_of(spec) == Exclusivity::Available);
         needs.is_met()
     }
 
     /// Returns what a child does if its checkpoint is missing (R9).
     pub(super) fn on_missing_state(&self, spec: &ChildSpec) -> MissingState {
-        let is_available =
-            spec.exclusivity.unwrap_or(self.config.exclusivity) == Exclusivity::Available;
+        let is_available = self.config.exclusivity_of(spec) == Exclusivity::Available;
         let default = if is_available { MissingState::StartEmpty } else { MissingState::Wait };
         self.config.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
@@ -88,8 +84,9 @@ impl PlanContext<'_> {
 
     /// Returns whether the lease or quorum that `spec` requires has expired (R16, R17).
     pub(super) fn is_validity_expired(&self, spec: &ChildSpec) -> bool {
-        self.requirement(spec)
-            .is_some_and(|requirement| self.validity.is_over(requirement, self.now, self.members))
+        self.requirement(spec).is_some_and(|requirement| {
+            self.validity.liveness.is_over(requirement, self.now, self.members)
+        })
     }
 
     /// Returns whether another member may have taken over while this member had no quorum. This
@@ -184,20 +181,11 @@ impl PlanContext<'_> {
         let all_are_here = self.members.have_agreed()
             && self.members.active().filter(|it| self.members.is_voter(it.info.id.boot)).count()
                 >= all.get() as usize
-            && self.validity.until(Requirement::Quorum { size: all }, self.members) > self.now;
+            && self.validity.liveness.until(Requirement::Quorum { size: all }, self.members)
+                > self.now;
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
         self.losses.wait(size, shutdown, self.validity.window(), all_are_here)
     }
-}
-
-/// Whether and how this member is leaving.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Leaving {
-    No,
-    /// The member is moving its children away (R23).
-    Drain,
-    /// The member is stopping its children.
-    Now,
 }
 
 impl Node {

@@ -4,48 +4,26 @@
 //! Renewals do not wake the node. It reads the lease and the probe results when the last known
 //! deadline is due, and periodically while a child waits for them.
 
-use std::{cmp::Reverse, collections::BTreeMap, num::NonZeroU32, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
 use super::prior_grace::PriorGraces;
 use crate::{
-    id::{BootId, ChildId},
+    id::ChildId,
     membership::Capabilities,
-    mutant::is_mutated,
-    node::{Contact, Node, Output, PendingReason, cluster::Members, runs::Phase, timers::Timer},
+    node::{
+        Contact, Node, Output, PendingReason,
+        cluster::{Liveness, Members, Requirement, grace, requirement},
+        runs::Phase,
+        timers::Timer,
+    },
     spec::{ChildSpec, Exclusivity, Shutdown},
     time::Timestamp,
 };
 
-/// Time allowed for killing a run after its grace period.
-const KILL: Duration = Duration::from_millis(100);
-/// Minimum safety margin between a run's deadline and the expiry of the lease.
-const LEAST_MARGIN: Duration = Duration::from_millis(250);
-
-/// The condition that must hold for a strict or quorum run to continue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Requirement {
-    /// The lease must have enough time left to stop the run.
-    Lease {
-        /// Time reserved for stopping the run.
-        budget: Duration,
-    },
-    /// Enough members must be reachable.
-    Quorum {
-        /// Required number of members, including this one.
-        size: NonZeroU32,
-    },
-}
-
 /// This member's last known lease and probe results, and the runs that depend on them.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Validity {
-    lease: Option<Timestamp>,
-    /// Send time of the last answered probe for each member, newest first.
-    answered: Vec<(Timestamp, BootId)>,
-    read_at: Option<Timestamp>,
-    ttl: Option<Duration>,
-    /// How long an answered probe counts towards a quorum. Equal to the failure detection window.
-    window: Duration,
+    pub(in crate::node) liveness: Liveness,
     runs: BTreeMap<Requirement, usize>,
     /// For each quorum size in use, the time until which this member was last known to have that
     /// quorum.
@@ -58,12 +36,6 @@ pub(in crate::node) struct Validity {
     /// True if a child is waiting for a lease or a quorum.
     is_awaited: bool,
     pub(in crate::node) prior_graces: PriorGraces,
-}
-
-/// Returns true if a lease of this length tolerates two lost renewals and still leaves a strict
-/// child time to stop.
-pub fn is_long_enough_a_lease(ttl: Duration) -> bool {
-    ttl / 5 + KILL + lease_margin(ttl) + ttl / 2 < ttl
 }
 
 impl Validity {
@@ -85,40 +57,7 @@ impl Validity {
     /// Returns the failure detection window, during which an answered probe counts towards a
     /// quorum.
     pub(super) const fn window(&self) -> Duration {
-        self.window
-    }
-
-    /// Returns the time at which a run with this requirement must begin to stop, unless it is
-    /// renewed.
-    pub(super) fn until(&self, requirement: Requirement, members: &Members) -> Timestamp {
-        match requirement {
-            Requirement::Lease { budget } => match (self.ttl, self.lease) {
-                (None, _) => Timestamp::MAX,
-                (Some(_), None) => Timestamp::ZERO,
-                (Some(ttl), Some(lease)) if is_mutated("no time to stop in") => {
-                    lease.earlier_by(lease_margin(ttl))
-                }
-                (Some(ttl), Some(lease)) => lease.earlier_by(lease_margin(ttl) + budget),
-            },
-            Requirement::Quorum { size } => self.quorum_until(size.get() as usize, members),
-        }
-    }
-
-    fn quorum_until(&self, size: usize, members: &Members) -> Timestamp {
-        if members.is_self_forgotten() {
-            return Timestamp::ZERO;
-        }
-        if let Some(ttl) = self.ttl {
-            let renewed = self
-                .lease
-                .filter(|_| members.voters().take(size).count() == size)
-                .map(|it| it.earlier_by(ttl));
-            return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
-        }
-        let size = if is_mutated("quorum of one less") { size - 1 } else { size };
-        let Some(others) = size.checked_sub(2) else { return Timestamp::MAX };
-        let mut counted = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
-        counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
+        self.liveness.window
     }
 
     /// Returns the reason why a run of `id` with this requirement cannot start now, if any.
@@ -136,58 +75,9 @@ impl Validity {
         // Only probes or renewals sent after a grace period was lengthened count. A backend with
         // leases, such as `memory://`, may also accept the change on the isolated side.
         let lengthened = self.prior_graces.lengthened_at(id);
-        let needed_until = lengthened.map_or(now, |at| now.max(at + self.window));
-        (self.until(requirement, members) <= needed_until).then_some(reason)
+        let needed_until = lengthened.map_or(now, |at| now.max(at + self.liveness.window));
+        (self.liveness.until(requirement, members) <= needed_until).then_some(reason)
     }
-
-    /// Returns true if the requirement had already expired when the lease and probe results were
-    /// last read. Comparing with the current time would be wrong, because there may have been
-    /// renewals since.
-    pub(super) fn is_over(
-        &self,
-        requirement: Requirement,
-        now: Timestamp,
-        members: &Members,
-    ) -> bool {
-        self.until(requirement, members) <= self.read_at.unwrap_or(now)
-    }
-}
-
-/// Returns the lease or quorum requirement of a child with this exclusivity, if it has one.
-pub(super) fn requirement(
-    exclusivity: Exclusivity,
-    shutdown: Shutdown,
-    ttl: Option<Duration>,
-) -> Option<Requirement> {
-    match exclusivity {
-        Exclusivity::Available => None,
-        Exclusivity::Quorum { size } => Some(Requirement::Quorum { size }),
-        Exclusivity::Strict => {
-            let ttl = ttl?;
-            Some(Requirement::Lease { budget: grace(shutdown).min(ttl / 5) + KILL })
-        }
-    }
-}
-
-/// Returns how long a child may take to stop.
-pub(super) const fn grace(shutdown: Shutdown) -> Duration {
-    match shutdown {
-        Shutdown::Grace(grace) => grace,
-        Shutdown::Immediate => Duration::ZERO,
-        Shutdown::Unbounded => Duration::MAX,
-    }
-}
-
-/// Returns the safety margin: how long before its lease expires a strict run must have exited.
-pub fn lease_margin(ttl: Duration) -> Duration {
-    if is_mutated("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
-}
-
-/// Sorts answered probes by the time they were sent, newest first.
-fn newest_first(answered: Vec<(BootId, Timestamp)>) -> Vec<(Timestamp, BootId)> {
-    let mut answered: Vec<_> = answered.into_iter().map(|(boot, sent)| (sent, boot)).collect();
-    answered.sort_unstable_by_key(|(sent, boot)| (Reverse(*sent), *boot));
-    answered
 }
 
 impl Node {
@@ -200,31 +90,15 @@ impl Node {
         contact: Option<Contact>,
     ) -> Option<(Timestamp, Duration)> {
         let requirement = self.requirement_of(spec)?;
-        let current = contact.map(|contact| Validity {
-            lease: contact.lease,
-            answered: newest_first(contact.answered),
-            ttl: self.validity.ttl,
-            window: self.validity.window,
-            ..Validity::default()
-        });
-        let until = current.as_ref().unwrap_or(&self.validity).until(requirement, &self.members);
-        let grace = match requirement {
-            Requirement::Lease { budget } => budget.saturating_sub(KILL),
-            Requirement::Quorum { .. } => grace(spec.shutdown),
-        };
+        let current = contact.map(|contact| self.validity.liveness.with(contact));
+        let until =
+            current.as_ref().unwrap_or(&self.validity.liveness).until(requirement, &self.members);
+        let grace = requirement.grace(spec.shutdown, Duration::ZERO);
         (until != Timestamp::MAX).then_some((until, grace))
     }
 
-    pub(in crate::node) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
-        spec.exclusivity.unwrap_or(self.config.exclusivity)
-    }
-
-    pub(in crate::node) fn is_strict(&self, spec: &ChildSpec) -> bool {
-        self.exclusivity_of(spec) == Exclusivity::Strict
-    }
-
     fn requirement_of(&self, spec: &ChildSpec) -> Option<Requirement> {
-        requirement(self.exclusivity_of(spec), spec.shutdown, self.validity.ttl)
+        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.validity.liveness.ttl)
     }
 
     /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
@@ -233,12 +107,12 @@ impl Node {
     pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
         match (self.requirement_of(spec), spec.shutdown) {
             (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
-            (Some(requirement @ Requirement::Lease { budget }), _) => {
+            (Some(requirement @ Requirement::Lease { .. }), _) => {
                 let now = self.now.mono;
-                let is_over = self.validity.is_over(requirement, now, &self.members);
-                let until = self.validity.until(requirement, &self.members);
+                let is_over = self.validity.liveness.is_over(requirement, now, &self.members);
+                let until = self.validity.liveness.until(requirement, &self.members);
                 let late = if is_over { now.since(until) } else { Duration::ZERO };
-                Shutdown::Grace(budget.saturating_sub(late.saturating_add(KILL)))
+                Shutdown::Grace(requirement.grace(spec.shutdown, late))
             }
             (Some(Requirement::Quorum { .. }), shutdown) => shutdown,
         }
@@ -247,15 +121,16 @@ impl Node {
     /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
     /// results that were read last (R17).
     pub(in crate::node) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
-        let until = self.requirement_of(spec).map(|it| self.validity.until(it, &self.members));
+        let until =
+            self.requirement_of(spec).map(|it| self.validity.liveness.until(it, &self.members));
         until.unwrap_or(Timestamp::MAX) + grace(spec.shutdown)
     }
 
     /// Resets tracking for a new session, to which the previous session's lease does not apply.
     pub(in crate::node) fn reset_validity(&mut self, capabilities: &Capabilities) {
-        self.validity.ttl = capabilities.lease_ttl;
-        self.validity.window = capabilities.detection;
-        self.validity.read_at = None;
+        self.validity.liveness.ttl = capabilities.lease_ttl;
+        self.validity.liveness.window = capabilities.detection;
+        self.validity.liveness.read_at = None;
         if self.validity.uses_quorum() {
             self.emit(Output::ProbeAll(true));
             self.await_validity();
@@ -265,7 +140,7 @@ impl Node {
     /// Starts tracking the quorum that `spec` requires, if any. The first quorum makes the session
     /// probe all members.
     pub(in crate::node) fn note_quorum(&mut self, spec: &ChildSpec) {
-        let Exclusivity::Quorum { size } = self.exclusivity_of(spec) else { return };
+        let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) else { return };
         if self.validity.quorums.contains_key(&size) {
             return;
         }
@@ -286,7 +161,7 @@ impl Node {
     pub(in crate::node) fn track_run_validity(&mut self, spec: &ChildSpec) {
         let Some(requirement) = self.requirement_of(spec) else { return };
         *self.validity.runs.entry(requirement).or_default() += 1;
-        let until = self.validity.until(requirement, &self.members);
+        let until = self.validity.liveness.until(requirement, &self.members);
         if until != Timestamp::MAX {
             self.timers.arm_by(Timer::Validity, until);
         }
@@ -308,8 +183,8 @@ impl Node {
     pub(super) fn await_validity(&mut self) {
         self.validity.is_awaited = true;
         let now = self.now.mono;
-        let pause = self.validity.window / 8;
-        let at = self.validity.read_at.map_or(now, |read| (read + pause).max(now));
+        let pause = self.validity.liveness.window / 8;
+        let at = self.validity.liveness.read_at.map_or(now, |read| (read + pause).max(now));
         self.timers.arm_by(Timer::Validity, at);
     }
 
@@ -318,19 +193,18 @@ impl Node {
             self.emit(Output::ReadContact);
         } else {
             // Without a session there can be no renewals, so the last known values are current.
-            self.validity.read_at = Some(self.now.mono);
+            self.validity.liveness.read_at = Some(self.now.mono);
             self.check_validity();
         }
     }
 
     pub(in crate::node) fn on_contact(&mut self, contact: Contact) {
-        let known = std::mem::replace(&mut self.validity.lease, contact.lease);
-        if known.is_some_and(|until| until <= self.now.mono) {
+        if self.validity.liveness.lease.is_some_and(|until| until <= self.now.mono) {
             // The lease may have expired unnoticed, and other members may have taken its locks.
             self.doubt_claims();
         }
-        self.validity.read_at = Some(self.now.mono);
-        self.validity.answered = newest_first(contact.answered);
+        self.validity.liveness.read_at = Some(self.now.mono);
+        self.validity.liveness = self.validity.liveness.with(contact);
         self.check_validity();
     }
 
@@ -344,12 +218,14 @@ impl Node {
             .validity
             .runs
             .keys()
-            .map(|requirement| (*requirement, self.validity.until(*requirement, &self.members)))
+            .map(|requirement| {
+                (*requirement, self.validity.liveness.until(*requirement, &self.members))
+            })
             .collect();
         let bounded = |until: &Timestamp| *until > now && *until != Timestamp::MAX;
         // Check each quorum shortly before it expires, to tell an unbroken quorum from one that was
         // lost and regained.
-        let early = self.validity.window / 8;
+        let early = self.validity.liveness.window / 8;
         let in_them = self.validity.quorums.values().copied().filter(|until| *until > now);
         let quorums: Vec<_> = in_them
             .map(|until| if until == Timestamp::MAX { until } else { until.earlier_by(early) })
@@ -361,7 +237,7 @@ impl Node {
         }
         // A departure can move a deadline into the time since the last read. Read again now to see
         // whether it was renewed.
-        let read_at = self.validity.read_at.unwrap_or(now);
+        let read_at = self.validity.liveness.read_at.unwrap_or(now);
         if until.iter().any(|(_, until)| read_at < *until && *until <= now) {
             self.timers.arm(Timer::Validity, now);
         }
@@ -413,7 +289,7 @@ impl Node {
         let now = self.now.mono;
         let quorums: Vec<_> = self.validity.quorums.iter().map(|(size, it)| (*size, *it)).collect();
         for (size, known) in quorums {
-            let until = self.validity.until(Requirement::Quorum { size }, &self.members);
+            let until = self.validity.liveness.until(Requirement::Quorum { size }, &self.members);
             self.validity.quorums.insert(size, until);
             if known <= now && until > now {
                 self.validity.returns += 1;

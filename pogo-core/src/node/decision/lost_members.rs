@@ -3,12 +3,12 @@
 
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
-use super::{lease_validity::grace, voters::Voters};
+use super::voters::Voters;
 use crate::{
     id::{BootId, MemberId, MemberName},
     membership::{DownReason, MemberStatus},
     mutant::is_mutated,
-    node::{Node, PendingReason, wire::ViewRecord},
+    node::{Node, PendingReason, cluster::grace, wire::ViewRecord},
     spec::Shutdown,
     time::Timestamp,
 };

@@ -12,8 +12,7 @@ mod steps;
 mod survivor;
 mod voters;
 
-pub use self::lease_validity::{is_long_enough_a_lease, lease_margin};
 pub(in crate::node) use self::{
-    context::Leaving, lease_validity::Validity, lost_members::LostMembers, move_limit::Moves,
+    lease_validity::Validity, lost_members::LostMembers, move_limit::Moves,
     start_conditions::Gates, voters::Voters,
 };

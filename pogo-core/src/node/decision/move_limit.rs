@@ -14,7 +14,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Node,
-        cluster::Child,
+        child::Child,
         runs::{Local, Phase},
         timers::Timer,
     },

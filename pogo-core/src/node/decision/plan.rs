@@ -5,18 +5,16 @@
 
 use std::{borrow::Cow, time::Duration};
 
-use super::{
-    context::{Leaving, PlanContext},
-    lost_members::Wait,
-    survivor::yields_to,
-};
+use super::{context::PlanContext, lost_members::Wait, survivor::yields_to};
 use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
     node::{
         MissingState, PendingReason, StopDelay,
-        cluster::{Child, Desired, Member, RemoteReport},
+        child::{Child, RemoteReport},
+        cluster::{Leaving, Member},
         disruption::Move,
+        register::Desired,
         runs::{Check, Local, Phase, StopCause},
         wire::{Offer, ReportPhase, Suspension},
     },
@@ -409,7 +407,7 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
         Phase::Preparing(needs)
             if needs.is_met()
                 && !child.detail().claim.is_confirmed()
-                && context.is_strict(&local.spec) =>
+                && context.config.is_strict(&local.spec) =>
         {
             Step::Retry
         }

@@ -10,14 +10,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::lease_validity::grace;
 use crate::{
     id::ChildId,
-    node::{
-        Node,
-        cluster::{Child, Desired},
-        wire::SpecRecord,
-    },
+    node::{Node, child::Child, cluster::grace, register::Desired, wire::SpecRecord},
     spec::{ChildSpec, Exclusivity, Shutdown},
     time::Timestamp,
 };
@@ -54,7 +49,7 @@ impl PriorGraces {
 
 impl Node {
     fn quorum_grace(&self, spec: &ChildSpec) -> Option<Duration> {
-        matches!(self.exclusivity_of(spec), Exclusivity::Quorum { .. })
+        matches!(self.config.exclusivity_of(spec), Exclusivity::Quorum { .. })
             .then(|| grace(spec.shutdown))
     }
 

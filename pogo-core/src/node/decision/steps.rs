@@ -5,7 +5,7 @@ use crate::{
     id::ChildId,
     node::{
         Event, Node, Output, PendingReason, StopDelay,
-        cluster::Child,
+        child::Child,
         disruption::Move,
         runs::{AfterExport, FailureHistory, Phase, StopCause},
         timers::Timer,

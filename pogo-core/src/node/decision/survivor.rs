@@ -11,7 +11,8 @@ use crate::{
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        cluster::{Child, Member, Members, RemoteReport},
+        child::{Child, RemoteReport},
+        cluster::{Member, Members},
         runs::{Local, Phase},
         wire::ReportPhase,
     },

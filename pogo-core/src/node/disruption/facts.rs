@@ -10,7 +10,7 @@ use crate::{
     membership::Health,
     node::{
         Feature, Inspect, Node,
-        cluster::Child,
+        child::Child,
         runs::{Local, Phase},
         wire::{Report, ReportPhase},
     },
@@ -124,7 +124,7 @@ impl Node {
         let remote =
             || child.reports().find(|it| it.is_holder()).map(|it| (it.by, it.report.clone()));
         let (holder, report) = local.or_else(remote)?;
-        if child.owner() == Some(holder) || self.keeps(holder) || child.is_temporary() {
+        if child.owner() == Some(holder) || self.members.keeps(holder) || child.is_temporary() {
             return None;
         }
         let (owner, id) = (child.owner(), &child.live_spec()?.0.id);

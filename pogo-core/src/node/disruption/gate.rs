@@ -15,7 +15,7 @@ use crate::{
     id::{BootId, ChildId, RunId},
     node::{
         Node, Output,
-        cluster::Child,
+        child::Child,
         runs::{Local, Phase},
         wire::PendingStop,
     },

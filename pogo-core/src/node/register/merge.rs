@@ -4,14 +4,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::version::Form;
+use super::{desired::Desired, version::Form};
 use crate::{
     id::{ChildId, SetName},
-    node::{
-        cluster::Desired,
-        sets::Manifest,
-        wire::{Declaration, Encoding, SpecRecord},
-    },
+    node::wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
 };

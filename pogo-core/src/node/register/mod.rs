@@ -6,10 +6,12 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
+//! | `desired` | The in-memory form of a record |
 //! | `version` | The forms of a version, and their order |
 //! | `write` | The record for a change, given the known record |
 //! | `merge` | The repair for a received record, given the known record |
 
+mod desired;
 mod merge;
 #[cfg(test)]
 #[cfg(feature = "runtime")]
@@ -18,7 +20,7 @@ mod version;
 mod write;
 
 pub(in crate::node) use self::{
+    desired::Desired,
     merge::{Context, merge},
-    version::Form,
     write::{Intent, Put, Transition, Writer, finished, idle, woken, write},
 };

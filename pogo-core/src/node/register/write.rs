@@ -2,10 +2,10 @@
 
 use std::{num::NonZeroU64, sync::Arc, time::Duration};
 
+use super::desired::Desired;
 use crate::{
     id::{BootId, MemberName, StateSequence},
     node::{
-        cluster::Desired,
         history::SpecPosition,
         wire::{Activation, Declaration, Encoding, RecordError, SpecRecord, Suspension},
     },

@@ -9,8 +9,8 @@ use super::{
 use crate::{
     id::{ChildId, RequestId},
     node::{
-        Feature, Node, Output, Reply, RequestError, StartMode, cluster::Child,
-        register::Transition, runs::Local,
+        Feature, Node, Output, Reply, RequestError, StartMode, child::Child, register::Transition,
+        runs::Local,
     },
     spec::{ChildSpec, Restart},
 };

@@ -6,13 +6,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::{
-    in_flight::{Change, ChangeId},
-    outcome::timed_out,
-};
+use super::{in_flight::Change, outcome::timed_out};
 use crate::{
     id::RequestId,
-    node::{Node, Reply, RequestError, StartChildError, StartMode},
+    node::{Node, Reply, RequestError, StartChildError, StartMode, outbox::ChangeId},
     spec::ChildSpec,
     time::Timestamp,
 };

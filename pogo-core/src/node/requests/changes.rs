@@ -3,16 +3,16 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::in_flight::{Change, ChangeId, Found, OpenChange};
+use super::in_flight::{Change, Found, OpenChange};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, Put},
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
-        cluster::{Child, Desired},
+        child::Child,
         history::SpecPosition,
-        register::{self, Intent, Transition, Writer},
-        session::{Lookup, Purpose},
+        outbox::{ChangeId, Lookup, Purpose},
+        register::{self, Desired, Intent, Transition, Writer},
         wire::{SpecRecord, spec_key},
     },
     record::{Record, Stage, Stamp, Version},

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use super::{
     changes::Next,
-    in_flight::{Change, ChangeId, ReplyKind},
+    in_flight::{Change, ReplyKind},
 };
 use crate::{
     id::{ChildId, RequestId},
     node::{
         Node, Output, Reply, Started, Terminated,
+        outbox::ChangeId,
         sets::{Action, Stored},
         wire::Declaration,
     },

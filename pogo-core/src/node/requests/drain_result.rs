@@ -8,8 +8,8 @@ use crate::{
     mutant::is_mutated,
     node::{
         DrainReport, Drained, Node, StopDelay,
-        cluster::Child,
-        decision::Leaving,
+        child::Child,
+        cluster::Leaving,
         runs::{Local, Phase},
         wire::ReportPhase,
     },

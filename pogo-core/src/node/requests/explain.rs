@@ -70,8 +70,8 @@ impl Node {
             let phase = local.to_report(child.detail().claim.token(), None).phase;
             reports.push((me.name.clone(), phase_name(&phase)));
         }
-        let is_quorum =
-            spec.is_some_and(|it| matches!(self.exclusivity_of(it), Exclusivity::Quorum { .. }));
+        let is_quorum = spec
+            .is_some_and(|it| matches!(self.config.exclusivity_of(it), Exclusivity::Quorum { .. }));
         let names = |matches: fn(&Member) -> bool| -> Vec<MemberName> {
             self.members.iter().filter(|it| matches(it)).map(|it| it.info.id.name.clone()).collect()
         };

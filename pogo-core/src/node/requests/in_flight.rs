@@ -14,6 +14,7 @@ use crate::{
     membership::MembershipError,
     node::{
         Reply, RequestError, StartMode, Started,
+        outbox::ChangeId,
         register::Transition,
         wire::{Declaration, DrainOrder, SpecRecord},
     },
@@ -134,15 +135,6 @@ impl Change {
             Self::Restart | Self::Activation(_) => Reply::Restarted(Err(error)),
         }
     }
-}
-
-/// Identifies one change of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node) struct ChangeId {
-    pub(in crate::node) child: ChildId,
-    pub(in crate::node) request: RequestId,
-    /// The index of the change within its request.
-    pub(super) slot: usize,
 }
 
 /// A change that has begun and has no result yet.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::in_flight::{Change, ChangeId, ReplyKind};
+use super::in_flight::{Change, ReplyKind};
 use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
     node::{
         Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
-        decision::is_long_enough_a_lease, register::Transition,
+        is_long_enough_a_lease, outbox::ChangeId, register::Transition,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -146,7 +146,7 @@ impl Node {
         if !first {
             return Err(StartChildError::Duplicate { id: spec.id });
         }
-        let exclusivity = self.exclusivity_of(&spec);
+        let exclusivity = self.config.exclusivity_of(&spec);
         spec.fits(exclusivity)?;
         let (wanted, limitation) = match exclusivity {
             Exclusivity::Available => return Ok(spec),

@@ -8,8 +8,8 @@ use crate::{
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        Feature, MembershipRequest, Node, Output, Reply, RequestError, cluster::Child,
-        decision::Leaving, runs::Phase, session::Open, timers::Timer, wire::OwnedKey,
+        Feature, MembershipRequest, Node, Output, Reply, RequestError, child::Child,
+        cluster::Leaving, outbox::Open, runs::Phase, timers::Timer, wire::OwnedKey,
     },
     time::Timestamp,
 };

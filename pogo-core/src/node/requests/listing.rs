@@ -12,7 +12,8 @@ use crate::{
     node::{
         ChildInfo, Ending, Event, FailedChild, Listing, MemberView, Node, PendingReason, Status,
         StuckWrites, View,
-        cluster::{Child, Desired},
+        child::Child,
+        register::Desired,
         runs::{Local, Phase, StopCause},
         wire::{Report, ReportPhase},
     },

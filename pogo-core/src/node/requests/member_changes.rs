@@ -11,7 +11,7 @@ use crate::{
     membership::{Expect, MembershipError, Put},
     node::{
         Feature, Node, Output, Reply, RequestError,
-        session::Purpose,
+        outbox::Purpose,
         timers::Timer,
         wire::{DrainOrder, MemberRecord, member_key, to_json},
     },

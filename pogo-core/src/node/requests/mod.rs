@@ -18,7 +18,4 @@ mod replies;
 mod stops;
 
 pub use self::{declared::ListRequest, listing::Inspect};
-pub(in crate::node) use self::{
-    in_flight::{ChangeId, Requests},
-    leaving::Departure,
-};
+pub(in crate::node) use self::{in_flight::Requests, leaving::Departure};

@@ -9,7 +9,7 @@ use super::in_flight::OpenChange;
 use crate::{
     id::RequestId,
     membership::MembershipError,
-    node::{Node, Reply, RequestError, session::Purpose},
+    node::{Node, Reply, RequestError, outbox::Purpose},
 };
 
 const BACKEND: &str = "the backend";

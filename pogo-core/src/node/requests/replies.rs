@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
-    in_flight::{Change, ChangeId, ChangeResult, OpenChange, OpenRequest, ReplyKind},
+    in_flight::{Change, ChangeResult, OpenChange, OpenRequest, ReplyKind},
     outcome::{timed_out, unknown},
 };
 use crate::{
@@ -12,7 +12,10 @@ use crate::{
     id::{ChildId, RequestId},
     membership::MembershipError,
     mutant::is_mutated,
-    node::{Node, Output, Reply, RequestError, StartChildError, Started, timers::Timer},
+    node::{
+        Node, Output, Reply, RequestError, StartChildError, Started, outbox::ChangeId,
+        timers::Timer,
+    },
 };
 
 impl Node {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 
 use crate::{
     id::{ChildId, RequestId},
-    node::{Node, Output, Reply, cluster::RemoteReport, history::SpecPosition, timers::Timer},
+    node::{Node, Output, Reply, child::RemoteReport, history::SpecPosition, timers::Timer},
     time::Timestamp,
 };
 

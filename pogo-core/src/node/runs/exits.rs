@@ -11,8 +11,8 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, ExitReason, Node, RunEnd,
-        cluster::Child,
-        session::Purpose,
+        child::Child,
+        outbox::Purpose,
         wire::{PendingStop, Suspension, spec_key},
     },
     spec::{Handover, Restart},
@@ -254,7 +254,9 @@ impl Node {
                 self.export(id, end.state, AfterExport::Absorb { by: to });
             }
             // The receiver was cordoned while the child was stopping (R23).
-            StopCause::Moving { to } if has_owner && self.keeps(to) => self.pass_on(id, end.state),
+            StopCause::Moving { to } if has_owner && self.members.keeps(to) => {
+                self.pass_on(id, end.state)
+            }
             StopCause::Moving { to } => {
                 self.export(id, end.state, AfterExport::Release { to });
             }

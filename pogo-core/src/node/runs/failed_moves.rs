@@ -10,7 +10,7 @@ use crate::{
     id::ChildId,
     node::{
         Event, ExitReason, Node, Output,
-        cluster::Child,
+        child::Child,
         timers::Timer,
         wire::{Offer, Report},
     },

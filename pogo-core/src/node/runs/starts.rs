@@ -15,8 +15,8 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Node, Output, StartChild,
-        cluster::Child,
-        session::Purpose,
+        child::Child,
+        outbox::Purpose,
         wire::{Report, ReportPhase, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
@@ -55,7 +55,7 @@ impl Node {
         let needs = Needs {
             report: !is_mutated("start before its report is told"),
             spent: child.is_temporary() && !is_mutated("temporary start is not marked first"),
-            claim: self.is_strict(spec) && !child.detail().claim.is_confirmed(),
+            claim: self.config.is_strict(spec) && !child.detail().claim.is_confirmed(),
             state: may_have_state && !is_mutated("handed-over state is not read"),
             crashes: child.detail().crashes.against(version) > 0
                 && !child.detail().crashes.is_recorded(),
@@ -142,7 +142,7 @@ impl Node {
             // A retry can crash the member too, so report it first. During an outage, restart
             // without waiting.
             report: self.session.is_live() && self.session.health == Health::Healthy,
-            claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
+            claim: self.config.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
             state: child.must_read_again() || self.may_have_unread_state(child),
             crashes: false,
         };

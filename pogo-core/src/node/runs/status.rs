@@ -3,7 +3,7 @@
 use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
-    node::{Event, Node, cluster::Child, wire::OwnedKey},
+    node::{Event, Node, child::Child, wire::OwnedKey},
     spec::{AppStatus, limits::ENDPOINT_BYTES},
 };
 

@@ -4,9 +4,9 @@ mod restore_plan;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::restore_plan::{RestorePlan, Stored};
 use super::{
     Inspect,
+    child::Child,
     history::{Content, Entry, Life, SpecPosition},
     wire::{SpecRecord, spec_key, state_key},
 };
@@ -16,6 +16,8 @@ use crate::{
     record::{Key, Record, Stage},
     spec::ChildSpec,
 };
+
+pub use self::restore_plan::{RestorePlan, Stored};
 
 /// The records of one child, exactly as the backend stored them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +88,6 @@ impl Inspect<'_> {
     /// Returns whether any member has an instance of the child.
     #[doc(hidden)]
     pub fn is_held(self, id: &ChildId) -> bool {
-        self.node().children.get(id).is_some_and(super::cluster::Child::has_instance)
+        self.node().children.get(id).is_some_and(Child::has_instance)
     }
 }

@@ -1,125 +1,18 @@
 //! Tracks the backend session and handles its events: join, snapshot, eviction and rejoin.
 
-use std::collections::BTreeMap;
-
 use crate::{
-    id::{ChildId, MemberId, MemberName},
+    id::{ChildId, MemberId},
     membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, ViewDiff},
-    node::{Node, Output, runs::Phase, wire::MemberRecord},
-    record::Stamp,
+    node::{Node, Output, cluster::SessionState, runs::Phase},
     spec::{ChildSpec, Exclusivity},
-    time::Timestamp,
 };
-
-/// The state of this member's backend session.
-#[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "the flags are independent of `state`")]
-pub(in crate::node) struct Session {
-    pub(in crate::node) me: Option<MemberId>,
-    pub(in crate::node) capabilities: Option<Capabilities>,
-    state: State,
-    pub(in crate::node) diff: ViewDiff,
-    pub(in crate::node) health: Health,
-    /// When the backend last recovered from degradation (R22).
-    pub(in crate::node) degraded_at: Option<Timestamp>,
-    /// The number of members when the degradation began.
-    pub(in crate::node) members_when_degraded: usize,
-    pub(in crate::node) mass_loss: bool,
-    /// Whether the store serves reads but rejects writes.
-    pub(in crate::node) is_read_only: bool,
-    /// Whether the snapshot being read began with an empty local copy, so that no known record can be missing from it.
-    began_empty: bool,
-    /// Whether the store evicted this member, and it has not rejoined yet.
-    pub(in crate::node) is_evicted_by_store: bool,
-    /// Whether another process took this member's name, and no snapshot has been read since (R13).
-    pub(in crate::node) is_displaced: bool,
-    /// The number of cordons and uncordons of this member. It is odd while the member is cordoned.
-    pub(in crate::node) cordons: u32,
-    /// Whether a client has cordoned this member.
-    pub(in crate::node) is_cordon_requested: bool,
-    /// Whether views have agreed once since the first join.
-    pub(in crate::node) settled_once: bool,
-    /// Until when the members that were present before the store lost data may still rejoin (R15).
-    pub(in crate::node) recovers_until: Timestamp,
-    /// Until when a failed member of a release before 0.3.0 may return with instances that write state (R9).
-    pub(in crate::node) older_member_until: Timestamp,
-    /// The latest cordon and drain record for each member name.
-    pub(in crate::node) member_records: BTreeMap<MemberName, (Stamp, MemberRecord)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    /// The member has not joined yet.
-    NotJoined,
-    /// The member has joined and is reading the snapshot.
-    Reading,
-    Live,
-    /// The member was evicted. Its strict runs must end before it rejoins (R15).
-    Evicted,
-    /// The driver is rejoining.
-    Rejoining,
-    /// The driver is rejoining, but another process has this member's name (R13).
-    NameTaken,
-}
-
-impl Default for Session {
-    fn default() -> Self {
-        Self {
-            me: None,
-            capabilities: None,
-            state: State::NotJoined,
-            diff: ViewDiff::default(),
-            health: Health::Healthy,
-            degraded_at: None,
-            members_when_degraded: 0,
-            mass_loss: false,
-            is_read_only: false,
-            began_empty: false,
-            is_evicted_by_store: false,
-            is_displaced: false,
-            cordons: 0,
-            is_cordon_requested: false,
-            settled_once: false,
-            recovers_until: Timestamp::ZERO,
-            older_member_until: Timestamp::ZERO,
-            member_records: BTreeMap::new(),
-        }
-    }
-}
-
-impl Session {
-    /// Returns whether the snapshot was read and the session has not ended.
-    pub(in crate::node) fn is_live(&self) -> bool {
-        self.state == State::Live
-    }
-
-    /// Returns whether the member has joined and the session has not ended.
-    pub(in crate::node) fn is_open(&self) -> bool {
-        matches!(self.state, State::Reading | State::Live)
-    }
-
-    /// Returns whether another process has taken this member's name.
-    pub(in crate::node) fn is_name_taken(&self) -> bool {
-        self.state == State::NameTaken
-    }
-
-    pub(in crate::node) const fn is_cordoned(&self) -> bool {
-        self.cordons % 2 == 1
-    }
-
-    pub(in crate::node) fn has_compare_and_set(&self) -> bool {
-        self.capabilities
-            .as_ref()
-            .is_some_and(|it| it.compare_and_set > membership::Guarantee::None)
-    }
-}
 
 impl Node {
     pub(in crate::node) fn on_joined(&mut self, me: MemberId, capabilities: Capabilities) {
         self.session.me = Some(me);
         self.reset_validity(&capabilities);
         self.session.capabilities = Some(capabilities);
-        self.session.state = State::Reading;
+        self.session.state = SessionState::Reading;
         self.session.is_read_only = false;
         self.end_eviction();
         self.session.diff = ViewDiff::default();
@@ -203,7 +96,7 @@ impl Node {
         }
         // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
-        self.session.state = State::Live;
+        self.session.state = SessionState::Live;
         self.session.is_displaced = false;
         if self.is_leaving() {
             self.set_my_status(MemberStatus::Draining);
@@ -246,12 +139,12 @@ impl Node {
     }
 
     fn on_evicted(&mut self) {
-        self.session.state = State::Evicted;
+        self.session.state = SessionState::Evicted;
         self.session.is_read_only = false;
         self.begin_eviction();
         // Stop quorum children too. Other members now begin their takeover wait, and one with a
         // lagging feed would not see this member return in time (R17).
-        let is_over = |spec: &ChildSpec| match self.exclusivity_of(spec) {
+        let is_over = |spec: &ChildSpec| match self.config.exclusivity_of(spec) {
             Exclusivity::Available => false,
             Exclusivity::Quorum { .. } => self.session.is_evicted_by_store,
             Exclusivity::Strict => true,
@@ -275,25 +168,25 @@ impl Node {
 
     /// Rejoins once all strict runs have ended (R15).
     pub(in crate::node) fn rejoin_when_clear(&mut self) {
-        if self.session.state != State::Evicted {
+        if self.session.state != SessionState::Evicted {
             return;
         }
         let strict_run = self.children.local().any(|(_, child)| {
             child.local().is_some_and(|it| {
                 it.run.is_some()
                     && !matches!(it.phase, Phase::Stuck { .. })
-                    && self.is_strict(&it.spec)
+                    && self.config.is_strict(&it.spec)
             })
         });
         if !strict_run {
-            self.session.state = State::Rejoining;
+            self.session.state = SessionState::Rejoining;
             self.emit(Output::Rejoin);
         }
     }
 
     /// Reports degraded health, because there is no session through which the backend could.
     pub(in crate::node) fn on_rejoin_failed(&mut self, reason: String) {
-        if self.session.state == State::Rejoining {
+        if self.session.state == SessionState::Rejoining {
             self.on_health(Health::Degraded { reason });
         }
     }
@@ -301,10 +194,10 @@ impl Node {
     /// Stops the local children because another process has this member's name. That process now
     /// owns them, and duplicate resolution cannot see the instances here (R8).
     pub(in crate::node) fn on_name_taken(&mut self) {
-        if self.session.state != State::Rejoining {
+        if self.session.state != SessionState::Rejoining {
             return;
         }
-        self.session.state = State::NameTaken;
+        self.session.state = SessionState::NameTaken;
         self.session.is_displaced = true;
         for id in self.children.local_ids() {
             self.children.revisit(&id);

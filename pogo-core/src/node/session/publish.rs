@@ -7,13 +7,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 
-use super::outbox::Open;
 use crate::{
     id::ChildId,
     membership::{MemberInfo, MemberStatus, OwnedUpdate},
     mutant::is_mutated,
     node::{
         MembershipRequest, Node,
+        outbox::Open,
         runs::Phase,
         wire::{DrainRecord, OwnedKey, to_json, to_packed},
     },

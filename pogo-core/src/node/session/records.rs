@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::operations::Purpose;
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
     mutant::is_mutated,
     node::{
         Node,
+        outbox::Purpose,
         wire::{crashes_key, member_key, spec_key, state_key, to_json},
     },
     record::{Record, Stage, Stamp, Version},

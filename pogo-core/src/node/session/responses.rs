@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use super::{
-    operations::{Lookup, Purpose, Write},
-    outbox::Open,
-};
 use crate::{
     id::RequestId,
     membership::{MembershipError, Put, PutOutcome},
     mutant::is_mutated,
-    node::{Answer, Event, Node, timers::Timer},
+    node::{
+        Answer, Event, Node,
+        outbox::{Lookup, Open, Purpose, Write},
+        timers::Timer,
+    },
     record::{Key, Record, Stamp},
 };
 

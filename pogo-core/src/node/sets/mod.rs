@@ -5,16 +5,18 @@
 
 #[cfg(feature = "runtime")]
 pub(crate) mod agreement;
-mod manifest;
+
 #[cfg(feature = "runtime")]
 pub(crate) mod plan;
 
 use std::collections::BTreeMap;
 
-pub(crate) use self::manifest::Manifest;
 use super::{
     Feature, StartChildError,
-    cluster::{Child, Children, Desired, Members},
+    child::Child,
+    cluster::Members,
+    register::Desired,
+    table::Children,
     wire::{Declaration, RecordError, from_packed},
 };
 use crate::{
@@ -22,6 +24,8 @@ use crate::{
     record::Record,
     spec::{ChildSpec, Restart},
 };
+
+pub(crate) use super::wire::manifest::Manifest;
 
 /// The newest known manifest of each set, with the record that it was decoded from.
 pub(super) type Sets = BTreeMap<SetName, (Manifest, Record)>;

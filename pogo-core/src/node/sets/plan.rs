@@ -4,22 +4,24 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::{
-    Action, Manifest, Stored,
-    manifest::{entry, id_digest},
-};
-pub(crate) use crate::node::wire::{set_key, spec_key};
+use super::{Action, Manifest, Stored};
 use crate::{
     id::{BootId, ChildId, SetName},
     membership::{Expect, Put},
     node::{
         Declaration, StartChildError,
-        cluster::{Child, Desired},
-        wire::to_packed,
+        child::Child,
+        register::Desired,
+        wire::{
+            manifest::{entry, id_digest},
+            to_packed,
+        },
     },
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
+
+pub(crate) use crate::node::wire::{set_key, spec_key};
 
 /// The plan for one spec of a list.
 #[derive(Debug)]

@@ -10,8 +10,10 @@ pub(crate) use self::format::{MAGIC, VERSION, is_readable};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 pub(crate) use super::saved_child::{RestorePlan, SavedChild, Stored, is_runnable, state_json};
+
 use super::{
     Inspect, StartChildError,
+    child::Child,
     history::{Content, Entry},
     wire::{EPOCH_KEY, member_key},
 };
@@ -75,7 +77,7 @@ impl Inspect<'_> {
 
     /// Returns whether the cluster already has a child with exactly this spec.
     pub(crate) fn has_spec(self, spec: &ChildSpec) -> bool {
-        let wanted = self.node().children.get(&spec.id).and_then(super::cluster::Child::live_spec);
+        let wanted = self.node().children.get(&spec.id).and_then(Child::live_spec);
         wanted.is_some_and(|(known, _)| **known == *spec)
     }
 

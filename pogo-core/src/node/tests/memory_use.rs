@@ -1,7 +1,7 @@
 //! A node's memory use per child.
 
 use super::*;
-use crate::node::cluster::{Child, Desired};
+use crate::node::{child::Child, register::Desired};
 
 fn has_detail(solo: &mut TestNode, child: &str) -> bool {
     solo.node.children.get_mut(&id(child)).unwrap().detail_if_any().is_some()

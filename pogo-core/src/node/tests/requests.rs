@@ -3,6 +3,7 @@
 use super::*;
 use crate::{
     membership::MembershipError,
+    node::outbox::Purpose,
     spec::{Exclusivity, SpecError},
 };
 
@@ -423,7 +424,7 @@ fn start_with_a_lost_response_does_not_overwrite_its_own_completion() {
 #[test]
 fn temporary_start_marker_delays_no_other_write() {
     for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (TestNode::new(), vec![2])] {
-        for purpose in [session::Purpose::Spent(id("x")), session::Purpose::Fact] {
+        for purpose in [Purpose::Spent(id("x")), Purpose::Fact] {
             let (key, record) = (Key::new("spec/x"), solo.node.new_record(None));
             let put = membership::Put { key, record, expect: membership::Expect::Newer };
             solo.node.outbox.put(put, purpose);

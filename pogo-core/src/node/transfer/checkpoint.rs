@@ -7,7 +7,7 @@ use crate::{
     id::{ChildId, RunId},
     node::{
         Node, Output,
-        cluster::Child,
+        child::Child,
         history::{Entry, Step},
         runs::{Local, Phase, StopCause},
     },

@@ -7,7 +7,7 @@ use crate::{
     id::{BootId, ChildId, StateSequence},
     node::{
         Event, ExitReason, Feature, Node, RunEnd, StateUsage,
-        cluster::Child,
+        child::Child,
         history::{Content, Delivery, Step},
         runs::{AfterExport, Local, Phase, StopCause},
     },

@@ -7,10 +7,10 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Feature, Inspect, Node, Output, StateUsage,
-        cluster::Child,
+        child::Child,
         history::{Branch, Delivery, Entry, History, Life},
+        outbox::Purpose,
         runs::Phase,
-        session::Purpose,
         wire::{RecordError, fork_key},
     },
     record::{Key, Record, Stamp},

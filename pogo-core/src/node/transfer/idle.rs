@@ -4,8 +4,8 @@ use crate::{
     id::{ChildId, RunId, StateSequence},
     node::{
         Node,
-        cluster::{Child, Desired},
-        register,
+        child::Child,
+        register::{self, Desired},
         runs::{Phase, StopCause},
         wire::{Suspension, spec_key},
     },

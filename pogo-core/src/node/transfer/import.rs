@@ -11,10 +11,10 @@ use crate::{
     mutant::is_mutated,
     node::{
         Inspect, Node, Output, StateUsage,
-        cluster::Child,
+        child::Child,
         history::{Content, Step, Writer, decide},
+        outbox::Lookup,
         runs::{Local, Phase},
-        session::Lookup,
         wire::state_key,
     },
     record::Record,

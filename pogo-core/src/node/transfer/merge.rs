@@ -5,10 +5,10 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Node,
-        cluster::Child,
+        child::Child,
         history::{Delivery, Entry, Life, Replica, Writer},
+        outbox::Purpose,
         runs::{Local, Phase, StopCause},
-        session::Purpose,
         wire::{RecordError, state_key},
     },
     record::{Record, Stamp},
@@ -175,7 +175,7 @@ impl Node {
         // A checkpoint found while rejoining comes from a failover, not from a start-first move.
         let overlaps = local.spec.handover == Handover::StartFirst && self.session.is_live();
         let can_diverge = !self.session.has_compare_and_set()
-            && self.exclusivity_of(&local.spec) == Exclusivity::Available;
+            && self.config.exclusivity_of(&local.spec) == Exclusivity::Available;
         let is_behind = local.state.progress().is_some_and(|it| it.is_behind);
         !is_behind && (overlaps || (can_diverge && local.state.merges()))
     }

@@ -3,7 +3,7 @@
 use crate::{
     id::StateSequence,
     node::{
-        cluster::Child,
+        child::Child,
         history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
         runs::Local,
         wire::ReportPhase,

@@ -7,10 +7,10 @@ use crate::{
     id::ChildId,
     node::{
         Node, StateSummary,
-        cluster::Child,
+        child::Child,
         history::{Entry, Observer, Replica},
+        outbox::Lookup,
         runs::Phase,
-        session::Lookup,
         wire::{SharedKey, state_key},
     },
     record::Key,

@@ -9,8 +9,8 @@ use crate::{
     id::ChildId,
     node::{
         Event, Node,
-        cluster::Child,
-        decision::Leaving,
+        child::Child,
+        cluster::Leaving,
         runs::{AfterExport, Local, Needs, Phase},
     },
     spec::Restart,
@@ -85,7 +85,7 @@ impl Node {
         if child.local().is_some_and(waits) {
             return self.children.revisit(id);
         }
-        let is_strict = child.local().is_some_and(|it| self.is_strict(&it.spec));
+        let is_strict = child.local().is_some_and(|it| self.config.is_strict(&it.spec));
         // The backend may not accept a report either, and the child has just run here.
         let needs = Needs::only_claim(is_strict && !child.detail().claim.is_confirmed());
         self.set_phase(id, Phase::Preparing(needs), "stop undone: its state cannot be stored");

@@ -11,9 +11,9 @@ use crate::{
     membership::{Expect, MembershipError, Put},
     node::{
         Feature, Node,
-        cluster::Child,
+        child::Child,
         history::{Author, Draft, Entry, Step},
-        session::Purpose,
+        outbox::Purpose,
         wire::state_key,
     },
     record::{Record, Stamp},
@@ -23,7 +23,7 @@ use crate::{
 impl Node {
     /// Returns how many members must have a checkpoint of `spec`, if the backend does not decide that itself.
     pub(in crate::node) fn state_quorum(&self, spec: &ChildSpec) -> Option<NonZeroU32> {
-        let Exclusivity::Quorum { size } = self.exclusivity_of(spec) else { return None };
+        let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) else { return None };
         self.session.capabilities.as_ref()?.quorum_records.then_some(size)
     }
 

@@ -43,7 +43,7 @@ impl Node {
             // The member is rejoining, and this member missed the end of its previous session.
             self.note_lost(&info.id, DownReason::Failed);
         }
-        let kept = self.keeps(boot);
+        let kept = self.members.keeps(boot);
         let change = self.members.upsert(info);
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
@@ -56,7 +56,7 @@ impl Node {
 
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
-        let (before, kept) = (cordons(self), self.keeps(boot));
+        let (before, kept) = (cordons(self), self.members.keeps(boot));
         let had_features = self.members.get(boot).is_some_and(Member::has_known_features);
         if self.members.get(boot).is_some_and(|member| member.view.is_none()) {
             // A first view without a metadata record reveals an older release.
@@ -99,10 +99,6 @@ impl Node {
             self.children.unblock();
         }
         self.try_settle();
-    }
-
-    pub(in crate::node) fn keeps(&self, boot: BootId) -> bool {
-        self.members.get(boot).is_some_and(Member::keeps)
     }
 
     /// Reconciles a member's children when it starts or stops retaining them under a cordon. Their

@@ -8,8 +8,9 @@ use crate::{
     mutant::is_mutated,
     node::{
         Node,
-        cluster::{PREFETCH_BATCH, RemoteReport},
+        child::RemoteReport,
         runs::{FailureHistory, Phase},
+        table::PREFETCH_BATCH,
         wire::{
             DrainRecord, FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report,
             ReportPhase, ViewRecord, from_json, from_packed,

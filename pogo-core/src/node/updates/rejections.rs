@@ -3,7 +3,7 @@
 use crate::{
     id::{BootId, ChildId, MemberName},
     membership::Gone,
-    node::{Node, cluster::Child, wire::OwnedKey},
+    node::{Node, child::Child, wire::OwnedKey},
 };
 
 impl Node {

@@ -9,8 +9,10 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Node,
-        cluster::{Child, Crashes, Desired},
-        register, sets,
+        child::Child,
+        cluster::Crashes,
+        register::{self, Desired},
+        sets,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, Suspension,
             crashes_key, from_json, set_key, spec_key, state_key,

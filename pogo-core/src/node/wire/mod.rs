@@ -11,6 +11,7 @@ mod drain_record;
 mod failures_record;
 #[cfg(feature = "runtime")]
 pub(crate) mod fuzz;
+pub(super) mod manifest;
 mod metadata_record;
 mod offer;
 mod spec_record;

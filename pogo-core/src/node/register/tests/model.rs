@@ -11,7 +11,6 @@ use super::super::*;
 use crate::{
     id::{BootId, ChildId, Kind, SetName},
     node::{
-        cluster::Desired,
         sets::Manifest,
         wire::{Declaration, SpecRecord, Suspension},
     },

@@ -6,7 +6,6 @@ use super::super::*;
 use crate::{
     id::{BootId, ChildId, SetName},
     node::{
-        cluster::Desired,
         sets::Manifest,
         wire::{Declaration, SpecRecord, Suspension},
     },

@@ -7,8 +7,8 @@ use std::hint::black_box;
 
 use hashbrown::HashTable;
 
-use super::{child::Child, child_columns::Columns};
-use crate::{id::ChildId, placement::ChildKey};
+use super::columns::Columns;
+use crate::{id::ChildId, node::child::Child, placement::ChildKey};
 
 /// Number of children prefetched together.
 pub(in crate::node) const PREFETCH_BATCH: usize = 32;

@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 use crate::{
     id::{ChildId, RequestId, StateSequence},
     membership::Put,
-    node::requests::ChangeId,
     record::Stamp,
     time::Timestamp,
 };
@@ -40,10 +39,10 @@ impl Class {
 /// An unacknowledged write.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Write {
-    pub(super) put: Put,
-    pub(super) purpose: Purpose,
+    pub(in crate::node) put: Put,
+    pub(in crate::node) purpose: Purpose,
     /// When it was first queued.
-    pub(super) since: Timestamp,
+    pub(in crate::node) since: Timestamp,
 }
 
 impl Write {
@@ -98,7 +97,7 @@ pub(in crate::node) enum Purpose {
 impl Purpose {
     /// Returns whether the write records a past event, and must therefore be retried even if it is
     /// rejected.
-    pub(super) const fn is_mark(&self) -> bool {
+    pub(in crate::node) const fn is_mark(&self) -> bool {
         matches!(
             self,
             Self::Spent(_)
@@ -120,7 +119,7 @@ impl Purpose {
     }
 
     /// Returns the client request that waits for this write.
-    pub(super) const fn request(&self) -> Option<RequestId> {
+    pub(in crate::node) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
             Self::Spent(_)
@@ -171,10 +170,19 @@ impl Lookup {
     }
 
     /// Returns the client request that waits for this read.
-    pub(super) const fn request(&self) -> Option<RequestId> {
+    pub(in crate::node) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
             Self::State { .. } | Self::Value(_) | Self::Gone(_) => None,
         }
     }
+}
+
+/// Identifies one change of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) struct ChangeId {
+    pub(in crate::node) child: ChildId,
+    pub(in crate::node) request: RequestId,
+    /// The index of the change within its request.
+    pub(in crate::node) slot: usize,
 }

@@ -1,32 +1,29 @@
 //! Queues requests to the backend, and sends them as flow control allows.
 
+mod operations;
+mod window;
+
+pub(in crate::node) use self::operations::{ChangeId, Lookup, Purpose, Write};
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::{
-    operations::{Class, Lane, Lookup, Purpose, Write},
+use self::{
+    operations::{Class, Lane},
     window::{REQUESTS, Window},
 };
 use crate::{
     id::{ChildId, RequestId},
     membership::{Backoff, Expect, MemberStatus, Put},
     node::{
-        MembershipRequest, Node, Output, StuckWrites,
+        MembershipRequest, StuckWrites,
         wire::{OwnedKey, claim_key},
     },
     record::{Key, Record, Stamp},
     time::Timestamp,
 };
-
-/// The batch size in a small cluster. Other members process one batch while the next is sent.
-const BATCH: usize = 256;
-/// The batch size in a large cluster.
-const LARGEST_BATCH: usize = 1_000;
-/// The batch size per member, between these limits. Every member reports its starts to every other,
-/// so each batch costs a quadratic number of messages regardless of its size.
-const BATCH_PER_MEMBER: usize = 64;
 
 /// The most requests with small writes that are in flight to a store. A request costs a store far more than a record,
 /// so the writes that wait meanwhile share the next one.
@@ -341,6 +338,36 @@ impl Outbox {
         };
         Some((Open::Get(reads), request, (lane, bytes)))
     }
+
+    /// Registers a request as in flight, and returns its id.
+    pub(in crate::node) fn open(&mut self, open: Open) -> RequestId {
+        self.last = self.last.next();
+        self.open.insert(self.last, open);
+        self.last
+    }
+
+    /// Passes each request that flow control admits to `send`. A read or write has at most `len` records.
+    pub(in crate::node) fn flush(
+        &mut self,
+        len: usize,
+        is_held: bool,
+        mut send: impl FnMut(RequestId, MembershipRequest),
+    ) {
+        while let Some((open, request, charge)) = self.next_request(len, is_held) {
+            send(self.open(open), request);
+            self.charges.insert(self.last, charge);
+        }
+        let releases = take_idle_claims(&mut self.releases, &self.open);
+        if !releases.is_empty() {
+            let keys = releases.iter().map(claim_key).collect();
+            send(self.open(Open::Release(releases)), MembershipRequest::Release(keys));
+        }
+        let acquires = take_idle_claims(&mut self.acquires, &self.open);
+        if !acquires.is_empty() {
+            let keys = acquires.iter().map(claim_key).collect();
+            send(self.open(Open::Acquire(acquires)), MembershipRequest::Acquire(keys));
+        }
+    }
 }
 
 /// Returns the next request of any lane. Bulk comes last, because a backend may send requests in order.
@@ -376,43 +403,4 @@ fn take_idle_claims(
         std::mem::take(claims).into_iter().partition(is_in_flight);
     claims.extend(waiting);
     free
-}
-
-impl Node {
-    pub(in crate::node) fn send_request(&mut self, open: Open, request: MembershipRequest) {
-        self.outbox.last = self.outbox.last.next();
-        let id = self.outbox.last;
-        self.outbox.open.insert(id, open);
-        self.emit(Output::Membership(id, request));
-    }
-
-    /// Returns the maximum number of records per request.
-    pub(in crate::node) fn batch_size(&self) -> usize {
-        (BATCH_PER_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH)
-    }
-
-    /// Sends the operations that were queued while handling an input.
-    pub(in crate::node) fn flush(&mut self) {
-        if !self.session.is_live() {
-            return;
-        }
-        let size = self.batch_size();
-        while let Some((open, request, charge)) =
-            self.outbox.next_request(size, self.publisher.is_held)
-        {
-            self.send_request(open, request);
-            self.outbox.charges.insert(self.outbox.last, charge);
-        }
-        let releases = take_idle_claims(&mut self.outbox.releases, &self.outbox.open);
-        if !releases.is_empty() {
-            let keys = releases.iter().map(claim_key).collect();
-            self.send_request(Open::Release(releases), MembershipRequest::Release(keys));
-        }
-        let acquires = take_idle_claims(&mut self.outbox.acquires, &self.outbox.open);
-        if !acquires.is_empty() {
-            let keys = acquires.iter().map(claim_key).collect();
-            self.send_request(Open::Acquire(acquires), MembershipRequest::Acquire(keys));
-        }
-        self.publish();
-    }
 }

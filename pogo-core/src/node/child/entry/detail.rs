@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{alarm::Alarm, crash_attribution::Crashes, reports::RemoteReport};
+use super::{alarm::Alarm, reports::RemoteReport};
 use crate::{
     id::BootId,
     node::{
         claim::Claim,
+        cluster::Crashes,
         runs::{Check, FailureHistory, Local},
         transfer::StoredState,
     },

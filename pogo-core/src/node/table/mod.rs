@@ -1,18 +1,23 @@
 //! All children that a node knows, and the indexes that keep work proportional to what changed.
 
+mod columns;
+mod rows;
+
+pub(in crate::node) use self::rows::PREFETCH_BATCH;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
 };
 
+use self::{
+    columns::{UNOWNED, UNWANTED},
+    rows::Table,
+};
 use super::{
-    child::Child,
-    child_columns::{UNOWNED, UNWANTED},
-    child_table::{PREFETCH_BATCH, Table},
-    desired::Desired,
-    eligible_members::{PoolId, Pools},
-    members::Members,
-    optional_child_fields::Detail,
+    child::{Child, Detail},
+    cluster::{Members, PoolId, Pools},
+    register::Desired,
 };
 use crate::{
     id::{BootId, ChildId, Kind},
@@ -311,7 +316,8 @@ impl Children {
     /// Returns the owner that the placement hash selects.
     pub(in crate::node) fn hash_owner(&self, id: &ChildId, child: &Child) -> Option<BootId> {
         let (pool, key) = (child.pool?, ChildKey::new(id.as_str()));
-        self.pools.unless_rejected(pool, key, self.pools.owner(pool, key)?, child)
+        self.pools
+            .unless_rejected(pool, key, self.pools.owner(pool, key)?, |it| child.is_rejected_by(it))
     }
 
     /// Sets the owner of a balanced child. `None` selects its hash owner (R21).
@@ -332,7 +338,9 @@ impl Children {
         let (pool, key) = (self.get(id).and_then(|child| child.pool), self.table.columns.key(row));
         let owner_and_score = pool.and_then(|pool| {
             let chosen = choose(&self.pools, pool, key)?;
-            let owner = self.pools.unless_rejected(pool, key, chosen, self.get(id)?)?;
+            let child = self.get(id)?;
+            let owner =
+                self.pools.unless_rejected(pool, key, chosen, |it| child.is_rejected_by(it))?;
             self.pools.owner_and_score(pool, key, owner)
         });
         let (owner, score) = owner_and_score.unzip();

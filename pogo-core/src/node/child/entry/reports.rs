@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::child::Child;
+use super::Child;
 use crate::{
     id::BootId,
     node::{
@@ -67,7 +67,7 @@ impl Child {
     }
 
     /// Iterates over the other members that report this child.
-    pub(super) fn reporters(&self) -> impl Iterator<Item = BootId> {
+    pub(in crate::node) fn reporters(&self) -> impl Iterator<Item = BootId> {
         let others = self.detail().reports.iter().map(|seen| seen.by);
         self.compact.and_then(|_| self.owner()).into_iter().chain(others)
     }
@@ -191,7 +191,12 @@ impl Child {
     }
 
     /// Sets or removes another member's report.
-    pub(super) fn set_report(&mut self, by: BootId, report: Option<Report>, now: Timestamp) {
+    pub(in crate::node) fn set_report(
+        &mut self,
+        by: BootId,
+        report: Option<Report>,
+        now: Timestamp,
+    ) {
         let former = self.take_report(by);
         if let Some(detail) = self.detail_if_any().filter(|_| report.is_some()) {
             detail.state.holder_known();
@@ -243,7 +248,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        node::cluster::Desired,
+        node::register::Desired,
         record::{Record, Stage, Stamp, Version},
     };
 

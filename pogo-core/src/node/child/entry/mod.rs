@@ -1,18 +1,20 @@
 //! The per-child entry in the local copy of the cluster state.
 
+mod alarm;
+mod detail;
+mod reports;
+
+pub(in crate::node) use self::{alarm::Alarm, detail::Detail, reports::RemoteReport};
+
 use std::sync::Arc;
 
-use super::{
-    desired::Desired,
-    eligible_members::PoolId,
-    members::Members,
-    optional_child_fields::{Detail, Rare},
-    reports::CompactReport,
-};
+use self::{detail::Rare, reports::CompactReport};
 use crate::{
     id::BootId,
     node::{
-        runs::Local,
+        cluster::{Members, PoolId},
+        register::Desired,
+        runs::{Local, Phase},
         wire::{Activation, Suspension},
     },
     record::Version,
@@ -31,22 +33,22 @@ pub(in crate::node) struct Child {
     /// The member chosen by placement.
     owner: Option<Arc<BootId>>,
     /// The child's only report, if it fits the compact form.
-    pub(super) compact: Option<CompactReport>,
+    compact: Option<CompactReport>,
     /// When the compact report entered its current phase.
-    pub(super) since: Timestamp,
+    pub(in crate::node) since: Timestamp,
     /// Whether any instance has become ready since the child was created.
     pub(in crate::node) has_run: bool,
-    pub(super) queued: Queued,
+    pub(in crate::node) queued: Queued,
     detail: Option<Box<Detail>>,
 }
 
-/// The queues of [`Children`](super::Children) that contain a child.
+/// The queues of the child table that contain a child.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Queued {
+pub(in crate::node) struct Queued {
     /// Queued for reconciliation.
-    pub(super) dirty: bool,
+    pub(in crate::node) dirty: bool,
     /// Queued for a change event.
-    pub(super) changed: bool,
+    pub(in crate::node) changed: bool,
 }
 
 impl Child {
@@ -54,7 +56,7 @@ impl Child {
         self.desired.as_ref()
     }
 
-    pub(super) fn set_desired(&mut self, desired: Option<Desired>) {
+    pub(in crate::node) fn set_desired(&mut self, desired: Option<Desired>) {
         self.keeping_reports(|child| child.desired = desired);
     }
 
@@ -62,7 +64,7 @@ impl Child {
         self.owner.as_deref().copied()
     }
 
-    pub(super) fn set_owner(&mut self, owner: Option<Arc<BootId>>) {
+    pub(in crate::node) fn set_owner(&mut self, owner: Option<Arc<BootId>>) {
         self.keeping_reports(|child| child.owner = owner);
     }
 
@@ -83,7 +85,7 @@ impl Child {
     }
 
     /// Frees the details if they are empty.
-    pub(super) fn tidy(&mut self) {
+    pub(in crate::node) fn tidy(&mut self) {
         if self.detail.is_some()
             && (self.pool.is_none() || self.suspension().is_some())
             && self.desired.is_some()
@@ -157,7 +159,7 @@ impl Child {
     }
 
     /// Returns whether the child should run but no member has an instance.
-    pub(super) fn is_pending(&self) -> bool {
+    pub(in crate::node) fn is_pending(&self) -> bool {
         let is_here = self.local().is_some_and(Local::is_instance);
         !is_here
             && !self.is_held_elsewhere()
@@ -183,5 +185,30 @@ impl Child {
             && crashes.stamp().is_none()
             && self.alarm().is_none()
             && !self.has_rejections()
+    }
+
+    pub(in crate::node) fn has_rejections(&self) -> bool {
+        !self.rare().rejections.is_empty()
+    }
+
+    pub(in crate::node) fn is_rejected_by(&self, boot: BootId) -> bool {
+        self.rejection_by(boot).is_some()
+    }
+
+    /// Returns the reason why a member cannot run this child, if it has published one.
+    pub(in crate::node) fn rejection_by(&self, boot: BootId) -> Option<&str> {
+        self.rare().rejections.iter().find(|(by, _)| *by == boot).map(|(_, reason)| reason.as_str())
+    }
+
+    /// Returns whether any instance is ready.
+    pub(in crate::node) fn is_ready(&self) -> bool {
+        self.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }))
+            || self.reports().any(|seen| seen.is_running())
+    }
+
+    /// Returns the member to which this member has released the child.
+    pub(in crate::node) fn local_release(&self) -> Option<BootId> {
+        let Phase::Released { to, .. } = self.local()?.phase else { return None };
+        Some(to)
     }
 }

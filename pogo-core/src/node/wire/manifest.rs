@@ -14,7 +14,7 @@ pub(crate) struct Manifest {
     /// Whether the children that the list lacks should stop.
     pub(crate) prunes: bool,
     /// The digests of each child's id and spec, sorted.
-    pub(super) entries: Vec<(Digest, Digest)>,
+    pub(in crate::node) entries: Vec<(Digest, Digest)>,
 }
 
 impl Manifest {
@@ -27,12 +27,12 @@ impl Manifest {
     }
 }
 
-pub(super) fn id_digest(id: &ChildId) -> Digest {
+pub(in crate::node) fn id_digest(id: &ChildId) -> Digest {
     xxh3_64(id.as_str().as_bytes()).to_le_bytes()
 }
 
 /// Returns the digests of a spec. Defaults are omitted, so a new optional field changes no digest.
-pub(super) fn entry(spec: &ChildSpec) -> (Digest, Digest) {
+pub(in crate::node) fn entry(spec: &ChildSpec) -> (Digest, Digest) {
     let json = serde_json::to_vec(&spec.without_defaults()).unwrap_or_default();
     (id_digest(&spec.id), xxh3_64(&json).to_le_bytes())
 }

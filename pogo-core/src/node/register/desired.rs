@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::version::Form;
 use crate::{
     id::{BootId, Generation, MemberName, SetName},
     node::{
         history::SpecPosition,
-        register::Form,
         wire::{Activation, Declaration, Encoding, SpecRecord},
     },
     record::{Record, Stage, Stamp, Version},

@@ -1,0 +1,5 @@
+//! One child.
+
+mod entry;
+
+pub(super) use self::entry::{Alarm, Child, Detail, RemoteReport};

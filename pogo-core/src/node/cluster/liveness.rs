@@ -1,0 +1,150 @@
+//! This member's last known lease and probe results, and the deadlines that follow from them (R16, R17).
+
+use std::{cmp::Reverse, num::NonZeroU32, time::Duration};
+
+use super::members::Members;
+use crate::{
+    id::BootId,
+    mutant::is_mutated,
+    node::Contact,
+    spec::{Exclusivity, Shutdown},
+    time::Timestamp,
+};
+
+/// Time allowed for killing a run after its grace period.
+const KILL: Duration = Duration::from_millis(100);
+
+/// Minimum safety margin between a run's deadline and the expiry of the lease.
+const LEAST_MARGIN: Duration = Duration::from_millis(250);
+
+/// The condition that must hold for a strict or quorum run to continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::node) enum Requirement {
+    /// The lease must have enough time left to stop the run.
+    Lease {
+        /// Time reserved for stopping the run.
+        budget: Duration,
+    },
+    /// Enough members must be reachable.
+    Quorum {
+        /// Required number of members, including this one.
+        size: NonZeroU32,
+    },
+}
+
+/// The lease and probe results that were read last.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct Liveness {
+    pub(in crate::node) lease: Option<Timestamp>,
+    /// Send time of the last answered probe for each member, newest first.
+    answered: Vec<(Timestamp, BootId)>,
+    pub(in crate::node) read_at: Option<Timestamp>,
+    pub(in crate::node) ttl: Option<Duration>,
+    /// How long an answered probe counts towards a quorum. Equal to the failure detection window.
+    pub(in crate::node) window: Duration,
+}
+
+impl Liveness {
+    /// Returns the liveness that follows from a newer reading.
+    pub(in crate::node) fn with(&self, contact: Contact) -> Self {
+        Self { lease: contact.lease, answered: newest_first(contact.answered), ..*self }
+    }
+
+    /// Returns the time at which a run with this requirement must begin to stop, unless it is
+    /// renewed.
+    pub(in crate::node) fn until(&self, requirement: Requirement, members: &Members) -> Timestamp {
+        match requirement {
+            Requirement::Lease { budget } => match (self.ttl, self.lease) {
+                (None, _) => Timestamp::MAX,
+                (Some(_), None) => Timestamp::ZERO,
+                (Some(ttl), Some(lease)) if is_mutated("no time to stop in") => {
+                    lease.earlier_by(lease_margin(ttl))
+                }
+                (Some(ttl), Some(lease)) => lease.earlier_by(lease_margin(ttl) + budget),
+            },
+            Requirement::Quorum { size } => self.quorum_until(size.get() as usize, members),
+        }
+    }
+
+    fn quorum_until(&self, size: usize, members: &Members) -> Timestamp {
+        if members.is_self_forgotten() {
+            return Timestamp::ZERO;
+        }
+        if let Some(ttl) = self.ttl {
+            let renewed = self
+                .lease
+                .filter(|_| members.voters().take(size).count() == size)
+                .map(|it| it.earlier_by(ttl));
+            return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
+        }
+        let size = if is_mutated("quorum of one less") { size - 1 } else { size };
+        let Some(others) = size.checked_sub(2) else { return Timestamp::MAX };
+        let mut counted = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
+        counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
+    }
+
+    /// Returns true if the requirement had already expired when the lease and probe results were
+    /// last read. Comparing with the current time would be wrong, because there may have been
+    /// renewals since.
+    pub(in crate::node) fn is_over(
+        &self,
+        requirement: Requirement,
+        now: Timestamp,
+        members: &Members,
+    ) -> bool {
+        self.until(requirement, members) <= self.read_at.unwrap_or(now)
+    }
+}
+
+impl Requirement {
+    /// Returns the grace period of a run that begins to stop `late` after its deadline.
+    pub(in crate::node) const fn grace(self, shutdown: Shutdown, late: Duration) -> Duration {
+        match self {
+            Self::Lease { budget } => budget.saturating_sub(late.saturating_add(KILL)),
+            Self::Quorum { .. } => grace(shutdown),
+        }
+    }
+}
+
+/// Returns the lease or quorum requirement of a child with this exclusivity, if it has one.
+pub(in crate::node) fn requirement(
+    exclusivity: Exclusivity,
+    shutdown: Shutdown,
+    ttl: Option<Duration>,
+) -> Option<Requirement> {
+    match exclusivity {
+        Exclusivity::Available => None,
+        Exclusivity::Quorum { size } => Some(Requirement::Quorum { size }),
+        Exclusivity::Strict => {
+            let ttl = ttl?;
+            Some(Requirement::Lease { budget: grace(shutdown).min(ttl / 5) + KILL })
+        }
+    }
+}
+
+/// Returns how long a child may take to stop.
+pub(in crate::node) const fn grace(shutdown: Shutdown) -> Duration {
+    match shutdown {
+        Shutdown::Grace(grace) => grace,
+        Shutdown::Immediate => Duration::ZERO,
+        Shutdown::Unbounded => Duration::MAX,
+    }
+}
+
+/// Returns true if a lease of this length tolerates two lost renewals and still leaves a strict
+/// child time to stop.
+pub fn is_long_enough_a_lease(ttl: Duration) -> bool {
+    ttl / 5 + KILL + lease_margin(ttl) + ttl / 2 < ttl
+}
+
+/// Returns the safety margin: how long before its lease expires a strict run must have exited.
+pub fn lease_margin(ttl: Duration) -> Duration {
+    if is_mutated("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
+}
+
+/// Sorts answered probes by the time they were sent, newest first.
+fn newest_first(answered: Vec<(BootId, Timestamp)>) -> Vec<(Timestamp, BootId)> {
+    let mut answered: Vec<_> = answered.into_iter().map(|(boot, sent)| (sent, boot)).collect();
+    answered.sort_unstable_by_key(|(sent, boot)| (Reverse(*sent), *boot));
+    answered
+}

@@ -1,0 +1,124 @@
+//! The state of this member's backend session.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    id::{MemberId, MemberName},
+    membership::{self, Capabilities, Health, ViewDiff},
+    node::wire::MemberRecord,
+    record::Stamp,
+    time::Timestamp,
+};
+
+/// The state of this member's backend session.
+#[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent of `state`")]
+pub(in crate::node) struct Session {
+    pub(in crate::node) me: Option<MemberId>,
+    pub(in crate::node) capabilities: Option<Capabilities>,
+    pub(in crate::node) state: SessionState,
+    pub(in crate::node) diff: ViewDiff,
+    pub(in crate::node) health: Health,
+    /// When the backend last recovered from degradation (R22).
+    pub(in crate::node) degraded_at: Option<Timestamp>,
+    /// The number of members when the degradation began.
+    pub(in crate::node) members_when_degraded: usize,
+    pub(in crate::node) mass_loss: bool,
+    /// Whether the store serves reads but rejects writes.
+    pub(in crate::node) is_read_only: bool,
+    /// Whether the snapshot being read began with an empty local copy, so that no known record can be missing from it.
+    pub(in crate::node) began_empty: bool,
+    /// Whether the store evicted this member, and it has not rejoined yet.
+    pub(in crate::node) is_evicted_by_store: bool,
+    /// Whether another process took this member's name, and no snapshot has been read since (R13).
+    pub(in crate::node) is_displaced: bool,
+    /// The number of cordons and uncordons of this member. It is odd while the member is cordoned.
+    pub(in crate::node) cordons: u32,
+    /// Whether a client has cordoned this member.
+    pub(in crate::node) is_cordon_requested: bool,
+    /// Whether views have agreed once since the first join.
+    pub(in crate::node) settled_once: bool,
+    /// Until when the members that were present before the store lost data may still rejoin (R15).
+    pub(in crate::node) recovers_until: Timestamp,
+    /// Until when a failed member of a release before 0.3.0 may return with instances that write state (R9).
+    pub(in crate::node) older_member_until: Timestamp,
+    /// The latest cordon and drain record for each member name.
+    pub(in crate::node) member_records: BTreeMap<MemberName, (Stamp, MemberRecord)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum SessionState {
+    /// The member has not joined yet.
+    NotJoined,
+    /// The member has joined and is reading the snapshot.
+    Reading,
+    Live,
+    /// The member was evicted. Its strict runs must end before it rejoins (R15).
+    Evicted,
+    /// The driver is rejoining.
+    Rejoining,
+    /// The driver is rejoining, but another process has this member's name (R13).
+    NameTaken,
+}
+
+impl Default for Session {
+    fn default() -> Self {
+        Self {
+            me: None,
+            capabilities: None,
+            state: SessionState::NotJoined,
+            diff: ViewDiff::default(),
+            health: Health::Healthy,
+            degraded_at: None,
+            members_when_degraded: 0,
+            mass_loss: false,
+            is_read_only: false,
+            began_empty: false,
+            is_evicted_by_store: false,
+            is_displaced: false,
+            cordons: 0,
+            is_cordon_requested: false,
+            settled_once: false,
+            recovers_until: Timestamp::ZERO,
+            older_member_until: Timestamp::ZERO,
+            member_records: BTreeMap::new(),
+        }
+    }
+}
+
+impl Session {
+    /// Returns whether the snapshot was read and the session has not ended.
+    pub(in crate::node) fn is_live(&self) -> bool {
+        self.state == SessionState::Live
+    }
+
+    /// Returns whether the member has joined and the session has not ended.
+    pub(in crate::node) fn is_open(&self) -> bool {
+        matches!(self.state, SessionState::Reading | SessionState::Live)
+    }
+
+    /// Returns whether another process has taken this member's name.
+    pub(in crate::node) fn is_name_taken(&self) -> bool {
+        self.state == SessionState::NameTaken
+    }
+
+    pub(in crate::node) const fn is_cordoned(&self) -> bool {
+        self.cordons % 2 == 1
+    }
+
+    pub(in crate::node) fn has_compare_and_set(&self) -> bool {
+        self.capabilities
+            .as_ref()
+            .is_some_and(|it| it.compare_and_set > membership::Guarantee::None)
+    }
+}
+
+/// Whether and how this member is leaving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Leaving {
+    No,
+    /// The member is moving its children away (R23).
+    Drain,
+    /// The member is stopping its children.
+    Now,
+}
