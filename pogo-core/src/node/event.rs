@@ -13,6 +13,7 @@ use super::{
 use crate::{
     id::{ChildId, MemberId, MemberName, RunId},
     membership::{DownReason, Health},
+    record::Key,
 };
 
 /// A change in the cluster or on this member.
@@ -160,4 +161,16 @@ pub enum StopReason {
     Idle,
     /// The child was paused. It inherits its state when it is resumed.
     Paused,
+}
+
+impl Event {
+    /// Returns the event for an impossible state. Panics instead in a debug build.
+    pub(super) fn bug(what: &str) -> Self {
+        debug_assert!(false, "{what}");
+        Self::Bug { what: what.to_owned() }
+    }
+
+    pub(super) fn garbage(key: &Key, reason: &impl ToString) -> Self {
+        Self::GarbageDropped { key: key.as_str().to_owned(), reason: reason.to_string() }
+    }
 }

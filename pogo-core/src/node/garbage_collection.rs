@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     Feature, MembershipRequest, Node,
-    child::Child,
+    child::{Alarm, Child},
     history::Delivery,
     outbox::{Lookup, Open},
     register::Desired,
@@ -181,7 +181,7 @@ impl Node {
     fn pin_if_declared(&mut self, id: &ChildId) {
         if self.requests.initial.contains(id)
             && self.session.health == Health::Healthy
-            && let Some(mut record) = self.known_record(id)
+            && let Some(mut record) = self.children.spec_record(id)
             && !record.stamp.version.is_declared()
         {
             record.stamp.version = record.stamp.version.pinned();
@@ -250,7 +250,7 @@ impl Node {
     /// Forgets a record that the backend no longer has, unless a newer one has arrived since.
     pub(super) fn drop_if_unchanged(&mut self, key: &Key, stamp: Stamp) {
         let known = match SharedKey::parse(key) {
-            Ok(SharedKey::Fork(id, branch)) => self.forks.stamp(&id, branch),
+            Ok(SharedKey::Fork(id, branch)) => self.forks.of(&id).stamp(branch),
             _ => self.child_record(key).map(|(_, known)| known),
         };
         if known == Some(stamp) {
@@ -284,6 +284,6 @@ fn stamps(child: &Child) -> [Option<Stamp>; 4] {
         child.detail().state.stamp(),
         child.detail().crashes.stamp(),
         child.desired().map(Desired::stamp),
-        child.alarm().map(|it| it.stamp),
+        child.alarm().map(Alarm::stamp),
     ]
 }

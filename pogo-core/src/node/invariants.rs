@@ -1,6 +1,6 @@
 //! Internal consistency checks (S12), which the simulator runs after every step.
 
-use super::{Node, Violation, runs::Phase, timers::Timer};
+use super::{Node, Violation, child::Local, timers::Timer};
 
 impl Node {
     /// Checks that the node's internal state is consistent.
@@ -10,25 +10,13 @@ impl Node {
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let violation = |what: String| Err(Violation { law: "S12", what });
         for (id, child) in self.children.iter() {
-            if let Some(local) = child.local() {
-                let runs = matches!(
-                    local.phase,
-                    Phase::Starting { .. }
-                        | Phase::Running { .. }
-                        | Phase::Stopping { .. }
-                        | Phase::Stuck { .. }
-                );
-                if runs != local.run.is_some() {
-                    return violation(format!("{id}: a run and its phase disagree"));
-                }
-                let held = !self.config.is_strict(&local.spec)
-                    || child.detail().claim.token().is_some()
-                    || matches!(local.phase, Phase::Stopping { .. } | Phase::Stuck { .. });
-                if runs && !held {
-                    return violation(format!("{id}: a strict run without a claim"));
-                }
+            if child.local().is_some_and(Local::is_active)
+                && child.needs_claim(&self.config)
+                && child.detail().claim.token().is_none()
+            {
+                return violation(format!("{id}: a strict run without a claim"));
             }
-            if child.detail().claim.needs_release() && !self.needs_claim(child) {
+            if child.detail().claim.needs_release() && !child.needs_claim(&self.config) {
                 return violation(format!("{id}: a claim is held without a strict instance"));
             }
             if child.detail().wanted_here != self.moves.wants(id) {
@@ -36,7 +24,7 @@ impl Node {
                     "{id}: the handover request flag disagrees with the move queue"
                 ));
             }
-            if child.detail().wanted_here && child.local().is_some_and(|it| it.run.is_some()) {
+            if child.detail().wanted_here && child.local().is_some_and(|it| it.run().is_some()) {
                 return violation(format!(
                     "{id}: a handover is requested although the child runs here"
                 ));

@@ -13,28 +13,7 @@
 //! Inputs update the local copy of the cluster state and mark the affected children. Only those
 //! children are reconciled. A periodic sweep over all children is a safety net.
 //!
-//! | Private module | Responsibility |
-//! |---|---|
-//! | `cluster` | Local copy of members, specs and reports |
-//! | `updates` | Applies backend events to that copy |
-//! | `decision` | Reconciliation |
-//! | `balance` | Load bound, groups and preferences |
-//! | `balancing` | Executes the decisions of `balance` |
-//! | `runs` | Life cycle of local instances |
-//! | `disruption` | When a healthy child may be stopped |
-//! | `claim` | Locks for strict children |
-//! | `history` | Which of two states of a child wins |
-//! | `transfer` | Handovers and checkpoints |
-//! | `register` | What a change writes to a spec record, and which of two records wins |
-//! | `requests` | User requests |
-//! | `sets` | Declared sets and their revisions |
-//! | `session` | Communication with the backend |
-//! | `alarms` | Durable alarms |
-//! | `signals` | Notifications for children |
-//! | `garbage_collection` | Removal of ended children's records |
-//! | `snapshot` | Snapshot format |
-//! | `saved_child` | How a child in a snapshot is restored |
-//! | `wire` | Record keys and formats |
+//! `docs/development/architecture.md` lists the private modules by layer.
 
 pub mod config;
 pub mod event;
@@ -43,13 +22,12 @@ pub mod inspect;
 pub mod output;
 pub mod request;
 
-mod alarms;
 mod balance;
 mod balancing;
 mod child;
-mod claim;
 mod cluster;
 mod decision;
+mod dispatch;
 mod disruption;
 mod feature;
 mod garbage_collection;
@@ -58,7 +36,6 @@ mod invariants;
 mod outbox;
 mod register;
 mod requests;
-mod runs;
 mod saved_child;
 mod session;
 pub(crate) mod sets;
@@ -68,36 +45,31 @@ pub(crate) mod snapshot;
 mod status_json;
 mod table;
 mod timers;
-mod transfer;
 mod updates;
 mod wire;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
 
+pub(crate) use self::wire::claim_of_state;
 use self::{
     balance::Balancer,
+    child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
     decision::{Gates, LostMembers, Moves, Validity},
     disruption::Disruptions,
     garbage_collection::Collector,
     outbox::Outbox,
     requests::{Departure, Requests},
-    runs::OwnRejections,
     session::Publisher,
-    table::Children,
+    table::{Children, ForkTable},
     timers::{Timer, Timers},
     updates::MemberFailures,
 };
-use crate::{
-    id::{BootId, RunId},
-    random::Rng,
-    record::Hlc,
-    time::{Now, Timestamp},
-};
-
-pub(crate) use self::wire::claim_of_state;
 pub use self::{
-    alarms::AlarmChange,
+    child::AlarmChange,
     cluster::{AllowList, AllowListError, is_long_enough_a_lease, lease_margin},
     config::{Config, MissingState, RestartPolicy},
     disruption::StopDelay,
@@ -131,24 +103,29 @@ pub(crate) use self::{
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
+use crate::{
+    id::{BootId, ChildId},
+    time::{Now, Timestamp, WallTime},
+};
 
 /// A member's state machine.
 #[derive(Debug, Clone)]
 pub struct Node {
     config: Config,
     boot: BootId,
-    rng: Rng,
+    generators: Generators,
     now: Now,
-    hlc: Hlc,
     session: Session,
     members: Members,
     failures: MemberFailures,
     children: Children,
-    forks: transfer::Forks,
-    alarms: alarms::Alarms,
+    forks: ForkTable,
+    /// The alarms that are not due yet (R35).
+    alarms: BTreeSet<(WallTime, ChildId)>,
     moves: Moves,
     disruptions: Disruptions,
-    rejections: OwnRejections,
+    /// The children that this member cannot run (R31).
+    rejections: BTreeMap<ChildId, Evidence>,
     balancer: Balancer,
     publisher: Publisher,
     /// The signals that this member has raised, oldest first.
@@ -161,7 +138,8 @@ pub struct Node {
     timers: Timers,
     validity: Validity,
     losses: LostMembers,
-    last_run: RunId,
+    /// The buffer for the effects of a child. It is empty outside `with_child`.
+    effects: Vec<Effect>,
     /// The start conditions that subscribers were last notified of.
     notified_gates: Gates,
     outputs: VecDeque<Output>,
@@ -185,18 +163,17 @@ impl Node {
         Self {
             config,
             boot,
-            rng: Rng::new(seed),
+            generators: Generators::new(seed),
             now,
-            hlc: Hlc::default(),
             session: Session::default(),
             members: Members::new(boot),
             failures: MemberFailures::default(),
             children: Children::default(),
-            forks: transfer::Forks::default(),
-            alarms: alarms::Alarms::default(),
+            forks: ForkTable::default(),
+            alarms: BTreeSet::new(),
             moves: Moves::default(),
             disruptions: Disruptions::default(),
-            rejections: OwnRejections::new(),
+            rejections: BTreeMap::new(),
             balancer: Balancer::default(),
             publisher: Publisher::default(),
             signals: Vec::new(),
@@ -208,7 +185,7 @@ impl Node {
             timers,
             validity: Validity::default(),
             losses: LostMembers::default(),
-            last_run: RunId::default(),
+            effects: Vec::new(),
             notified_gates: Gates::default(),
             outputs: VecDeque::new(),
         }
@@ -223,45 +200,7 @@ impl Node {
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.outbox.set_time(self.now.mono);
         self.fire_timers();
-        match input {
-            Input::Timeout => {}
-            Input::Joined { me, capabilities } => self.on_joined(me, capabilities),
-            Input::Signal { signal, is_raised } => self.on_signal(signal, is_raised),
-            Input::NameTaken => self.on_name_taken(),
-            Input::RejoinFailed(reason) => self.on_rejoin_failed(reason),
-            Input::Membership(event) => self.on_membership(event),
-            Input::Answer(request, answer) => self.on_answer(request, answer),
-            Input::Client(request, asked) => self.on_request(request, asked),
-            Input::ChildReady { child, run, endpoint } => self.on_ready(&child, run, endpoint),
-            Input::ChildFound { child, run, finding } => self.on_finding(&child, run, finding),
-            Input::ChildHealth { child, run, unhealthy } => {
-                self.on_child_health(&child, run, unhealthy);
-            }
-            Input::ChildKeeps { child, run, number, state } => {
-                self.on_checkpoint(&child, run, number, state);
-            }
-            Input::ChildUsesState { child, run, usage } => self.on_state_usage(&child, run, usage),
-            Input::ChildExited { child, run, end } => self.on_exited(&child, run, end),
-            Input::ChildStuck { child, run } => self.on_stuck(&child, run),
-            Input::ChildBusy { child, run, number } => self.on_busy(&child, run, number),
-            Input::ChildRequests { child, number, are_open } => {
-                self.on_requests(&child, number, are_open);
-            }
-            Input::ChildIdle { child, run } => self.on_idle(&child, run),
-            Input::ChildSuspends { child, run } => self.on_idle_timeout(&child, run),
-            Input::ChildChecked { spec, result } => self.on_checked(&spec, result),
-            Input::ChildExtendsStart { child, run, by } => self.extend_start(&child, run, by),
-            Input::ChildServed { child, run } => self.on_served(&child, run),
-            Input::ChildSetsAlarm { child, run, number, change } => {
-                self.on_alarm_change(&child, run, number, change);
-            }
-            Input::ChildHandledAlarm { child, run, number } => {
-                self.on_alarm_handled(&child, run, number);
-            }
-            Input::AllowLists(lists) => self.on_allow_lists(lists),
-            Input::Contact(contact) => self.on_contact(contact),
-            Input::Shutdown => self.on_shutdown(),
-        }
+        self.on_input(input);
         self.update_failures();
         self.fill_window();
         self.reconcile();
@@ -286,18 +225,79 @@ impl Node {
         Inspect::new(self)
     }
 
+    #[expect(clippy::too_many_lines, reason = "it has one short arm for each input")]
+    fn on_input(&mut self, input: Input) {
+        match input {
+            Input::Timeout => {}
+            Input::Joined { me, capabilities } => self.on_joined(me, capabilities),
+            Input::Signal { signal, is_raised } => self.on_signal(signal, is_raised),
+            Input::NameTaken => self.on_name_taken(),
+            Input::RejoinFailed(reason) => self.on_rejoin_failed(reason),
+            Input::Membership(event) => self.on_membership(event),
+            Input::Answer(request, answer) => self.on_answer(request, answer),
+            Input::Client(request, asked) => self.on_request(request, asked),
+            Input::ChildReady { child, run, endpoint } => {
+                self.with_child(&child, |view| run::on_ready(view, run, endpoint));
+            }
+            Input::ChildFound { child, run, finding } => {
+                self.with_child(&child, |view| run::on_app_status(view, run, finding));
+            }
+            Input::ChildHealth { child, run, unhealthy } => {
+                self.with_child(&child, |view| run::on_health(view, run, unhealthy));
+            }
+            Input::ChildKeeps { child, run, number, state } => {
+                self.with_child(&child, |view| state::on_checkpoint(view, run, number, state));
+            }
+            Input::ChildUsesState { child, run, usage } => {
+                self.with_child(&child, |view| state::on_usage(view, run, usage));
+            }
+            Input::ChildExited { child, run, end } => {
+                self.on_exited(&child, run, end);
+                self.rejoin_when_clear();
+            }
+            Input::ChildStuck { child, run } => {
+                self.with_child(&child, |view| run::on_stuck(view, run));
+                self.rejoin_when_clear();
+            }
+            Input::ChildBusy { child, run, number } => {
+                self.with_child(&child, |view| stop::on_guard_request(view, run, number));
+            }
+            Input::ChildRequests { child, number, are_open } => {
+                self.with_child(&child, |view| stop::on_requests(view, number, are_open));
+            }
+            Input::ChildIdle { child, run } => {
+                self.with_child(&child, |view| stop::on_guard_dropped(view, run));
+            }
+            Input::ChildSuspends { child, run } => {
+                self.with_child(&child, |view| run::on_idle_timeout(view, run));
+            }
+            Input::ChildChecked { spec, result } => {
+                self.with_child(&spec.id, |view| run::on_checked(view, &spec, result));
+            }
+            Input::ChildExtendsStart { child, run, by } => {
+                self.with_child(&child, |view| run::extend_start(view, run, by));
+            }
+            Input::ChildServed { child, run } => {
+                self.with_child(&child, |view| run::on_served(view, run));
+            }
+            Input::ChildSetsAlarm { child, run, number, change } => {
+                self.with_child(&child, |view| state::on_alarm_change(view, run, number, change));
+            }
+            Input::ChildHandledAlarm { child, run, number } => {
+                self.with_child(&child, |view| state::on_alarm_handled(view, run, number));
+            }
+            Input::AllowLists(lists) => self.on_allow_lists(lists),
+            Input::Contact(contact) => self.on_contact(contact),
+            Input::Shutdown => self.on_shutdown(),
+        }
+    }
+
     fn emit(&mut self, output: Output) {
         self.outputs.push_back(output);
     }
 
     fn emit_event(&mut self, event: Event) {
         self.emit(Output::Event(event));
-    }
-
-    /// Reports an impossible state. The caller continues with a safe fallback.
-    fn bug(&mut self, what: &str) {
-        debug_assert!(false, "{what}");
-        self.emit_event(Event::Bug { what: what.to_owned() });
     }
 
     fn fire_timers(&mut self) {

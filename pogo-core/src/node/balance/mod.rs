@@ -21,13 +21,12 @@ mod rebalance;
 mod schedule;
 
 use self::{loads::Loads, planner::Planner, policy::Policy, schedule::Schedule};
+pub(super) use self::{ownership::OfferChange, schedule::Readiness};
 use super::{cluster::Members, table::Children};
 use crate::{
     id::{BootId, ChildId},
     spec::Exclusivity,
 };
-
-pub(super) use self::{ownership::OfferChange, schedule::Readiness};
 
 /// The part of a node's state that balancing reads.
 #[derive(Debug, Clone, Copy)]

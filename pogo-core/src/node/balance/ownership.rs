@@ -8,10 +8,9 @@ use super::{
 use crate::{
     id::{BootId, ChildId},
     node::{
-        child::Child,
+        child::{Child, Local, Phase},
         cluster::Member,
         register::Desired,
-        runs::{Local, Phase},
         wire::{MoveReason, Offer, Report},
     },
     spec::Exclusivity,
@@ -23,12 +22,12 @@ impl Child {
     }
 
     pub(super) fn is_busy_here(&self) -> bool {
-        self.local().is_some_and(|it| it.is_busy)
+        self.local().is_some_and(|it| it.hold.is_busy())
     }
 
     /// Returns whether a move of the local instance would have to wait, or has just been undone.
     pub(super) fn is_hard_to_move(&self) -> bool {
-        self.local().is_some_and(|it| it.is_busy || it.state.store_error().is_some())
+        self.local().is_some_and(|it| it.hold.is_busy() || it.state.store_error().is_some())
     }
 
     fn local_offer(&self) -> Option<Offer> {
@@ -119,8 +118,8 @@ impl Balance<'_> {
     /// members choose the same holder.
     pub(super) fn holder(self, child: &Child) -> Option<(BootId, Option<Offer>)> {
         let local = child.local_instance().map(|local| {
-            let is_running = matches!(local.phase, Phase::Running { .. });
-            ((local.version, is_running, self.cluster.me), local.extras().offer)
+            let is_running = local.is_running();
+            ((local.version(), is_running, self.cluster.me), local.extras().offer)
         });
         let remote = child.reports().filter(|seen| seen.is_holder());
         let remote =
@@ -170,7 +169,7 @@ impl Balance<'_> {
             (Attachment::Orphan, previous.filter(|it| planner.can_receive(*it, child)))
         };
         let is_stuck = child.reports().any(|seen| seen.is_stuck())
-            || child.local().is_some_and(|local| matches!(local.phase, Phase::Stuck { .. }));
+            || child.local().is_some_and(|local| matches!(local.phase(), Phase::Stuck { .. }));
         let is_kept = location.is_some_and(|it| !planner.can_receive(it, child));
         Entry {
             location,
@@ -216,6 +215,6 @@ impl Balance<'_> {
         self.sticky_owner(child) == Some(self.cluster.me)
             && !child.is_held_elsewhere()
             && (spec.exclusivity, &spec.placement)
-                == (local.spec.exclusivity, &local.spec.placement)
+                == (local.spec().exclusivity, &local.spec().placement)
     }
 }

@@ -5,8 +5,8 @@ mod orphans;
 use super::{
     Inspect, Node,
     balance::{Balance, Balancer, Cluster, OfferChange, Readiness},
+    child::run,
     timers::Timer,
-    wire::Offer,
 };
 use crate::id::{BootId, ChildId};
 
@@ -74,13 +74,13 @@ impl Node {
         } else {
             self.balancer.forget(id);
             self.schedule_rebalance();
-            self.set_offer(id, None);
+            self.with_child(id, |view| run::set_offer(view, None));
         }
         let owner = self.children.get(id).and_then(|child| self.balance().sticky_owner(child));
         self.children.assign(id, owner);
     }
 
-    fn count_balanced(&mut self, id: &ChildId) {
+    pub(super) fn count_balanced(&mut self, id: &ChildId) {
         let (balancer, cluster) = self.balancer_mut();
         if balancer.count(cluster, id) {
             self.schedule_rebalance();
@@ -90,26 +90,13 @@ impl Node {
     fn update_offer(&mut self, id: &ChildId) {
         match self.balance().offer_change(id, self.session.is_live()) {
             Some(OfferChange::Withdraw) => {
-                self.set_offer(id, None);
+                self.with_child(id, |view| run::set_offer(view, None));
                 self.update_offer(id);
             }
-            Some(OfferChange::Make(offer)) => self.set_offer(id, Some(offer)),
+            Some(OfferChange::Make(offer)) => {
+                self.with_child(id, |view| run::set_offer(view, Some(offer)));
+            }
             None => {}
-        }
-    }
-
-    /// Publishes or withdraws the offer of the local instance.
-    pub(super) fn set_offer(&mut self, id: &ChildId, offer: Option<Offer>) {
-        let Some(child) = self.children.get_mut(id) else { return };
-        let Some(local) = child.local_mut().filter(|it| it.extras().offer != offer) else { return };
-        local.extras_mut().offer = offer;
-        let note = offer.map_or("move cancelled", |offer| offer.reason.description());
-        child.detail_mut().note(self.now.wall, note);
-        self.publisher.report_changed(id);
-        self.children.revisit(id);
-        // The next child's destination depends on this one's.
-        if self.balancer.counts(id) {
-            self.count_balanced(id);
         }
     }
 
@@ -139,7 +126,7 @@ impl Node {
             self.timers.arm(Timer::Rebalance, at);
         }
         for (id, offer) in result.offers {
-            self.set_offer(&id, Some(offer));
+            self.with_child(&id, |view| run::set_offer(view, Some(offer)));
         }
     }
 }

@@ -218,6 +218,23 @@ impl Pools {
     fn candidate(&self, pool: PoolId, boot: BootId) -> Option<Candidate<'_>> {
         self.all.get(pool.place())?.eligible.get(&boot).map(Eligible::candidate)
     }
+
+    /// Returns `chosen`, or the highest-ranked remaining member if `chosen` rejects the child.
+    pub(in crate::node) fn unless_rejected(
+        &self,
+        pool: PoolId,
+        key: ChildKey,
+        chosen: BootId,
+        is_rejected_by: impl Fn(BootId) -> bool,
+    ) -> Option<BootId> {
+        if !is_rejected_by(chosen) {
+            return Some(chosen);
+        }
+        self.candidates(pool)
+            .filter(|(boot, _)| !is_rejected_by(*boot))
+            .reduce(|best, next| if precedes(key, &next.1, &best.1) { next } else { best })
+            .map(|(boot, _)| boot)
+    }
 }
 
 /// The change in one member's eligibility across all pools.

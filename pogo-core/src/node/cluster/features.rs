@@ -1,7 +1,10 @@
 //! The features that members have announced (R28).
 
 use super::members::{Member, Members};
-use crate::{id::MemberName, node::Feature};
+use crate::{
+    id::{BootId, MemberName},
+    node::Feature,
+};
 
 impl Member {
     /// Returns whether the member has announced `feature`.
@@ -28,5 +31,10 @@ impl Members {
     /// Returns whether no live member is known to lack `feature`.
     pub(in crate::node) fn all_support(&self, feature: Feature) -> bool {
         self.lacking(feature).next().is_none()
+    }
+
+    /// Returns whether a member takes rejections into account when it computes owners.
+    pub(in crate::node) fn reads_rejections(&self, boot: BootId) -> bool {
+        self.get(boot).is_some_and(|member| member.supports(Feature::Rejections))
     }
 }

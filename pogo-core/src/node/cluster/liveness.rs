@@ -6,8 +6,8 @@ use super::members::Members;
 use crate::{
     id::BootId,
     mutant::is_mutated,
-    node::Contact,
-    spec::{Exclusivity, Shutdown},
+    node::{Config, Contact},
+    spec::{ChildSpec, Exclusivity, Shutdown},
     time::Timestamp,
 };
 
@@ -93,6 +93,20 @@ impl Liveness {
         members: &Members,
     ) -> bool {
         self.until(requirement, members) <= self.read_at.unwrap_or(now)
+    }
+
+    /// Returns how long a release waits to be accepted (R7).
+    pub(in crate::node) fn handover_timeout(&self, config: &Config, spec: &ChildSpec) -> Duration {
+        self.outlasting_a_report(config.exclusivity_of(spec), config.handover_timeout)
+    }
+
+    /// Extends a quorum child's wait to one detection window, so that the receiver's report has time to arrive (R17).
+    pub(in crate::node) fn outlasting_a_report(
+        &self,
+        mode: Exclusivity,
+        wait: Duration,
+    ) -> Duration {
+        if matches!(mode, Exclusivity::Quorum { .. }) { wait.max(self.window) } else { wait }
     }
 }
 

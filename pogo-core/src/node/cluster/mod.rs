@@ -8,7 +8,6 @@ mod eligible_members;
 mod features;
 mod liveness;
 mod members;
-mod rejections;
 mod session;
 
 #[cfg(feature = "runtime")]

@@ -12,9 +12,8 @@ use crate::{
     node::{
         Config, MissingState, Node, PendingReason,
         balance::Balancer,
-        child::{Child, RemoteReport},
+        child::{Child, Local, Needs, Phase, RemoteReport},
         cluster::{Leaving, Members, Requirement, requirement},
-        runs::{Local, Needs, Phase},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -37,7 +36,6 @@ pub(in crate::node) struct PlanContext<'a> {
     losses: &'a LostMembers,
     /// How long a membership change may take to reach every member (R6).
     view_settle: Duration,
-    ttl: Option<Duration>,
     pub(super) leaving: Leaving,
     /// Whether another process took this member's name and no snapshot has been read since (R13).
     pub(super) name_taken: bool,
@@ -49,8 +47,7 @@ pub(in crate::node) struct PlanContext<'a> {
 
 impl PlanContext<'_> {
     fn requirement(&self, spec: &ChildSpec) -> Option<Requirement> {
-        let exclusivity = self.config.exclusivity_of(spec);
-        requirement(exclusivity, spec.shutdown, self.ttl)
+        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.validity.liveness.ttl)
     }
 
     /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a
@@ -94,10 +91,11 @@ impl PlanContext<'_> {
     /// starting indefinitely (R17).
     pub(super) fn may_run_elsewhere(&self, local: &Local) -> bool {
         let needs_quorum =
-            matches!(self.requirement(&local.spec), Some(Requirement::Quorum { .. }));
-        let is_in_vain =
-            || matches!(local.phase, Phase::Preparing(_)) && self.is_validity_expired(&local.spec);
-        needs_quorum && (local.returns != self.validity.returns() || is_in_vain())
+            matches!(self.requirement(local.spec()), Some(Requirement::Quorum { .. }));
+        let is_in_vain = || {
+            matches!(local.phase(), Phase::Preparing(_)) && self.is_validity_expired(local.spec())
+        };
+        needs_quorum && (local.returns() != self.validity.returns() || is_in_vain())
     }
 
     /// Returns whether accepting the release of a quorum child is unsafe. Another member may have
@@ -116,25 +114,18 @@ impl PlanContext<'_> {
     pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait_for_lost(size, shutdown, self.validity.window())
+        self.losses.wait_for_lost(size, shutdown, self.validity.liveness.window)
     }
 
-    /// Returns how long a release waits to be accepted. For a quorum child this is at least one
-    /// detection window, so that the receiver's report has time to arrive (R7, R17).
-    pub(in crate::node) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
-        self.outlasting_a_report(spec, self.config.handover_timeout)
+    pub(super) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
+        self.validity.liveness.handover_timeout(self.config, spec)
     }
 
     /// Returns how long to wait for the receiver's report after a release has been withdrawn.
     pub(super) fn wait_for_taker(&self, spec: &ChildSpec) -> Duration {
-        self.outlasting_a_report(spec, self.view_settle)
-    }
-
-    fn outlasting_a_report(&self, spec: &ChildSpec, wait: Duration) -> Duration {
-        match self.requirement(spec) {
-            Some(Requirement::Quorum { .. }) => wait.max(self.validity.window()),
-            Some(Requirement::Lease { .. }) | None => wait,
-        }
+        self.validity
+            .liveness
+            .outlasting_a_report(self.config.exclusivity_of(spec), self.view_settle)
     }
 
     /// Returns why the lease or quorum does not allow a run of `spec` to start, if there is a
@@ -184,7 +175,7 @@ impl PlanContext<'_> {
             && self.validity.liveness.until(Requirement::Quorum { size: all }, self.members)
                 > self.now;
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait(size, shutdown, self.validity.window(), all_are_here)
+        self.losses.wait(size, shutdown, self.validity.liveness.window, all_are_here)
     }
 }
 
@@ -203,7 +194,6 @@ impl Node {
             validity: &self.validity,
             losses: &self.losses,
             view_settle: self.view_settle().unwrap_or_default(),
-            ttl: self.session.capabilities.as_ref().and_then(|it| it.lease_ttl),
             leaving: self.departure.leaving(),
             name_taken: self.session.is_displaced,
             cordoned: self.session.is_cordoned(),

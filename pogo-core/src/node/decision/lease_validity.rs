@@ -4,7 +4,7 @@
 //! Renewals do not wake the node. It reads the lease and the probe results when the last known
 //! deadline is due, and periodically while a child waits for them.
 
-use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU32};
 
 use super::prior_grace::PriorGraces;
 use crate::{
@@ -12,11 +12,10 @@ use crate::{
     membership::Capabilities,
     node::{
         Contact, Node, Output, PendingReason,
-        cluster::{Liveness, Members, Requirement, grace, requirement},
-        runs::Phase,
+        cluster::{Liveness, Members, Requirement},
         timers::Timer,
     },
-    spec::{ChildSpec, Exclusivity, Shutdown},
+    spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
 
@@ -54,12 +53,6 @@ impl Validity {
         self.returned
     }
 
-    /// Returns the failure detection window, during which an answered probe counts towards a
-    /// quorum.
-    pub(super) const fn window(&self) -> Duration {
-        self.liveness.window
-    }
-
     /// Returns the reason why a run of `id` with this requirement cannot start now, if any.
     pub(super) fn gate(
         &self,
@@ -78,6 +71,24 @@ impl Validity {
         let needed_until = lengthened.map_or(now, |at| now.max(at + self.liveness.window));
         (self.liveness.until(requirement, members) <= needed_until).then_some(reason)
     }
+
+    /// Registers a starting run. Returns the deadline at which it must be checked, if it has one.
+    pub(in crate::node) fn watch(
+        &mut self,
+        requirement: Requirement,
+        members: &Members,
+    ) -> Option<Timestamp> {
+        *self.runs.entry(requirement).or_default() += 1;
+        Some(self.liveness.until(requirement, members)).filter(|it| *it != Timestamp::MAX)
+    }
+
+    /// Unregisters a run that has exited.
+    pub(in crate::node) fn unwatch(&mut self, requirement: Requirement) {
+        match self.runs.get_mut(&requirement) {
+            Some(count) if *count > 1 => *count -= 1,
+            Some(_) | None => drop(self.runs.remove(&requirement)),
+        }
+    }
 }
 
 impl Node {
@@ -88,42 +99,13 @@ impl Node {
         &self,
         spec: &ChildSpec,
         contact: Option<Contact>,
-    ) -> Option<(Timestamp, Duration)> {
-        let requirement = self.requirement_of(spec)?;
+    ) -> Option<(Timestamp, std::time::Duration)> {
+        let requirement = self.member_facts().requirement_of(spec)?;
         let current = contact.map(|contact| self.validity.liveness.with(contact));
         let until =
             current.as_ref().unwrap_or(&self.validity.liveness).until(requirement, &self.members);
-        let grace = requirement.grace(spec.shutdown, Duration::ZERO);
+        let grace = requirement.grace(spec.shutdown, std::time::Duration::ZERO);
         (until != Timestamp::MAX).then_some((until, grace))
-    }
-
-    fn requirement_of(&self, spec: &ChildSpec) -> Option<Requirement> {
-        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.validity.liveness.ttl)
-    }
-
-    /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
-    /// noticed late, for example after a pause, a strict run gets only the time that remains until
-    /// its deadline.
-    pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
-        match (self.requirement_of(spec), spec.shutdown) {
-            (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
-            (Some(requirement @ Requirement::Lease { .. }), _) => {
-                let now = self.now.mono;
-                let is_over = self.validity.liveness.is_over(requirement, now, &self.members);
-                let until = self.validity.liveness.until(requirement, &self.members);
-                let late = if is_over { now.since(until) } else { Duration::ZERO };
-                Shutdown::Grace(requirement.grace(spec.shutdown, late))
-            }
-            (Some(Requirement::Quorum { .. }), shutdown) => shutdown,
-        }
-    }
-
-    /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
-    /// results that were read last (R17).
-    pub(in crate::node) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
-        let until =
-            self.requirement_of(spec).map(|it| self.validity.liveness.until(it, &self.members));
-        until.unwrap_or(Timestamp::MAX) + grace(spec.shutdown)
     }
 
     /// Resets tracking for a new session, to which the previous session's lease does not apply.
@@ -155,27 +137,6 @@ impl Node {
         // The lease that was read last may already give this quorum. That must count as a gain before any start.
         self.check_validity();
         self.await_validity();
-    }
-
-    /// Registers a starting run and schedules a check at its deadline.
-    pub(in crate::node) fn track_run_validity(&mut self, spec: &ChildSpec) {
-        let Some(requirement) = self.requirement_of(spec) else { return };
-        *self.validity.runs.entry(requirement).or_default() += 1;
-        let until = self.validity.liveness.until(requirement, &self.members);
-        if until != Timestamp::MAX {
-            self.timers.arm_by(Timer::Validity, until);
-        }
-    }
-
-    /// Unregisters a run that has exited.
-    pub(in crate::node) fn untrack_run_validity(&mut self, spec: &ChildSpec) {
-        let Some(requirement) = self.requirement_of(spec) else { return };
-        if let Some(count) = self.validity.runs.get_mut(&requirement) {
-            *count -= 1;
-            if *count == 0 {
-                self.validity.runs.remove(&requirement);
-            }
-        }
     }
 
     /// Schedules a check because a child is waiting for a lease or quorum. The check is immediate
@@ -263,16 +224,14 @@ impl Node {
     }
 
     fn revisit_bound(&mut self, over: &[Requirement]) {
-        let is_over =
-            |spec: &ChildSpec| self.requirement_of(spec).is_some_and(|it| over.contains(&it));
+        let is_over = |spec: &ChildSpec| {
+            self.member_facts().requirement_of(spec).is_some_and(|it| over.contains(&it))
+        };
         let runs: Vec<ChildId> = self
             .children
             .local()
             .filter(|(_, child)| {
-                child.local().is_some_and(|it| {
-                    matches!(it.phase, Phase::Starting { .. } | Phase::Running { .. })
-                        && is_over(&it.spec)
-                })
+                child.local().is_some_and(|it| it.is_active() && is_over(it.spec()))
             })
             .map(|(id, _)| id.clone())
             .collect();

@@ -126,6 +126,10 @@ impl LostMembers {
         let counts = move |loss: &&Loss| !loss.has_name_left && now.since(loss.at) < RETENTION;
         self.lost.values().filter(counts).map(|loss| &loss.name)
     }
+
+    fn clone_counts(&self) -> (usize, Vec<usize>) {
+        (self.known.len(), self.lost.values().map(|loss| loss.lacked.len()).collect())
+    }
 }
 
 /// Returns how long a lost member may keep running a child, with 1 % added for clock drift.
@@ -195,11 +199,5 @@ impl Node {
         if before != self.losses.clone_counts() {
             self.children.unblock();
         }
-    }
-}
-
-impl LostMembers {
-    fn clone_counts(&self) -> (usize, Vec<usize>) {
-        (self.known.len(), self.lost.values().map(|loss| loss.lacked.len()).collect())
     }
 }

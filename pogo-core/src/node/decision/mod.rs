@@ -1,6 +1,7 @@
 //! Reconciliation: decides and executes the next step for each child.
 
 mod context;
+mod delayed_stops;
 mod lease_validity;
 mod lost_members;
 mod move_limit;

@@ -14,8 +14,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Node,
-        child::Child,
-        runs::{Local, Phase},
+        child::{Child, Local, Phase},
         timers::Timer,
     },
     time::Timestamp,
@@ -85,8 +84,8 @@ impl Node {
     /// Ends a move once its successor is ready or has failed, or waits for something other than its own start.
     pub(super) fn track_arrival(&mut self, id: &ChildId) {
         let is_starting = |local: &Local| {
-            matches!(local.phase, Phase::Preparing(_) | Phase::Starting { .. })
-                && local.failures.is_clear()
+            matches!(local.phase(), Phase::Preparing(_) | Phase::Starting { .. })
+                && local.failures().is_clear()
                 && local.extras().waits_for.is_none()
                 && !local.state.awaits_operator()
         };

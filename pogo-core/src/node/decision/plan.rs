@@ -11,11 +11,9 @@ use crate::{
     mutant::is_mutated,
     node::{
         MissingState, PendingReason, StopDelay,
-        child::{Child, RemoteReport},
+        child::{Check, Child, DropReason, Local, Move, Phase, RemoteReport, StopCause},
         cluster::{Leaving, Member},
-        disruption::Move,
         register::Desired,
-        runs::{Check, Local, Phase, StopCause},
         wire::{Offer, ReportPhase, Suspension},
     },
     record::Version,
@@ -66,21 +64,6 @@ pub(super) enum Step {
     ClearFailures,
 }
 
-/// The reason for removing a local instance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DropReason {
-    NotWanted,
-    OtherVersion,
-    TakenOver,
-    NotTakenOver,
-    Superseded,
-    QuorumLost,
-    NobodyEligible,
-    Leaving,
-    CompletionPublished,
-    Cordoned,
-}
-
 /// Returns the next step for `child`.
 pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> Step {
     if child.is_rejected_by(context.me) && is_rejection_obsolete(child, context) {
@@ -95,10 +78,10 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
         // The feed has skipped a stop.
-        (Some(_), Some(local)) if local.run.is_some() && child.has_outlived(local) => {
+        (Some(_), Some(local)) if local.run().is_some() && child.has_outlived(local) => {
             plan_unwanted(local, context)
         }
-        (Some((_, version)), Some(local)) if local.version != version => {
+        (Some((_, version)), Some(local)) if local.version() != version => {
             plan_other_version(child, local, context)
         }
         (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, context),
@@ -115,7 +98,7 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
     let owner = child.owner().filter(|owner| *owner != context.me);
     let has_alternative =
         stays_elsewhere || owner.is_some_and(|it| context.members.reads_rejections(it));
-    let runs_here = child.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }));
+    let runs_here = child.local().is_some_and(Local::is_running);
     child.live_spec().is_none() || runs_here || !has_alternative
 }
 
@@ -126,9 +109,9 @@ fn plan_suspended(
     suspension: Suspension,
     context: &PlanContext<'_>,
 ) -> Step {
-    if matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. }) {
+    if local.is_active() {
         Step::Stop(StopCause::Suspended(suspension))
-    } else if let Phase::Released { to, until, lineage: Some(_) } = local.phase
+    } else if let Phase::Released { to, until, lineage: Some(_) } = *local.phase()
         && context.leaving == Leaving::No
         && !context.members.get(to).is_some_and(Member::keeps)
     {
@@ -141,7 +124,7 @@ fn plan_suspended(
 
 /// Plans for a local instance whose child was terminated, has completed or has no spec record.
 fn plan_unwanted(local: &Local, context: &PlanContext<'_>) -> Step {
-    match &local.phase {
+    match local.phase() {
         Phase::Running { .. } if is_mutated("termination stops nothing") => Step::Nothing,
         Phase::Starting { .. } | Phase::Running { .. } => Step::Stop(StopCause::Terminated),
         Phase::Ended { .. } => Step::Conclude,
@@ -161,9 +144,9 @@ fn plan_unwanted(local: &Local, context: &PlanContext<'_>) -> Step {
 
 /// Plans for a local instance whose spec version is not the desired one.
 fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
-    match &local.phase {
+    match local.phase() {
         Phase::Starting { .. } | Phase::Running { .. } => {
-            let same_spec = child.live_spec().is_some_and(|(spec, _)| **spec == *local.spec);
+            let same_spec = child.live_spec().is_some_and(|(spec, _)| **spec == **local.spec());
             Step::Stop(if same_spec { StopCause::RestartAsked } else { StopCause::Replaced })
         }
         Phase::Ended { .. } => Step::Conclude,
@@ -191,7 +174,7 @@ fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -
 /// instance.
 fn may_run_alike(child: &Child, local: &Local) -> bool {
     let alike = |spec: &ChildSpec| {
-        spec.kind == local.spec.kind && spec.placement.require == local.spec.placement.require
+        spec.kind == local.spec().kind && spec.placement.require == local.spec().placement.require
     };
     child.live_spec().is_some_and(|(spec, _)| alike(spec))
 }
@@ -204,7 +187,7 @@ fn plan_local(
     local: &Local,
     context: &PlanContext<'_>,
 ) -> Step {
-    match &local.phase {
+    match local.phase() {
         Phase::Stopping { .. }
         | Phase::Exporting { .. }
         | Phase::Unclaiming { .. }
@@ -223,11 +206,11 @@ fn plan_local(
         | Phase::Backoff { .. }
         | Phase::Quarantined { .. } => {}
     }
-    let runs = matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. });
-    if runs && context.is_validity_expired(&local.spec) {
+    let runs = local.is_active();
+    if runs && context.is_validity_expired(local.spec()) {
         return Step::Stop(StopCause::OwnershipLost);
     }
-    if local.run.is_none() && context.may_run_elsewhere(local) {
+    if local.run().is_none() && context.may_run_elsewhere(local) {
         return Step::Drop(DropReason::QuorumLost);
     }
     if context.leaving == Leaving::Now {
@@ -237,7 +220,7 @@ fn plan_local(
         return plan_name_taken(local, context);
     }
     let spent_by = child.desired().and_then(Desired::spent_by);
-    if matches!(local.phase, Phase::Preparing(_)) && spent_by.is_some_and(|by| by != context.me) {
+    if matches!(local.phase(), Phase::Preparing(_)) && spent_by.is_some_and(|by| by != context.me) {
         return Step::Drop(DropReason::Superseded);
     }
     if let Some(better) = yields_to(child, local, context) {
@@ -250,7 +233,7 @@ fn plan_local(
 pub(super) fn plan_stay(child: &Child, context: &PlanContext<'_>) -> Step {
     let Some(local) = child.local() else { return Step::Nothing };
     // Another attempt would only delay the handover (R31).
-    if local.run.is_none() && child.is_rejected_by(context.me) {
+    if local.run().is_none() && child.is_rejected_by(context.me) {
         return Step::Nothing;
     }
     let step = plan_due(child, local, context);
@@ -262,7 +245,7 @@ pub(super) fn plan_stay(child: &Child, context: &PlanContext<'_>) -> Step {
 }
 
 fn plan_leave(local: &Local) -> Step {
-    match local.run {
+    match local.run() {
         Some(_) => Step::Stop(StopCause::SupervisorStopped),
         None => Step::Drop(DropReason::Leaving),
     }
@@ -271,7 +254,7 @@ fn plan_leave(local: &Local) -> Step {
 /// Plans for an instance after another process has taken this member's name. Runs stop, and
 /// unstarted instances are left to that process. The rest are decided after the next snapshot.
 fn plan_name_taken(local: &Local, context: &PlanContext<'_>) -> Step {
-    match local.run {
+    match local.run() {
         Some(_) => Step::Stop(StopCause::NameTaken),
         None if context.leaving != Leaving::No => Step::Drop(DropReason::Leaving),
         None if local.is_unstarted() => Step::Drop(DropReason::Superseded),
@@ -314,10 +297,10 @@ fn plan_released(
 /// Plans for an instance that loses to a duplicate (R8). This also ends the old instance of a
 /// start-first move.
 fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &RemoteReport) -> Step {
-    if local.run.is_none() {
+    if local.run().is_none() {
         return Step::Drop(DropReason::Superseded);
     }
-    let newer = better.report.version > local.version;
+    let newer = better.report.version > local.version();
     let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
     match (newer, is_move) {
         (true, _) => Step::Stop(StopCause::Replaced),
@@ -345,10 +328,10 @@ fn plan_move(
         None if !draining => None,
         // Publish the report first. The previous holder keeps its release until it sees that
         // report.
-        _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
+        _ if matches!(local.phase(), Phase::Preparing(needs) if needs.report) => None,
         Some(to) => {
             // A run of a start-first child stops only for a successor that is running.
-            let may_stop = local.run.is_none() || spec.handover == Handover::StopFirst;
+            let may_stop = local.run().is_none() || spec.handover == Handover::StopFirst;
             let is_requested = may_stop && context.members.wants(to, id);
             Some(Step::Move(if is_requested { Move::Requested(to) } else { Move::Awaited }))
         }
@@ -359,9 +342,9 @@ fn plan_move(
 /// Returns whether the instance is only waiting for its claim, which can take a full lease period.
 /// It has no attempt, start marker or state to lose.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
-    let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim && !needs.report);
+    let waits = matches!(local.phase(), Phase::Preparing(needs) if needs.claim && !needs.report);
     let is_unused = child.unused_state().is_none();
-    waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && is_unused
+    waits && local.attempt() == 0 && local.spec().restart != Restart::Temporary && is_unused
 }
 
 /// Returns whether a prepared run may start on this member.
@@ -370,12 +353,12 @@ fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
 /// changed, because it would be stopped again at once. A draining member starts only temporary
 /// children, whose single start is already reserved (R23), and those whose stop was undone (R30).
 fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
-    if local.attempt == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
+    if local.attempt() == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
         return false;
     }
-    let is_temporary = local.spec.restart == Restart::Temporary;
+    let is_temporary = local.spec().restart == Restart::Temporary;
     let stays = context.leaving == Leaving::No
-        && (child.owner() == Some(context.me) || context.cordoned || local.attempt > 0);
+        && (child.owner() == Some(context.me) || context.cordoned || local.attempt() > 0);
     is_temporary || stays || local.state.is_retained()
 }
 
@@ -387,36 +370,36 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
     if inheritance.is_behind && may_arrive && !local.state.is_retained() {
         let recovery =
             Some(context.recovers_until).filter(|it| inheritance.is_lost && *it > Timestamp::ZERO);
-        let until = recovery.unwrap_or(local.taken + context.config.handover_timeout);
+        let until = recovery.unwrap_or_else(|| local.taken() + context.config.handover_timeout);
         if until > context.now {
             return Step::WaitUntil(until);
         }
         if inheritance.state.is_none()
-            && context.on_missing_state(&local.spec) == MissingState::Wait
+            && context.on_missing_state(local.spec()) == MissingState::Wait
         {
             return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }
     }
-    context.validity_gate(&local.spec).map_or(Step::Launch, Step::Blocked)
+    context.validity_gate(local.spec()).map_or(Step::Launch, Step::Blocked)
 }
 
 /// Plans the launch, timeouts and retries of an instance that stays on this member.
 fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
-    match &local.phase {
+    match local.phase() {
         // The claim was lost while the instance waited for another prerequisite.
         Phase::Preparing(needs)
             if needs.is_met()
                 && !child.detail().claim.is_confirmed()
-                && context.config.is_strict(&local.spec) =>
+                && context.config.is_strict(local.spec()) =>
         {
             Step::Retry
         }
         Phase::Preparing(needs)
-            if context.is_prepared(&local.spec, *needs) && may_launch(child, local, context) =>
+            if context.is_prepared(local.spec(), *needs) && may_launch(child, local, context) =>
         {
             plan_launch(child, local, context)
         }
-        Phase::Starting { since } => {
+        Phase::Starting { since, .. } => {
             let times = if is_mutated("hanging start is left alone") { 100 } else { 1 };
             let until = *since + context.config.start_timeout.saturating_mul(times);
             if until <= context.now {
@@ -425,16 +408,18 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
                 Step::WaitUntil(until)
             }
         }
-        Phase::Running { .. } if local.failures.is_clear() && child.detail().crashes.is_empty() => {
+        Phase::Running { .. }
+            if local.failures().is_clear() && child.detail().crashes.is_empty() =>
+        {
             Step::Nothing
         }
-        Phase::Running { since } => {
+        Phase::Running { since, .. } => {
             let window = context.config.restart.window;
-            let is_on_trial = local.failures.is_clear()
+            let is_on_trial = local.failures().is_clear()
                 && child
                     .detail()
                     .crashes
-                    .is_on_trial(local.version, context.members.name(context.me));
+                    .is_on_trial(local.version(), context.members.name(context.me));
             let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
             if stable <= context.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
         }

@@ -92,7 +92,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let Some((spec, version)) = child.live_spec() else { return };
         let has_started =
-            child.local().is_some_and(|local| local.version == version && local.run.is_some())
+            child.local().is_some_and(|local| local.version() == version && local.run().is_some())
                 || child.reports().any(|seen| seen.report.version == version && seen.is_running());
         // A version without a quorum starts without waiting, so it proves nothing.
         if has_started && self.quorum_grace(spec).is_some() {

@@ -11,9 +11,8 @@ use crate::{
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        child::{Child, RemoteReport},
+        child::{Child, Local, Phase, RemoteReport},
         cluster::{Member, Members},
-        runs::{Local, Phase},
         wire::ReportPhase,
     },
     placement::{Candidate, ChildKey, precedes},
@@ -36,7 +35,7 @@ pub(super) fn yields_to<'a>(
     context: &PlanContext<'_>,
 ) -> Option<Cow<'a, RemoteReport>> {
     let mine = Rank {
-        version: local.version,
+        version: local.version(),
         claim: child.detail().claim.token().is_some(),
         by: context.me,
     };
@@ -57,7 +56,7 @@ fn offer_order(local: &Local, theirs: &RemoteReport, context: &PlanContext<'_>) 
     let gives = local.extras().offer.is_some_and(|offer| offer.to == theirs.by);
     let receives = theirs.report.offer().is_some_and(|offer| offer.to == context.me);
     let is_move =
-        local.spec.handover == Handover::StartFirst && theirs.report.version == local.version;
+        local.spec().handover == Handover::StartFirst && theirs.report.version == local.version();
     (is_move && gives != receives).then_some(gives)
 }
 
@@ -68,20 +67,20 @@ fn is_superseded_by(
     better: bool,
     context: &PlanContext<'_>,
 ) -> bool {
-    if local.attempt == 0
-        && matches!(local.phase, Phase::Preparing(_))
+    if local.attempt() == 0
+        && matches!(local.phase(), Phase::Preparing(_))
         && blocks_start(local, theirs)
     {
         return true;
     }
-    if theirs.report.version < local.version || !theirs.is_holder() {
+    if theirs.report.version < local.version() || !theirs.is_holder() {
         return false;
     }
     // A start-first move overlaps on purpose. If the new instance yielded before it was ready, it
     // could never replace the old one.
     let moving_here =
-        local.spec.handover == Handover::StartFirst && child.owner() == Some(context.me);
-    match &local.phase {
+        local.spec().handover == Handover::StartFirst && child.owner() == Some(context.me);
+    match local.phase() {
         Phase::Running { .. } if is_mutated("gives way to what only starts") => better,
         Phase::Running { .. } => theirs.is_running() && better,
         Phase::Starting { .. } => theirs.is_running() && !moving_here,
@@ -111,11 +110,11 @@ fn is_superseded_by(
 /// its single start, so it waits for a stuck older version instead (R5).
 fn blocks_start(local: &Local, theirs: &RemoteReport) -> bool {
     theirs.is_stuck()
-        && (local.spec.restart != Restart::Temporary || theirs.report.version >= local.version)
+        && (local.spec().restart != Restart::Temporary || theirs.report.version >= local.version())
 }
 
 fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Ordering {
-    let start_first = local.spec.handover == Handover::StartFirst;
+    let start_first = local.spec().handover == Handover::StartFirst;
     let ignores_draining = !start_first || is_mutated("drained holder ranks as before");
     let stays = |boot| ignores_draining || !is_draining(boot, context.members);
     a.version
@@ -123,7 +122,7 @@ fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Orderi
         .then(a.claim.cmp(&b.claim))
         .then_with(|| stays(a.by).cmp(&stays(b.by)))
         .then_with(|| {
-            by_placement(ChildKey::new(local.spec.id.as_str()), a.by, b.by, context.members)
+            by_placement(ChildKey::new(local.spec().id.as_str()), a.by, b.by, context.members)
         })
         .then(a.by.cmp(&b.by))
 }

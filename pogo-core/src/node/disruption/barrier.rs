@@ -21,7 +21,7 @@ pub(in crate::node) struct BarrierRecord {
 
 /// This member's side of the barriers with all its peers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Barrier {
+pub(in crate::node) struct Barrier {
     record: BarrierRecord,
     /// The latest round that each peer has echoed.
     echoed: BTreeMap<BootId, u64>,
@@ -29,28 +29,33 @@ pub(super) struct Barrier {
 
 /// The effect of a peer's record.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Received {
+pub(in crate::node) struct Received {
     /// Whether this member's record has changed.
-    pub(super) must_publish: bool,
-    pub(super) has_new_echo: bool,
+    pub(in crate::node) must_publish: bool,
+    pub(in crate::node) has_new_echo: bool,
 }
 
 impl Barrier {
     /// Returns the record to publish, or `None` if it is empty.
-    pub(super) fn record(&self) -> Option<&BarrierRecord> {
+    pub(in crate::node) fn record(&self) -> Option<&BarrierRecord> {
         Some(&self.record).filter(|it| !(it.asks.is_empty() && it.echoes.is_empty()))
     }
 
-    pub(super) fn has_echoed(&self, peer: BootId, round: u64) -> bool {
+    pub(in crate::node) fn has_echoed(&self, peer: BootId, round: u64) -> bool {
         self.echoed.get(&peer) >= Some(&round)
     }
 
     /// Asks a peer to echo `round`. Returns whether this member's record has changed.
-    pub(super) fn ask(&mut self, peer: BootId, round: u64) -> bool {
+    pub(in crate::node) fn ask(&mut self, peer: BootId, round: u64) -> bool {
         raise(&mut self.record.asks, peer, Some(round))
     }
 
-    pub(super) fn receive(&mut self, me: BootId, peer: BootId, record: &BarrierRecord) -> Received {
+    pub(in crate::node) fn receive(
+        &mut self,
+        me: BootId,
+        peer: BootId,
+        record: &BarrierRecord,
+    ) -> Received {
         Received {
             must_publish: raise(&mut self.record.echoes, peer, record.asks.get(&me).copied()),
             has_new_echo: raise(&mut self.echoed, peer, record.echoes.get(&me).copied()),
@@ -58,7 +63,7 @@ impl Barrier {
     }
 
     /// Forgets a peer that has left or failed.
-    pub(super) fn forget(&mut self, peer: BootId) {
+    pub(in crate::node) fn forget(&mut self, peer: BootId) {
         for rounds in [&mut self.record.asks, &mut self.record.echoes, &mut self.echoed] {
             rounds.remove(&peer);
         }

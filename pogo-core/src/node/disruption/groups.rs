@@ -15,7 +15,7 @@ use crate::{
 
 /// The condition of a child that counts towards its group's budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition {
+pub(in crate::node) enum Condition {
     Ready {
         holder: BootId,
         is_announced: bool,
@@ -63,23 +63,23 @@ impl Group {
 
 /// The `spread` groups, by name.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Groups {
+pub(in crate::node) struct Groups {
     entries: FxHashMap<ChildId, (Arc<str>, Condition)>,
     by_name: BTreeMap<Arc<str>, Group>,
     changed: BTreeSet<Arc<str>>,
 }
 
 impl Groups {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::node) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    pub(super) fn contains(&self, id: &ChildId) -> bool {
+    pub(in crate::node) fn contains(&self, id: &ChildId) -> bool {
         self.entries.contains_key(id)
     }
 
     /// Sets a child's group and condition. `None` means that the child counts towards no budget.
-    pub(super) fn set(&mut self, id: &ChildId, entry: Option<(&str, Condition)>) {
+    pub(in crate::node) fn set(&mut self, id: &ChildId, entry: Option<(&str, Condition)>) {
         if self.entries.get(id).map(|(name, condition)| (&**name, *condition)) == entry {
             return;
         }
@@ -102,7 +102,11 @@ impl Groups {
     }
 
     /// Returns the group of a child as the rule needs it, or `None` if the child is in no group.
-    pub(super) fn facts(&self, id: &ChildId, announcement: Announcement) -> Option<rule::Group> {
+    pub(in crate::node) fn facts(
+        &self,
+        id: &ChildId,
+        announcement: Announcement,
+    ) -> Option<rule::Group> {
         let group = self.group_of(id)?;
         let announced = group.announced.len() - usize::from(group.announced.contains(id));
         // Precedence matters only if the announcements exceed the budget.
@@ -113,19 +117,19 @@ impl Groups {
     }
 
     /// Iterates over the members that have a ready child of the same group.
-    pub(super) fn holders(&self, id: &ChildId) -> impl Iterator<Item = BootId> {
+    pub(in crate::node) fn holders(&self, id: &ChildId) -> impl Iterator<Item = BootId> {
         self.group_of(id).into_iter().flat_map(|group| group.holders.keys().copied())
     }
 
     /// Queues a local child until its group has a free place.
-    pub(super) fn enqueue(&mut self, id: &ChildId) {
+    pub(in crate::node) fn enqueue(&mut self, id: &ChildId) {
         if let Some(group) = self.entries.get(id).and_then(|(name, _)| self.by_name.get_mut(name)) {
             group.waiting.insert(id.clone());
         }
     }
 
     /// Returns the children of one changed group whose verdict may differ now, or `None` if no group has changed.
-    pub(super) fn take_affected(&mut self, me: BootId) -> Option<Vec<ChildId>> {
+    pub(in crate::node) fn take_affected(&mut self, me: BootId) -> Option<Vec<ChildId>> {
         let name = self.changed.pop_first()?;
         let Some(group) = self.by_name.get_mut(&name) else { return Some(Vec::new()) };
         let mut affected: Vec<_> =

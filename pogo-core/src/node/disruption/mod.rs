@@ -1,20 +1,96 @@
-//! Voluntary stops: when a healthy child may be stopped for a move, a drain or its idle timeout (R30).
+//! The rule for voluntary stops, and the limits that the children of a member share (R30). `child::stop` applies them.
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `rule` | The pure function that decides |
+//! | `rule` | The pure function that decides whether a healthy child may be stopped |
 //! | `groups` | Which children of each `spread` group are ready |
 //! | `barrier` | Makes two holders see each other's announced stops |
 //! | `reservations` | The state that stopping runs are expected to hand over |
-//! | `facts` | Collects the arguments of the rule |
-//! | `gate` | Executes its verdict |
 
 mod barrier;
-mod facts;
-mod gate;
 mod groups;
 mod reservations;
 mod rule;
 
+use std::collections::BTreeSet;
+
 pub use self::rule::StopDelay;
-pub(in crate::node) use self::{facts::Move, gate::Disruptions};
+use self::{barrier::Barrier, groups::Groups, reservations::Reservations};
+pub(super) use self::{
+    barrier::BarrierRecord,
+    groups::Condition,
+    rule::{Announcement, Facts, Requests, Stage, Storage, Verdict, decide},
+};
+use super::{Feature, cluster::Members};
+use crate::id::{BootId, ChildId};
+
+/// The shared limits, and the children whose stop waits for them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Disruptions {
+    pub(super) groups: Groups,
+    pub(super) barrier: Barrier,
+    pub(super) reservations: Reservations,
+    /// The children whose stop is announced, and may be waiting for an echo.
+    pub(super) await_echo: BTreeSet<ChildId>,
+    /// The children that wait for the backend to accept state again.
+    pub(super) await_storage: BTreeSet<ChildId>,
+    /// The children that wait for earlier state to be stored.
+    pub(super) await_capacity: BTreeSet<ChildId>,
+}
+
+/// A step of one child's stop that affects the shared limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StopProgress {
+    Decided(Verdict),
+    /// The run is about to stop, and will hand over state.
+    WillStore {
+        stored_bytes: usize,
+    },
+    /// The run does not stop after all.
+    Resumed,
+    Exited {
+        state_bytes: usize,
+    },
+}
+
+impl Disruptions {
+    pub(super) fn apply(&mut self, id: &ChildId, progress: StopProgress) {
+        match progress {
+            StopProgress::Decided(verdict) => self.enqueue(id, verdict),
+            StopProgress::WillStore { stored_bytes } => self.reservations.reserve(id, stored_bytes),
+            StopProgress::Resumed => self.reservations.release(id, None),
+            StopProgress::Exited { state_bytes } => {
+                self.await_echo.remove(id);
+                self.reservations.release(id, Some(state_bytes));
+            }
+        }
+    }
+
+    fn enqueue(&mut self, id: &ChildId, verdict: Verdict) {
+        if verdict.stage == Stage::Announced {
+            self.await_echo.insert(id.clone());
+        } else {
+            self.await_echo.remove(id);
+        }
+        match verdict.delay {
+            Some(StopDelay::Storage) => drop(self.await_storage.insert(id.clone())),
+            Some(StopDelay::Backlog) => drop(self.await_capacity.insert(id.clone())),
+            Some(StopDelay::Group) => self.groups.enqueue(id),
+            Some(_) | None => {}
+        }
+    }
+
+    /// Iterates over the other holders in a child's group that have not echoed `round`. An older release cannot echo.
+    pub(super) fn silent_holders(
+        &self,
+        id: &ChildId,
+        round: u64,
+        me: BootId,
+        members: &Members,
+    ) -> impl Iterator<Item = BootId> {
+        let can_echo = members.all_support(Feature::SafeStops);
+        let is_silent =
+            move |it: &BootId| can_echo && *it != me && !self.barrier.has_echoed(*it, round);
+        self.groups.holders(id).filter(is_silent)
+    }
+}

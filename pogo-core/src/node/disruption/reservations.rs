@@ -11,7 +11,7 @@ const FIRST_ESTIMATE: usize = 128 * 1024;
 
 /// The bytes that each stopping run is expected to hand over.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Reservations {
+pub(in crate::node) struct Reservations {
     by_child: BTreeMap<ChildId, usize>,
     total: usize,
     /// The size of the latest handover on this member.
@@ -19,17 +19,17 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    pub(super) fn contains(&self, id: &ChildId) -> bool {
+    pub(in crate::node) fn contains(&self, id: &ChildId) -> bool {
         self.by_child.contains_key(id)
     }
 
     /// Returns whether another run may stop, given the bytes of state that wait for the backend.
-    pub(super) const fn has_capacity(&self, unacknowledged: usize) -> bool {
+    pub(in crate::node) const fn has_capacity(&self, unacknowledged: usize) -> bool {
         self.total + unacknowledged < LIMIT
     }
 
     /// Reserves capacity for a run whose last stored state had `known` bytes.
-    pub(super) fn reserve(&mut self, id: &ChildId, known: usize) {
+    pub(in crate::node) fn reserve(&mut self, id: &ChildId, known: usize) {
         let bytes = known.max(self.latest.unwrap_or(FIRST_ESTIMATE));
         if !self.contains(id) {
             self.by_child.insert(id.clone(), bytes);
@@ -38,7 +38,7 @@ impl Reservations {
     }
 
     /// Ends a reservation. `handed_over` is the actual size, if the run has exited.
-    pub(super) fn release(&mut self, id: &ChildId, handed_over: Option<usize>) {
+    pub(in crate::node) fn release(&mut self, id: &ChildId, handed_over: Option<usize>) {
         if let Some(bytes) = self.by_child.remove(id) {
             self.total -= bytes;
             self.latest = handed_over.or(self.latest);

@@ -43,20 +43,20 @@ impl fmt::Display for StopDelay {
 
 /// Everything that decides a voluntary stop.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Facts {
+pub(in crate::node) struct Facts {
     /// Whether the run holds a busy guard.
-    pub(super) is_busy: bool,
+    pub(in crate::node) is_busy: bool,
     /// Whether the successor's member has requested the child, or the stop needs no successor.
-    pub(super) is_requested: bool,
-    pub(super) storage: Storage,
+    pub(in crate::node) is_requested: bool,
+    pub(in crate::node) storage: Storage,
     /// The `spread` group, if the stop would take a ready child from one.
-    pub(super) group: Option<Group>,
-    pub(super) requests: Requests,
+    pub(in crate::node) group: Option<Group>,
+    pub(in crate::node) requests: Requests,
 }
 
 /// Whether the backend can take the child's state. A stateless child always has `Available`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Storage {
+pub(in crate::node) enum Storage {
     Available,
     Congested,
     Failing,
@@ -64,20 +64,20 @@ pub(super) enum Storage {
 
 /// A `spread` group as one of its ready children sees it. Broken children are not counted.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Group {
-    pub(super) size: usize,
+pub(in crate::node) struct Group {
+    pub(in crate::node) size: usize,
     /// The children that are starting or moving.
-    pub(super) down: usize,
+    pub(in crate::node) down: usize,
     /// The other children whose holders have announced a stop.
-    pub(super) announced: usize,
+    pub(in crate::node) announced: usize,
     /// Those of them that have a lower id, and therefore precedence.
-    pub(super) preceding: usize,
-    pub(super) announcement: Announcement,
+    pub(in crate::node) preceding: usize,
+    pub(in crate::node) announcement: Announcement,
 }
 
 /// The progress of this member's own announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Announcement {
+pub(in crate::node) enum Announcement {
     None,
     Sent,
     /// Every other holder has seen it, so this member knows all concurrent announcements.
@@ -86,7 +86,7 @@ pub(super) enum Announcement {
 
 /// What is known about the requests that the run has read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Requests {
+pub(in crate::node) enum Requests {
     /// The driver has not said yet.
     #[default]
     Unknown,
@@ -98,7 +98,7 @@ pub(super) enum Requests {
 
 /// How far a stop has advanced. Each stage includes the earlier ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(in crate::node) enum Stage {
     #[default]
     Waiting,
     /// The stop is announced, and takes one place in its group's budget.
@@ -110,14 +110,14 @@ pub(super) enum Stage {
 
 /// The stage that a stop may have now, and what keeps it from advancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Verdict {
-    pub(super) stage: Stage,
+pub(in crate::node) struct Verdict {
+    pub(in crate::node) stage: Stage,
     /// `None` if the stop begins, or waits only for a prompt response of the driver or of other holders.
-    pub(super) delay: Option<StopDelay>,
+    pub(in crate::node) delay: Option<StopDelay>,
 }
 
 /// Returns how far a voluntary stop may advance.
-pub(super) fn decide(facts: &Facts) -> Verdict {
+pub(in crate::node) fn decide(facts: &Facts) -> Verdict {
     let wait = |stage, delay| Verdict { stage, delay: Some(delay) };
     // A guard that belongs to an open request must not reopen the mailbox, or steady traffic would postpone the stop.
     if facts.is_busy && facts.requests != Requests::Open {

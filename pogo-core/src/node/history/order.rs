@@ -17,9 +17,6 @@ const REMEMBERED_BRANCHES: usize = 16;
 pub(in crate::node) struct Branch(pub(super) u32);
 
 impl Branch {
-    pub(in crate::node) const MIN: Self = Self(0);
-    pub(in crate::node) const MAX: Self = Self(u32::MAX);
-
     /// Derives a branch from its writer and numbers that the writer has not used together for this child.
     pub(super) fn new(writer: BootId, numbers: &[u64]) -> Self {
         let writer = writer.bits().to_le_bytes();

@@ -3,7 +3,7 @@
 mod operations;
 mod window;
 
-pub(in crate::node) use self::operations::{ChangeId, Lookup, Purpose, Write};
+pub(in crate::node) use self::operations::{ChangeId, ChildWrite, Lookup, Purpose, Write};
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,13 +14,13 @@ use self::{
     operations::{Class, Lane},
     window::{REQUESTS, Window},
 };
+use super::{
+    MembershipRequest, StuckWrites,
+    wire::{OwnedKey, claim_key},
+};
 use crate::{
     id::{ChildId, RequestId},
     membership::{Backoff, Expect, MemberStatus, Put},
-    node::{
-        MembershipRequest, StuckWrites,
-        wire::{OwnedKey, claim_key},
-    },
     record::{Key, Record, Stamp},
     time::Timestamp,
 };
@@ -66,7 +66,7 @@ pub(in crate::node) struct Outbox {
     /// Whether the latest write of a child's state has failed.
     has_state_failed: bool,
     last: RequestId,
-    last_read: u64,
+
     pub(super) backoff: Backoff,
 }
 
@@ -95,7 +95,7 @@ impl Default for Outbox {
             error: None,
             has_state_failed: false,
             last: RequestId::default(),
-            last_read: 0,
+
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
         }
     }
@@ -138,12 +138,6 @@ impl Outbox {
     pub(in crate::node) fn get(&mut self, key: Key, lookup: Lookup) {
         let (lane, bytes) = lookup.lane();
         self.gets.entry(lane).or_default().push((key, lookup), bytes);
-    }
-
-    /// Returns a new number for [`Lookup::State`].
-    pub(in crate::node) const fn next_read(&mut self) -> u64 {
-        self.last_read += 1;
-        self.last_read
     }
 
     pub(in crate::node) fn acquire(&mut self, id: ChildId) {
@@ -276,7 +270,7 @@ impl Outbox {
 
     /// Drops the unsent state writes of a child's instance.
     pub(in crate::node) fn cancel_state_writes(&mut self, child: &ChildId) {
-        self.retain_unsent(|it| !matches!(&it.purpose, Purpose::State { id, .. } if id == child));
+        self.retain_unsent(|it| !matches!(&it.purpose, Purpose::Child(id, ChildWrite::State { .. }) if id == child));
     }
 
     /// Iterates over all unacknowledged writes.
@@ -301,8 +295,9 @@ impl Outbox {
 
     /// Iterates over the children whose forwarded state is not acknowledged yet (R9).
     pub(in crate::node) fn forwarded(&self) -> impl Iterator<Item = &ChildId> {
-        let purposes = self.unwritten().map(|it| &it.purpose);
-        purposes.filter_map(|it| if let Purpose::Forward(id) = it { Some(id) } else { None })
+        self.unwritten().filter_map(|it| {
+            if let Purpose::Child(id, ChildWrite::Fork) = &it.purpose { Some(id) } else { None }
+        })
     }
 
     /// Returns whether any write is unacknowledged.

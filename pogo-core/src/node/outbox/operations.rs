@@ -51,9 +51,10 @@ impl Write {
     }
 
     pub(super) fn lane(&self, has_compare_and_set: bool) -> Lane {
+        let is_marker = matches!(self.purpose, Purpose::Child(_, ChildWrite::StartMarker));
         let class = if self.purpose.request().is_some() {
             Class::Client
-        } else if !has_compare_and_set && matches!(self.purpose, Purpose::Spent(_)) {
+        } else if !has_compare_and_set && is_marker {
             Class::StartMarker
         } else {
             Class::of_size(self.bytes())
@@ -67,70 +68,60 @@ impl Write {
 pub(in crate::node) enum Purpose {
     /// A client's change to a child.
     Change(ChangeId),
-    /// The marker that reserves a temporary child's single start (R5).
-    Spent(ChildId),
-    /// The marker that a child has completed (R4).
-    Done(ChildId),
-    /// A checkpoint or the final state of the local instance (R9).
-    State {
-        id: ChildId,
-        sequence: StateSequence,
-        /// The number of members that must acknowledge the write.
-        quorum: Option<NonZeroU32>,
-    },
-    /// A superseded instance's state, for the surviving instance (R8).
-    Forward(ChildId),
-    /// A state entry that must replace the stored record (R9).
-    Repair(ChildId),
-    /// The member crashes attributed to a starting child (R11).
-    Crashes(ChildId),
-    /// A run's change to its alarm (R35).
-    Alarm(ChildId),
     /// A client's cordon, uncordon or drain request.
     MemberChange(RequestId),
+    /// A write of a child's `state` machine.
+    Child(ChildId, ChildWrite),
     /// A background write that is retried until it succeeds.
     Fact,
     /// A spec record that the store has lost (R15).
     WriteBack,
 }
 
+/// What a child's `state` machine writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum ChildWrite {
+    /// The marker that reserves a temporary child's single start (R5).
+    StartMarker,
+    /// The marker that a child has completed (R4).
+    Completion,
+    /// A checkpoint or the final state of the local instance, which `quorum` members must acknowledge (R9).
+    State { sequence: StateSequence, quorum: Option<NonZeroU32> },
+    /// A superseded instance's state, for the surviving instance (R8).
+    Fork,
+    /// A state entry that must replace the stored record (R9).
+    Repair,
+    /// The member crashes attributed to a starting child (R11).
+    Crashes,
+    /// A run's change to its alarm (R35).
+    Alarm,
+    /// A write whose result the child does not need. It is queued as [`Purpose::Fact`].
+    Background,
+}
+
 impl Purpose {
     /// Returns whether the write records a past event, and must therefore be retried even if it is
     /// rejected.
     pub(in crate::node) const fn is_mark(&self) -> bool {
-        matches!(
-            self,
-            Self::Spent(_)
-                | Self::Done(_)
-                | Self::Repair(_)
-                | Self::Crashes(_)
-                | Self::Fact
-                | Self::WriteBack
-        )
+        use ChildWrite::{Completion, Crashes, Repair, StartMarker};
+        matches!(self, Self::Fact | Self::WriteBack)
+            || matches!(self, Self::Child(_, StartMarker | Completion | Repair | Crashes))
     }
 
     /// Returns whether the write stores a child's state.
     pub(super) const fn is_state(&self) -> bool {
-        matches!(self, Self::State { .. } | Self::Repair(_))
+        matches!(self, Self::Child(_, ChildWrite::State { .. } | ChildWrite::Repair))
     }
 
     const fn quorum(&self) -> Option<NonZeroU32> {
-        if let Self::State { quorum, .. } = self { *quorum } else { None }
+        if let Self::Child(_, ChildWrite::State { quorum, .. }) = self { *quorum } else { None }
     }
 
     /// Returns the client request that waits for this write.
     pub(in crate::node) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
-            Self::Spent(_)
-            | Self::Done(_)
-            | Self::State { .. }
-            | Self::Repair(_)
-            | Self::Forward(_)
-            | Self::Crashes(_)
-            | Self::Alarm(_)
-            | Self::Fact
-            | Self::WriteBack => None,
+            Self::Child(..) | Self::Fact | Self::WriteBack => None,
         }
     }
 }

@@ -9,8 +9,9 @@ use super::{
 use crate::{
     id::{ChildId, RequestId},
     node::{
-        Feature, Node, Output, Reply, RequestError, StartMode, child::Child, register::Transition,
-        runs::Local,
+        Feature, Node, Output, Reply, RequestError, StartMode,
+        child::{Child, Local},
+        register::Transition,
     },
     spec::{ChildSpec, Restart},
 };

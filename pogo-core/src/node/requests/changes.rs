@@ -123,7 +123,7 @@ impl Node {
         };
         let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));
         let unshared = known.filter(|stamp| open.shared < Some(*stamp));
-        unshared.and_then(|_| self.known_record(&open.id.child)).map_or(next, Next::Repeat)
+        unshared.and_then(|_| self.children.spec_record(&open.id.child)).map_or(next, Next::Repeat)
     }
 
     pub(super) fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
@@ -237,7 +237,7 @@ impl Node {
     /// encoded.
     fn write_spec(&mut self, id: &ChangeId, spec: Option<&Arc<ChildSpec>>) -> Option<Reply> {
         let child = &id.child;
-        let (time, known) = (self.hlc.tick(self.now.wall), self.known_stamp(child));
+        let (time, known) = (self.generators.hlc.tick(self.now.wall), self.known_stamp(child));
         let (open, entry) = (self.first_change(child)?, self.children.get(child));
         let is_declared = matches!(&open.change, Change::Prune(list)
             if list.set.as_ref().is_some_and(|set| self.config.declared_lists.contains_key(set)));
@@ -281,7 +281,7 @@ impl Node {
             && let Some(desired) = self.children.get(id).and_then(Child::desired)
             && desired.written_spec().is_none()
             && desired.stamp().stage != Stage::Done
-            && let Some(record) = self.staged_record(id, Stage::Done)
+            && let Some(record) = self.children.get(id).and_then(|it| it.staged_record(Stage::Done))
         {
             self.outbox.put_in_background(spec_key(id), record);
         }
@@ -348,7 +348,9 @@ impl Node {
             Change::Start { .. } | Change::Declare { .. } => {
                 Reply::Started(vec![Ok(Started::Accepted)])
             }
-            Change::Check { .. } => return self.bug("a read-only check wrote a record"),
+            Change::Check { .. } => {
+                return self.emit_event(Event::bug("a read-only check wrote a record"));
+            }
             Change::Terminate | Change::Prune(_) => Reply::Terminated(Ok(Terminated::Accepted)),
             Change::Restart | Change::Activation(_) => Reply::Restarted(Ok(true)),
         };

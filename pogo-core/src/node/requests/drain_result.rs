@@ -8,9 +8,9 @@ use crate::{
     mutant::is_mutated,
     node::{
         DrainReport, Drained, Node, StopDelay,
-        child::Child,
+        child::{Child, DrainNote, Phase},
         cluster::Leaving,
-        runs::{Local, Phase},
+        table::Children,
         wire::ReportPhase,
     },
 };
@@ -41,13 +41,34 @@ pub(super) struct DrainResult {
 pub(super) type PeerResults = VecDeque<(MemberId, DrainReport)>;
 
 impl Departure {
-    /// Records that no member took over a child in time.
-    pub(in crate::node) fn note_left_behind(&mut self, id: &ChildId) {
-        self.note(id, Outcome::LeftBehind);
+    pub(in crate::node) fn record(&mut self, id: &ChildId, note: DrainNote) {
+        match note {
+            DrainNote::Moved { .. } if is_mutated("drain hides what moved") => {}
+            DrainNote::Moved { was_healthy } => {
+                self.note(id, Outcome::Moved);
+                if was_healthy && self.leaving() == Leaving::Drain {
+                    self.result.not_ready.insert(id.clone());
+                }
+            }
+            DrainNote::Stopped => self.note(id, Outcome::Stopped),
+            DrainNote::LeftBehind => self.note(id, Outcome::LeftBehind),
+            DrainNote::Interrupted => drop(self.result.interrupted.insert(id.clone())),
+        }
     }
 
-    pub(in crate::node) fn note_stopped(&mut self, id: &ChildId) {
-        self.note(id, Outcome::Stopped);
+    /// Ends a drain's wait for a successor that is ready, or is no longer expected to run.
+    pub(in crate::node) fn track_successor(&mut self, id: &ChildId, children: &Children) {
+        let is_expected = |child: &Child| {
+            child.live_spec().is_some()
+                && child.suspension().is_none()
+                && child.owner().is_some()
+                && !child.is_ready()
+                && !child.reports().any(|it| it.report.phase == ReportPhase::Done)
+        };
+        let not_ready = &mut self.result.not_ready;
+        if not_ready.contains(id) && !children.get(id).is_some_and(is_expected) {
+            not_ready.remove(id);
+        }
     }
 
     fn note(&mut self, id: &ChildId, outcome: Outcome) {
@@ -60,10 +81,6 @@ impl Departure {
         if self.leaving() != Leaving::No {
             self.result.state_lost.insert(id.clone());
         }
-    }
-
-    pub(in crate::node) fn note_interrupted(&mut self, id: &ChildId) {
-        self.result.interrupted.insert(id.clone());
     }
 
     pub(in crate::node) fn report(&self) -> DrainReport {
@@ -88,39 +105,11 @@ impl Departure {
 }
 
 impl Node {
-    /// Records that another member has taken over the local instance. If that was healthy, a drain waits until the
-    /// successor is ready.
-    pub(in crate::node) fn note_moved(&mut self, id: &ChildId) {
-        if self.departure.leaving() != Leaving::Drain || is_mutated("drain hides what moved") {
-            return;
-        }
-        self.departure.note(id, Outcome::Moved);
-        let is_healthy = |it: &Local| it.failures.is_clear() && !it.state.awaits_operator();
-        if self.children.get(id).and_then(Child::local).is_some_and(is_healthy) {
-            self.departure.result.not_ready.insert(id.clone());
-        }
-    }
-
-    /// Ends a drain's wait for a successor that is ready, or is no longer expected to run.
-    pub(in crate::node) fn track_successor(&mut self, id: &ChildId) {
-        let is_expected = |child: &Child| {
-            child.live_spec().is_some()
-                && child.suspension().is_none()
-                && child.owner().is_some()
-                && !child.is_ready()
-                && !child.reports().any(|it| it.report.phase == ReportPhase::Done)
-        };
-        let not_ready = &mut self.departure.result.not_ready;
-        if not_ready.contains(id) && !self.children.get(id).is_some_and(is_expected) {
-            not_ready.remove(id);
-        }
-    }
-
     /// Records the children that are still here at the deadline, and the delays that the drain overrides.
     pub(super) fn note_deadline(&mut self) {
         for (id, child) in self.children.local() {
-            if child.local().is_some_and(|it| !matches!(it.phase, Phase::Done { .. })) {
-                self.departure.note_left_behind(id);
+            if child.local().is_some_and(|it| !matches!(it.phase(), Phase::Done { .. })) {
+                self.departure.note(id, Outcome::LeftBehind);
             }
             if let Some((holder, delay)) = self.delayed_stop(child)
                 && holder == self.boot
@@ -138,6 +127,15 @@ impl Node {
             results.pop_front();
         }
         results.push_back((member, report));
+    }
+
+    /// Reports all unacknowledged state writes as lost, because this member is about to leave.
+    pub(super) fn report_unfinished_exports(&mut self) {
+        let own = self.children.local().filter_map(|(id, child)| child.exporting().map(|_| id));
+        for id in own.chain(self.outbox.forwarded()).cloned().collect::<BTreeSet<_>>() {
+            let reason = "the member shut down before the backend acknowledged the state";
+            self.report_state_lost(&id, reason);
+        }
     }
 }
 

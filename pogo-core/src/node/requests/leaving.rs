@@ -8,8 +8,12 @@ use crate::{
     membership::MemberStatus,
     mutant::is_mutated,
     node::{
-        Feature, MembershipRequest, Node, Output, Reply, RequestError, child::Child,
-        cluster::Leaving, outbox::Open, runs::Phase, timers::Timer, wire::OwnedKey,
+        Feature, MembershipRequest, Node, Output, Reply, RequestError,
+        child::{Child, Phase, state},
+        cluster::Leaving,
+        outbox::Open,
+        timers::Timer,
+        wire::OwnedKey,
     },
     time::Timestamp,
 };
@@ -95,7 +99,7 @@ impl Node {
         self.refuse_queued();
         self.set_my_status(MemberStatus::Draining);
         for id in self.children.local_ids() {
-            self.allow_store_attempt(&id);
+            self.with_child(&id, state::allow_store_attempt);
             self.children.revisit(&id);
         }
     }
@@ -120,7 +124,7 @@ impl Node {
                 let clear = self.children.local().all(|(_, child)| {
                     child
                         .local()
-                        .is_none_or(|it| matches!(it.phase, Phase::Done { until: Some(_) }))
+                        .is_none_or(|it| matches!(it.phase(), Phase::Done { until: Some(_) }))
                 });
                 let clear = clear && self.departure.result.not_ready.is_empty();
                 let clear = clear || is_mutated("leaves before its children");
@@ -162,8 +166,9 @@ impl Node {
     /// the other members detect the exit as a crash (R7).
     fn leave(&mut self) {
         self.report_unfinished_exports();
-        let is_stuck =
-            |child: &Child| child.local().is_some_and(|it| matches!(it.phase, Phase::Stuck { .. }));
+        let is_stuck = |child: &Child| {
+            child.local().is_some_and(|it| matches!(it.phase(), Phase::Stuck { .. }))
+        };
         if !self.session.is_open() || self.children.local().any(|(_, child)| is_stuck(child)) {
             return self.on_left();
         }
@@ -208,7 +213,7 @@ enum Unfinished {
 
 fn unfinished_work(child: &Child) -> Unfinished {
     let Some(local) = child.local() else { return Unfinished::Nothing };
-    match &local.phase {
+    match local.phase() {
         Phase::Exporting { .. } | Phase::Unclaiming { .. } | Phase::Done { until: None } => {
             Unfinished::Write
         }

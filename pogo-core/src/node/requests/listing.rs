@@ -12,9 +12,8 @@ use crate::{
     node::{
         ChildInfo, Ending, Event, FailedChild, Listing, MemberView, Node, PendingReason, Status,
         StuckWrites, View,
-        child::Child,
+        child::{Child, Local, StopCause},
         register::Desired,
-        runs::{Local, Phase, StopCause},
         wire::{Report, ReportPhase},
     },
     record::{Stamp, Version},
@@ -150,7 +149,7 @@ impl<'a> Inspect<'a> {
     /// Returns when this member decided to run its instance of the child. The run may begin much
     /// later, because it waits for its report, claim and state.
     pub fn taken(&self, id: &ChildId) -> Option<Timestamp> {
-        Some(self.0.children.get(id)?.local()?.taken)
+        Some(self.0.children.get(id)?.local()?.taken())
     }
 
     /// Returns a child's spec even if it has completed, or `None` if it is unknown or terminated.
@@ -188,13 +187,13 @@ impl<'a> Inspect<'a> {
 
     /// Returns whether the local instance is being stopped because it did not become ready in time.
     pub fn has_start_timed_out(&self, id: &ChildId) -> bool {
-        let phase = self.0.children.get(id).and_then(Child::local).map(|local| &local.phase);
-        matches!(phase, Some(Phase::Stopping { cause: StopCause::StartTimeout }))
+        let local = self.0.children.get(id).and_then(Child::local);
+        local.and_then(Local::stop_cause) == Some(StopCause::StartTimeout)
     }
 
     /// Returns since when the local instance has overlapped with the instance that supersedes it.
     pub fn beside(&self, id: &ChildId) -> Option<Timestamp> {
-        self.0.children.get(id)?.local()?.beside
+        self.0.children.get(id)?.local()?.beside()
     }
 
     /// Returns the writes that the backend has not acknowledged for 10 s, if there are any.
@@ -244,7 +243,7 @@ impl Node {
         if child.live_spec().is_some() {
             return !child.has_ended(&self.members);
         }
-        let local = child.local().is_some_and(|it| it.run.is_some());
+        let local = child.local().is_some_and(|it| it.run().is_some());
         let known = child.desired().and_then(Desired::written_spec).is_some();
         let known = known || child.rare().terminated.is_some();
         local || (known && child.reports().any(|seen| has_run(&seen.report)))
@@ -262,7 +261,7 @@ impl Node {
             return Some((None, "the member that ran it is gone".to_owned()));
         }
         // The report may arrive before the record, and a 0.1.0 member writes no record.
-        let mine = child.local().filter(|it| it.version == version);
+        let mine = child.local().filter(|it| it.version() == version);
         let mine = mine.and_then(|it| Some((self.boot, it.extras().failure.clone()?)));
         let (by, error) = mine.or_else(|| {
             child
@@ -281,7 +280,7 @@ impl Node {
             return None;
         }
         let spec = child.desired().and_then(Desired::written_spec);
-        let spec = spec.or_else(|| child.local().map(|it| &it.spec));
+        let spec = spec.or_else(|| child.local().map(Local::spec));
         let spec = spec.or_else(|| child.rare().terminated.as_ref())?;
         let mine = child.local().filter(|it| it.is_instance());
         let info = |member: Option<&MemberName>, status, report: Option<&Report>| ChildInfo {

@@ -8,9 +8,9 @@ use super::{
 };
 use crate::{
     id::{BootId, MemberName, RequestId},
-    membership::{Expect, MembershipError, Put},
+    membership::{Expect, Put},
     node::{
-        Feature, Node, Output, Reply, RequestError,
+        Event, Feature, Node, Output, Reply, RequestError,
         outbox::Purpose,
         timers::Timer,
         wire::{DrainOrder, MemberRecord, member_key, to_json},
@@ -84,23 +84,11 @@ impl Node {
             MemberAction::Forget => (value.cordoned, value.forgotten) = (true, true),
         }
         let Ok(bytes) = to_json(&value) else {
-            return self.bug("a member's record has no JSON form");
+            return self.emit_event(Event::bug("a member's record has no JSON form"));
         };
-        let record = self.new_record(Some(bytes));
+        let record = self.generators.new_record(self.now, self.boot, Some(bytes));
         let put = Put { key: member_key(&change.name), record, expect: Expect::Newer };
         self.outbox.put(put, Purpose::MemberChange(request));
-    }
-
-    pub(in crate::node) fn on_member_change_written(&mut self, request: RequestId) {
-        self.reply_about_member(request, Ok(()));
-    }
-
-    pub(in crate::node) fn on_member_change_refused(
-        &mut self,
-        request: RequestId,
-        error: &MembershipError,
-    ) {
-        self.reply_about_member(request, Err(RequestError::Refused(error.clone())));
     }
 
     pub(super) fn on_member_change_overdue(&mut self, request: RequestId) {
@@ -111,7 +99,7 @@ impl Node {
         self.reply_about_member(request, Err(error));
     }
 
-    pub(super) fn reply_about_member(
+    pub(in crate::node) fn reply_about_member(
         &mut self,
         request: RequestId,
         result: Result<(), RequestError>,

@@ -3,6 +3,7 @@
 mod activation;
 mod backpressure;
 mod changes;
+mod child_queries;
 mod declared;
 mod drain_result;
 mod explain;

@@ -13,7 +13,7 @@ use crate::{
     membership::MembershipError,
     mutant::is_mutated,
     node::{
-        Node, Output, Reply, RequestError, StartChildError, Started, outbox::ChangeId,
+        Event, Node, Output, Reply, RequestError, StartChildError, Started, outbox::ChangeId,
         timers::Timer,
     },
 };
@@ -155,7 +155,7 @@ impl Node {
             }
             ReplyKind::One => match replies.next() {
                 Some(reply) => reply,
-                None => return self.bug("a request without a reply"),
+                None => return self.emit_event(Event::bug("a request without a reply")),
             },
         };
         if is_mutated("answers twice") {

@@ -4,6 +4,7 @@ mod restore_plan;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::restore_plan::{RestorePlan, Stored};
 use super::{
     Inspect,
     child::Child,
@@ -16,8 +17,6 @@ use crate::{
     record::{Key, Record, Stage},
     spec::ChildSpec,
 };
-
-pub use self::restore_plan::{RestorePlan, Stored};
 
 /// The records of one child, exactly as the backend stored them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,11 @@
 use crate::{
     id::{ChildId, MemberId},
     membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, ViewDiff},
-    node::{Node, Output, cluster::SessionState, runs::Phase},
+    node::{
+        Node, Output,
+        child::{Phase, run},
+        cluster::SessionState,
+    },
     spec::{ChildSpec, Exclusivity},
 };
 
@@ -18,11 +22,7 @@ impl Node {
         self.session.diff = ViewDiff::default();
         self.publisher.begin_session();
         self.outbox.begin_session(self.session.has_compare_and_set());
-        if self.is_leaving() {
-            self.set_my_status(MemberStatus::Draining);
-        } else {
-            self.set_my_status(MemberStatus::Joining);
-        }
+        self.set_my_status(MemberStatus::Joining);
     }
 
     pub(in crate::node) fn on_membership(&mut self, event: membership::Event) {
@@ -34,7 +34,7 @@ impl Node {
             membership::Event::Reset { rolled_back } => {
                 self.session.began_empty = !rolled_back && self.children.len() == 0;
                 if rolled_back {
-                    self.roll_back_states();
+                    self.children.roll_back_states();
                 }
             }
             membership::Event::Synced => {
@@ -98,18 +98,14 @@ impl Node {
         self.doubt_claims();
         self.session.state = SessionState::Live;
         self.session.is_displaced = false;
-        if self.is_leaving() {
-            self.set_my_status(MemberStatus::Draining);
-        } else {
-            self.set_my_status(MemberStatus::Active);
-        }
+        self.set_my_status(MemberStatus::Active);
         let local = self.children.local_ids();
         self.publisher.republish(&local, self.moves.wanted());
         self.rejections.keys().for_each(|id| self.publisher.rejection_changed(id));
         if self.own_failures().is_some() {
             self.publisher.failures_changed();
         }
-        if self.disruptions.barrier_record().is_some() {
+        if self.disruptions.barrier.record().is_some() {
             self.publisher.barrier_changed();
         }
         if !self.signals.is_empty() {
@@ -152,16 +148,16 @@ impl Node {
         let over: Vec<ChildId> = self
             .children
             .local()
-            .filter(|(_, child)| child.local().is_some_and(|it| is_over(&it.spec)))
+            .filter(|(_, child)| child.local().is_some_and(|it| is_over(it.spec())))
             .map(|(id, _)| id.clone())
             .collect();
         for id in over {
-            self.lose_ownership(&id);
+            self.with_child(&id, run::lose_ownership);
         }
         // This must come second: cancelling a start first would leave its lost claim marked as
         // held.
         if self.session.is_evicted_by_store {
-            self.undo_decided_starts();
+            self.with_local_children(run::cancel_decided_start);
         }
         self.rejoin_when_clear();
     }
@@ -173,9 +169,9 @@ impl Node {
         }
         let strict_run = self.children.local().any(|(_, child)| {
             child.local().is_some_and(|it| {
-                it.run.is_some()
-                    && !matches!(it.phase, Phase::Stuck { .. })
-                    && self.config.is_strict(&it.spec)
+                it.run().is_some()
+                    && !matches!(it.phase(), Phase::Stuck { .. })
+                    && self.config.is_strict(it.spec())
             })
         });
         if !strict_run {

@@ -3,7 +3,6 @@
 mod feed;
 mod flush;
 mod publish;
-mod records;
 mod responses;
 
 pub(in crate::node) use self::publish::Publisher;

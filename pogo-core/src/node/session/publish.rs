@@ -13,8 +13,8 @@ use crate::{
     mutant::is_mutated,
     node::{
         MembershipRequest, Node,
+        child::{Phase, run},
         outbox::Open,
-        runs::Phase,
         wire::{DrainRecord, OwnedKey, to_json, to_packed},
     },
 };
@@ -150,14 +150,14 @@ impl Node {
 
     fn owned_value(&self, key: &OwnedKey) -> Option<Bytes> {
         match key {
-            OwnedKey::Barrier => to_packed(self.disruptions.barrier_record()?).ok(),
+            OwnedKey::Barrier => to_packed(self.disruptions.barrier.record()?).ok(),
             OwnedKey::Drained => to_json(&DrainRecord::from(self.departure.report())).ok(),
             OwnedKey::Failures => to_json(self.own_failures()?).ok(),
             OwnedKey::Metadata => to_json(&self.own_metadata()).ok(),
             OwnedKey::Report(id) => {
                 let child = self.children.get(id)?;
                 let local = child.local()?;
-                let stops = matches!(local.phase, Phase::Stopping { .. });
+                let stops = matches!(local.phase(), Phase::Stopping { .. });
                 if stops && is_mutated("report retracted before the stop ended") {
                     return None;
                 }
@@ -183,21 +183,8 @@ impl Node {
             if let OwnedKey::Report(id) = key
                 && self.publisher.is_published(&id)
             {
-                self.on_report_published(&id);
+                self.with_child(&id, run::on_report_published);
             }
-        }
-    }
-
-    fn on_report_published(&mut self, id: &ChildId) {
-        let Some(child) = self.children.get_mut(id) else { return };
-        let Some(local) = child.local_mut() else { return };
-        if let Phase::Preparing(needs) = &mut local.phase
-            && needs.report
-        {
-            needs.report = false;
-            self.children.revisit(id);
-        } else if matches!(local.phase, Phase::Released { .. }) {
-            self.on_release_published(id);
         }
     }
 
@@ -215,9 +202,10 @@ impl Node {
         }
     }
 
-    /// Changes this member's status locally and queues it for publishing.
+    /// Changes this member's status locally and queues it for publishing. A leaving member stays `Draining`.
     pub(in crate::node) fn set_my_status(&mut self, status: MemberStatus) {
         let Some(me) = self.session.me.clone() else { return };
+        let status = if self.is_leaving() { MemberStatus::Draining } else { status };
         let info = MemberInfo { id: me, status, metadata: Arc::new(self.config.metadata.clone()) };
         self.publisher.set_status(status);
         self.on_member_info(info);

@@ -7,8 +7,9 @@ use crate::{
     membership::{MembershipError, Put, PutOutcome},
     mutant::is_mutated,
     node::{
-        Answer, Event, Node,
-        outbox::{Lookup, Open, Purpose, Write},
+        Answer, Event, Node, RequestError,
+        child::{Child, responses, run, state},
+        outbox::{ChildWrite, Lookup, Open, Purpose, Write},
         timers::Timer,
     },
     record::{Key, Record, Stamp},
@@ -30,7 +31,11 @@ impl Node {
             (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
             (Open::Status(_), Answer::Done) => self.on_status_published(),
             (Open::Publish(keys), Answer::Done) => self.on_published(keys),
-            (Open::Release(ids), Answer::Done) => self.on_claims_released(&ids),
+            (Open::Release(ids), Answer::Done) => {
+                for id in ids {
+                    self.with_child(&id, run::on_claim_released);
+                }
+            }
             (Open::Leave, _) => self.on_left(),
             (Open::Put(batch), Answer::Put(outcomes)) => {
                 self.outbox.backoff.reset();
@@ -46,7 +51,7 @@ impl Node {
             (Open::Collect(batch), Answer::Got(remaining)) => self.on_collected(batch, remaining),
             (Open::Acquire(ids), Answer::Acquired(outcomes)) => {
                 for (id, outcome) in ids.into_iter().zip(outcomes) {
-                    self.on_claim_outcome(&id, outcome);
+                    self.with_child(&id, |view| run::on_claim_outcome(view, outcome));
                 }
             }
             (
@@ -58,7 +63,7 @@ impl Node {
                 | Open::Collect(_)
                 | Open::Acquire(_),
                 _,
-            ) => self.bug("a backend response does not match its request type"),
+            ) => self.emit_event(Event::bug("a backend response does not match its request type")),
         }
     }
 
@@ -107,15 +112,12 @@ impl Node {
         }
     }
 
-    /// Records that a write has failed. Returns whether its result is still awaited.
-    fn note_put_failure(
-        &mut self,
-        purpose: &Purpose,
-        (error, may_have_applied): (&str, bool),
-    ) -> bool {
-        self.outbox.note_failure(purpose, error);
-        if let Purpose::State { id, sequence, .. } = purpose {
-            return self.on_state_write_failed(id, *sequence, (error, may_have_applied));
+    /// Records a write's error, and whether it may have been applied. Returns whether its result is still awaited.
+    fn note_put_failure(&mut self, purpose: &Purpose, failure: (&str, bool)) -> bool {
+        self.outbox.note_failure(purpose, failure.0);
+        if let Purpose::Child(id, ChildWrite::State { sequence, .. }) = purpose {
+            return self
+                .with_child(id, |view| responses::on_state_failed(view, *sequence, failure));
         }
         self.is_awaited(purpose.request())
     }
@@ -129,14 +131,11 @@ impl Node {
     fn on_written(&mut self, purpose: Purpose, record: &Record) {
         match purpose {
             Purpose::Change(id) => self.on_change_written(&id, record.stamp),
-            Purpose::Spent(id) => self.on_spent(&id, record),
-            Purpose::Done(id) => self.on_completion_stored(&id),
-            Purpose::State { id, sequence, .. } => self.on_state_written(&id, sequence, record),
-            Purpose::Repair(id) => self.on_repaired(&id),
-            Purpose::Crashes(id) => self.on_crashes_stored(&id),
-            Purpose::MemberChange(request) => self.on_member_change_written(request),
-            Purpose::Forward(id) => self.on_fork_sent(&id, record),
-            Purpose::Alarm(id) => self.on_alarm_written(&id, record.stamp, None),
+            Purpose::MemberChange(request) => self.reply_about_member(request, Ok(())),
+            Purpose::Child(id, ChildWrite::Fork) => self.on_fork_sent(&id, record),
+            Purpose::Child(id, write) => {
+                self.with_child(&id, |view| responses::on_written(view, write, record));
+            }
             Purpose::Fact | Purpose::WriteBack => {}
         }
     }
@@ -145,17 +144,11 @@ impl Node {
     fn on_stale(&mut self, purpose: Purpose, put: &Put, found: Option<Stamp>) {
         match purpose {
             Purpose::Change(id) => self.on_change_read(&id, found),
-            // The completed version was deleted or replaced, so it needs no marker.
-            Purpose::Done(id) => self.on_completion_stored(&id),
-            Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
-            Purpose::State { id, sequence, .. } => {
-                self.on_state_conflict(&id, sequence, put, found);
-            }
-            Purpose::Repair(id) => self.on_repair_conflict(&id, put, found),
-            Purpose::Crashes(id) => self.put_crashes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
-            Purpose::Alarm(id) => self.on_alarm_conflict(&id, put.record.stamp),
-            Purpose::Forward(_) | Purpose::Fact | Purpose::WriteBack => {}
+            Purpose::Child(id, write) => {
+                self.with_child(&id, |view| responses::on_conflict(view, write, put, found));
+            }
+            Purpose::Fact | Purpose::WriteBack => {}
         }
     }
 
@@ -172,8 +165,8 @@ impl Node {
                     if !self.note_put_failure(&purpose, (&reason, is_ambiguous)) {
                         continue;
                     }
-                    if !retryable && let Purpose::Repair(id) = &purpose {
-                        self.on_repair_refused(id);
+                    if !retryable && let Purpose::Child(id, ChildWrite::Repair) = &purpose {
+                        self.with_child(id, state::on_repair_refused);
                     }
                     // Markers are retried because an operator may fix the cause. A client's change
                     // is retried if an earlier attempt may have been applied, because it cannot be
@@ -200,10 +193,11 @@ impl Node {
                 self.outbox.failed.gets.extend(batch);
             }
             Open::Acquire(mut ids) => {
-                ids.retain(|id| !self.is_claim_releasing(id));
+                let is_releasing = |child: &Child| child.detail().claim.is_releasing();
+                ids.retain(|id| !self.children.get(id).is_some_and(is_releasing));
                 let reason = error.to_string();
                 for id in &ids {
-                    self.on_claim_refused(id, &reason);
+                    self.with_child(id, |view| run::on_claim_error(view, Some(&reason)));
                 }
                 self.outbox.failed.acquires.extend(ids);
             }
@@ -217,26 +211,23 @@ impl Node {
     /// Handles a write that the backend rejected permanently.
     fn on_put_refused(&mut self, purpose: Purpose, stamp: Stamp, error: &MembershipError) {
         match purpose {
-            Purpose::Alarm(id) => self.on_alarm_written(&id, stamp, Some(error.to_string())),
             Purpose::Change(id) => self.on_change_refused(&id, error),
-            Purpose::State { id, sequence, .. } => self.on_state_refused(&id, sequence, error),
-            Purpose::Forward(id) => self.report_state_lost(&id, error.to_string()),
-            Purpose::MemberChange(request) => self.on_member_change_refused(request, error),
-            Purpose::Spent(_)
-            | Purpose::Done(_)
-            | Purpose::Repair(_)
-            | Purpose::Crashes(_)
-            | Purpose::Fact
-            | Purpose::WriteBack => {
-                self.emit_event(Event::Bug {
-                    what: format!("the backend rejected an internal record: {error}"),
-                });
+            Purpose::MemberChange(request) => {
+                self.reply_about_member(request, Err(RequestError::Refused(error.clone())));
+            }
+            Purpose::Child(id, ChildWrite::Fork) => self.report_state_lost(&id, error.to_string()),
+            Purpose::Child(id, write @ (ChildWrite::State { .. } | ChildWrite::Alarm)) => {
+                self.with_child(&id, |view| responses::on_refused(view, write, stamp, error));
+            }
+            Purpose::Child(..) | Purpose::Fact | Purpose::WriteBack => {
+                let what = format!("the backend rejected an internal record: {error}");
+                self.emit_event(Event::Bug { what });
             }
         }
     }
 
     fn retry_later(&mut self) {
-        let mut delay = self.outbox.backoff.next_delay(self.rng.next_u64());
+        let mut delay = self.outbox.backoff.next_delay(self.generators.rng.next_u64());
         if is_mutated("retries at once") {
             delay = Duration::ZERO;
         }
@@ -251,7 +242,9 @@ impl Node {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
             Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
             Lookup::Value(_) | Lookup::Gone(_) => {}
-            Lookup::State { id, read, .. } => self.on_state_read(&id, read, record.as_ref()),
+            Lookup::State { id, read, .. } => {
+                self.with_child(&id, |view| responses::on_state_read(view, read, record));
+            }
         }
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod plan;
 
 use std::collections::BTreeMap;
 
+pub(crate) use super::wire::manifest::Manifest;
 use super::{
     Feature, StartChildError,
     child::Child,
@@ -24,8 +25,6 @@ use crate::{
     record::Record,
     spec::{ChildSpec, Restart},
 };
-
-pub(crate) use super::wire::manifest::Manifest;
 
 /// The newest known manifest of each set, with the record that it was decoded from.
 pub(super) type Sets = BTreeMap<SetName, (Manifest, Record)>;

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{Action, Manifest, Stored};
+pub(crate) use crate::node::wire::{set_key, spec_key};
 use crate::{
     id::{BootId, ChildId, SetName},
     membership::{Expect, Put},
@@ -20,8 +21,6 @@ use crate::{
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
-
-pub(crate) use crate::node::wire::{set_key, spec_key};
 
 /// The plan for one spec of a list.
 #[derive(Debug)]

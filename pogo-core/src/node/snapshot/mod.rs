@@ -11,6 +11,8 @@ pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 pub(crate) use super::saved_child::{RestorePlan, SavedChild, Stored, is_runnable, state_json};
 
+use std::collections::BTreeMap;
+
 use super::{
     Inspect, StartChildError,
     child::Child,
@@ -97,5 +99,11 @@ impl Inspect<'_> {
     pub(crate) fn unplaceable(self, spec: &ChildSpec) -> Option<super::PendingReason> {
         let fits = self.node().members.iter().any(|member| member.mismatch(spec).is_none());
         (!fits).then(|| self.node().unplaceable_reason(spec))
+    }
+
+    /// Returns the records of the alarms that have not been handled.
+    pub(crate) fn alarm_records(self) -> BTreeMap<ChildId, Record> {
+        let children = self.node().children.iter().filter(|(_, it)| it.alarm_time().is_some());
+        children.filter_map(|(id, it)| Some((id.clone(), it.alarm()?.to_record()?))).collect()
     }
 }

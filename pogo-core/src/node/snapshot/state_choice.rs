@@ -100,7 +100,7 @@ impl Inspect<'_> {
             boot: self.node().boot,
             announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),
             idle: child.activation().state.map(crate::id::StateSequence::get),
-            forks: self.node().unresolved_forks(id),
+            forks: self.node().forks.of(id).unresolved(child).map(|(_, it)| it.branch).collect(),
         })
     }
 }

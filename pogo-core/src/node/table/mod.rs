@@ -1,9 +1,10 @@
 //! All children that a node knows, and the indexes that keep work proportional to what changed.
 
 mod columns;
+mod forks;
 mod rows;
 
-pub(in crate::node) use self::rows::PREFETCH_BATCH;
+pub(in crate::node) use self::{forks::ForkTable, rows::PREFETCH_BATCH};
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,11 +19,12 @@ use super::{
     child::{Child, Detail},
     cluster::{Members, PoolId, Pools},
     register::Desired,
+    wire::Report,
 };
 use crate::{
     id::{BootId, ChildId, Kind},
-    node::wire::Report,
     placement::{ChildKey, MemberKey},
+    record::Record,
     time::Timestamp,
 };
 
@@ -92,6 +94,19 @@ impl Children {
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
         let row = self.seek(id)?;
         self.table.rows.get_mut(row).map(|(_, child)| child)
+    }
+
+    /// Like [`Children::get_mut`], but also returns the pools.
+    pub(in crate::node) fn get_with_pools(&mut self, id: &ChildId) -> Option<(&mut Child, &Pools)> {
+        let row = self.seek(id)?;
+        Some((&mut self.table.rows.get_mut(row)?.1, &self.pools))
+    }
+
+    /// Prepares for a snapshot in which state records may be older than the known ones (R15).
+    pub(in crate::node) fn roll_back_states(&mut self) {
+        for detail in self.table.rows.iter_mut().filter_map(|(_, child)| child.detail_if_any()) {
+            detail.state.roll_back();
+        }
     }
 
     /// Clears part of a child's details and frees them if they become empty. Does not queue the
@@ -445,6 +460,11 @@ impl Children {
             self.local.remove(id);
             self.blocked.remove(id);
         }
+    }
+
+    /// Returns the local copy of a child's spec record.
+    pub(in crate::node) fn spec_record(&self, id: &ChildId) -> Option<Record> {
+        self.get(id)?.desired()?.to_record()
     }
 }
 

@@ -38,7 +38,7 @@ fn children_go_only_where_their_program_is_allowed() {
         let program = ["/bin/a", "/bin/b", "/bin/c"][n % 3];
         solo.start(runs(&format!("after{n}"), program)).unwrap();
         for child in [format!("before{n}"), format!("after{n}")] {
-            let set = owned.entry(program).or_insert_with(std::collections::BTreeSet::new);
+            let set = owned.entry(program).or_insert_with(BTreeSet::new);
             set.insert(owner(&solo, &child).unwrap());
         }
     }

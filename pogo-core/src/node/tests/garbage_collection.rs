@@ -44,7 +44,7 @@ fn stop(solo: &mut TestNode, child: &str) {
 }
 
 fn store(solo: &mut TestNode, key: Key, value: bytes::Bytes) {
-    let record = solo.node.new_record(Some(value));
+    let record = solo.node.generators.new_record(solo.node.now, solo.node.boot, Some(value));
     solo.store.insert(key.clone(), record.clone());
     solo.event(membership::Event::Shared(vec![(key, record)]));
 }
@@ -76,7 +76,7 @@ fn retention_counts_from_the_end_and_spares_running_children() {
 fn hybrid_clock_that_runs_ahead_does_not_postpone_collection() {
     let mut solo = member();
     // As after 100 million writes in a short time.
-    solo.node.hlc.observe(solo.now.wall.as_millis() + 100_000_000);
+    solo.node.generators.hlc.observe(solo.now.wall.as_millis() + 100_000_000);
     solo.running("stopped");
     stop(&mut solo, "stopped");
     solo.start(job("job")).unwrap();
@@ -179,7 +179,8 @@ fn stopped_child_needs_no_memory_besides_its_row() {
 #[test]
 fn state_tombstone_that_outlives_its_spec_is_collected() {
     let mut solo = member();
-    let (key, record) = (state_key(&id("x")), solo.node.new_record(None));
+    let (key, record) =
+        (state_key(&id("x")), solo.node.generators.new_record(solo.node.now, solo.node.boot, None));
     solo.store.insert(key.clone(), record.clone());
     solo.event(membership::Event::Shared(vec![(key, record)]));
     pass_minutes(&mut solo, 65);

@@ -496,7 +496,7 @@ fn child_stays_quarantined_when_its_member_regains_quorum() {
     }
     assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
     let restarts = |solo: &TestNode| {
-        solo.node.children.get(&id(&child)).unwrap().local().map(|it| it.failures.restarts())
+        solo.node.children.get(&id(&child)).unwrap().local().map(|it| it.failures().restarts())
     };
     assert_eq!(restarts(&solo), Some(6));
     // The member loses and regains quorum. Others may have taken over the child meanwhile.

@@ -328,7 +328,7 @@ fn returning_member_is_removed_from_the_crash_count() {
     let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;
     let boots = [boot("b"), boot("c"), boot("d")].into();
     let bytes = to_json(&CrashesRecord { version, boots, names: Vec::new() }).unwrap();
-    let mut record = solo.node.new_record(Some(bytes));
+    let mut record = solo.node.generators.new_record(solo.node.now, solo.node.boot, Some(bytes));
     record.stamp.version.hlc += 10;
     solo.event(membership::Event::Shared(vec![(crashes_key(&id(&child)), record)]));
     let written = solo.store.get(&crashes_key(&id(&child))).unwrap().value.clone().unwrap();
@@ -515,7 +515,7 @@ fn restarted_beside_a_late_read(
     solo.exit("x", ExitReason::Failed("no".into()));
     solo.advance(Duration::from_secs(1));
     let begun = solo.started.len();
-    solo.node.on_state_read(&id("x"), 1, found);
+    solo.node.with_child(&id("x"), |view| child::responses::on_state_read(view, 1, found.cloned()));
     solo.answers_publish = true;
     let publish = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(publish, Answer::Done));

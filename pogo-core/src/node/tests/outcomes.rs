@@ -105,7 +105,7 @@ fn retry_that_finds_the_child_stopped_is_unknown() {
     for request in [start(vec![spec("x")], StartMode::Replace), Request::Restart(id("x"))] {
         let mut solo = pending(request);
         lose_response(&mut solo);
-        let current = Some(solo.node.new_record(None));
+        let current = Some(solo.node.generators.new_record(solo.node.now, solo.node.boot, None));
         respond(&mut solo, Answer::Put(vec![PutOutcome::Stale { current }]));
         assert!(may_have_applied(&mut solo), "{:?}", solo.replies);
     }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     membership::MembershipError,
-    node::outbox::Purpose,
+    node::outbox::{ChildWrite, Purpose},
     spec::{Exclusivity, SpecError},
 };
 
@@ -157,7 +157,11 @@ fn undecodable_records_are_dropped_and_reported() {
         value: Some(bytes::Bytes::from_static(b"10.0.0.5:7947")),
     };
     solo.event(membership::Event::Owned(member_id("b"), vec![address]));
-    let mut record = solo.node.new_record(Some(bytes::Bytes::from_static(b"{not json")));
+    let mut record = solo.node.generators.new_record(
+        solo.node.now,
+        solo.node.boot,
+        Some(bytes::Bytes::from_static(b"{not json")),
+    );
     record.stamp.version.hlc += 1;
     solo.event(membership::Event::Shared(vec![(Key::new("spec/x"), record)]));
     let dropped =
@@ -424,8 +428,11 @@ fn start_with_a_lost_response_does_not_overwrite_its_own_completion() {
 #[test]
 fn temporary_start_marker_delays_no_other_write() {
     for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (TestNode::new(), vec![2])] {
-        for purpose in [Purpose::Spent(id("x")), Purpose::Fact] {
-            let (key, record) = (Key::new("spec/x"), solo.node.new_record(None));
+        for purpose in [Purpose::Child(id("x"), ChildWrite::StartMarker), Purpose::Fact] {
+            let (key, record) = (
+                Key::new("spec/x"),
+                solo.node.generators.new_record(solo.node.now, solo.node.boot, None),
+            );
             let put = membership::Put { key, record, expect: membership::Expect::Newer };
             solo.node.outbox.put(put, purpose);
         }

@@ -6,6 +6,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Feature, Node,
+        child::run,
         cluster::{Member, ViewChange},
         wire::ViewRecord,
     },
@@ -31,7 +32,9 @@ impl Node {
             self.on_member_down(&former, DownReason::Replaced);
         }
         if !self.members.is_live(boot) {
-            self.retract_crash(boot);
+            for id in self.children.blamed_for(boot) {
+                self.with_child(&id, |view| run::retract_crash(view, boot));
+            }
             self.failures.history.retract(&info.id);
         }
         let is_new = !self.members.is_live(boot);
@@ -119,7 +122,7 @@ impl Node {
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
         self.delay_filling();
-        self.disruptions.forget_member(boot);
+        self.disruptions.barrier.forget(boot);
         if reason == DownReason::Failed
             && member.has_known_features()
             && !member.supports(Feature::StateHistory)
@@ -149,5 +152,19 @@ impl Node {
         }
         self.emit_event(Event::MemberGone { member: member.info.id, reason });
         self.try_settle();
+    }
+
+    /// Makes every member publish a new view.
+    pub(in crate::node) fn raise_view_barrier(&mut self) {
+        // The parity, which says whether this member is cordoned, is unchanged.
+        self.session.cordons = self.session.cordons.wrapping_add(2);
+        let view = self.members.view(self.session.cordons);
+        self.on_member_view(self.boot, Some(view));
+    }
+
+    /// Delays starts until every peer has seen the records that this member has published (R6).
+    pub(super) fn await_agreement(&mut self) {
+        self.begin_settling();
+        self.raise_view_barrier();
     }
 }

@@ -7,5 +7,6 @@ mod peer_records;
 mod probation;
 mod rejections;
 mod shared_records;
+mod state_records;
 
 pub(in crate::node) use self::member_failures::MemberFailures;

@@ -7,9 +7,8 @@ use crate::{
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
     mutant::is_mutated,
     node::{
-        Node,
-        child::RemoteReport,
-        runs::{FailureHistory, Phase},
+        Event, Node,
+        child::{FailureHistory, RemoteReport, state},
         table::PREFETCH_BATCH,
         wire::{
             DrainRecord, FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report,
@@ -33,7 +32,7 @@ impl Node {
             if update.key.as_str() != CALLS_ADDRESS
                 && let Err(garbage) = node.on_owned_update(member.boot, update)
             {
-                node.drop_garbage(&update.key, &garbage);
+                node.emit_event(Event::garbage(&update.key, &garbage));
             }
         });
     }
@@ -200,25 +199,7 @@ impl Node {
         // unrecorded, since its writer may have crashed as well.
         let is_first = self.members.active().next().is_some_and(|it| it.info.id.boot == self.boot);
         if is_blamed && (is_first || is_behind) {
-            self.put_crashes(id);
-        }
-    }
-
-    /// Withdraws the crash attributions for a member that was declared failed but is alive (R11).
-    pub(super) fn retract_crash(&mut self, boot: BootId) {
-        let now = self.now.mono;
-        for id in self.children.blamed_for(boot) {
-            let Some(child) = self.children.edit(&id) else { continue };
-            let was_recorded = child.detail_mut().crashes.retract_crash(boot);
-            if let Some(local) = child.local_mut()
-                && let Phase::Quarantined { until } = &mut local.phase
-                && !local.failures.is_excessive(&self.config.restart)
-            {
-                *until = now;
-            }
-            if was_recorded && child.owner() == Some(self.boot) {
-                self.put_crashes(&id);
-            }
+            self.with_child(id, state::store_crashes);
         }
     }
 

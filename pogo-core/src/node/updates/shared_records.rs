@@ -9,22 +9,22 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Node,
-        child::Child,
+        child::{Child, run, state},
         cluster::Crashes,
         register::{self, Desired},
         sets,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, Suspension,
-            crashes_key, from_json, set_key, spec_key, state_key,
+            crashes_key, from_json, member_key, set_key, spec_key, state_key, to_json,
         },
     },
-    record::{Key, Record, Stamp},
+    record::{Key, Record},
 };
 
 impl Node {
     /// Merges a record if it is newer than the known one. Records may arrive in any order.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
-        self.observe_stamp(record.stamp);
+        self.generators.observe_stamp(record.stamp);
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
@@ -38,21 +38,8 @@ impl Node {
         };
         if let Err(garbage) = merged {
             self.collector.note_unreadable(key);
-            self.drop_garbage(key, &garbage);
+            self.emit_event(Event::garbage(key, &garbage));
         }
-    }
-
-    pub(in crate::node) fn observe_stamp(&mut self, stamp: Stamp) {
-        if !is_mutated("clock does not learn") {
-            self.hlc.observe(stamp.version.hlc.max(stamp.version.written_at()));
-        }
-    }
-
-    pub(in crate::node) fn drop_garbage(&mut self, key: &Key, garbage: &RecordError) {
-        self.emit_event(Event::GarbageDropped {
-            key: key.as_str().to_owned(),
-            reason: garbage.to_string(),
-        });
     }
 
     fn merge_spec(&mut self, id: &ChildId, record: Record) -> Result<(), RecordError> {
@@ -98,9 +85,10 @@ impl Node {
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
         if let Some(twin) = twin {
-            self.adopt_desired_version(id, twin);
+            self.with_child(id, |view| run::adopt_desired_version(view, twin));
         } else {
-            self.reconsider_rejection(id);
+            let rejection = self.rejections.get(id).copied();
+            self.with_child(id, |view| run::reconsider_rejection(view, rejection));
         }
         Ok(())
     }
@@ -149,10 +137,12 @@ impl Node {
             let is_woken_here =
                 was_idle && child.suspension().is_none() && child.owner() == Some(self.boot);
             if let Some(detail) = child.detail_if_any() {
-                detail.state.is_woken_here = is_woken_here;
+                detail.state.set_woken_here(is_woken_here);
+            }
+            if child.life().after > life.after {
+                self.with_child(id, |view| state::end_life(view, was_owner));
             }
         }
-        self.end_life(id, life, was_owner);
     }
 
     /// Emits `Overwritten` if this member's write lost to a concurrent one (R3).
@@ -178,7 +168,7 @@ impl Node {
         let members = &self.members;
         let stale = child.detail_mut().crashes.retract_crashes(|boot| members.is_live(boot));
         if stale && child.owner() == Some(self.boot) {
-            self.put_crashes(id);
+            self.with_child(id, state::store_crashes);
         }
         Ok(())
     }
@@ -219,11 +209,13 @@ impl Node {
             Ok(SharedKey::State(id)) => {
                 self.children.clear_detail(&id, |detail| detail.state.forget());
             }
-            Ok(SharedKey::Fork(id, branch)) => self.forks.forget(id, branch),
+            Ok(SharedKey::Fork(id, branch)) => self.forks.forget(&id, branch),
             Ok(SharedKey::Crashes(id)) => {
                 self.children.clear_detail(&id, |detail| detail.crashes = Crashes::NONE);
             }
-            Ok(SharedKey::Alarm(id)) => self.replace_alarm(&id, None),
+            Ok(SharedKey::Alarm(id)) => {
+                self.with_child(&id, |view| state::replace_alarm(view, None));
+            }
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
                 self.failures.invalidate();
@@ -245,13 +237,13 @@ impl Node {
                 collected.insert(spec);
             }
             if gone.shared(&state_key(&id)) {
-                self.on_state_absent(&id, gone.rolled_back());
+                self.with_child(&id, |view| state::on_absent(view, gone.rolled_back()));
             }
             if gone.rolled_back() {
                 // Even if the store has the record, a restored backup may have an older version.
                 self.restore_spec(&id);
             }
-            self.sweep_alarm(&id, gone);
+            self.with_child(&id, |view| state::sweep_alarm(view, gone));
             if gone.shared(&crashes_key(&id)) {
                 self.drop_shared(&crashes_key(&id));
             }
@@ -266,6 +258,27 @@ impl Node {
             for (set, (_, record)) in &self.sets {
                 self.outbox.put_in_background(set_key(set), record.clone());
             }
+        }
+    }
+
+    /// Writes back a spec record that the store may have lost (R15).
+    fn restore_spec(&mut self, id: &ChildId) {
+        if is_mutated("lost record is not restored") {
+            return;
+        }
+        if let Some(record) = self.children.spec_record(id) {
+            // A member that has just joined starts the child with its spec, and would not wait for its state.
+            self.outbox.write_back(&state_key(id), spec_key(id), record);
+        }
+    }
+
+    /// Writes back the cordon and drain records after a store lost data, so that cordons persist
+    /// (R15).
+    fn restore_members(&mut self) {
+        for (name, (stamp, record)) in &self.session.member_records {
+            let Ok(value) = to_json(record) else { continue };
+            let record = Record { stamp: *stamp, value: Some(value) };
+            self.outbox.put_in_background(member_key(name), record);
         }
     }
 }

@@ -360,6 +360,11 @@ impl Report {
         let ReportPhase::Released { to, .. } = self.phase else { return None };
         Some(to)
     }
+
+    /// Returns the sequence number of the state that a release announces.
+    pub(super) const fn released_state(&self) -> Option<StateSequence> {
+        if let ReportPhase::Released { lineage, .. } = self.phase { lineage } else { None }
+    }
 }
 
 /// The phase of a reported instance.

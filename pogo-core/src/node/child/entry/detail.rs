@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{alarm::Alarm, reports::RemoteReport};
+use super::RemoteReport;
 use crate::{
     id::BootId,
     node::{
-        claim::Claim,
+        child::{
+            Alarm, Check, FailureHistory, Local,
+            state::{AlarmWrite, StoredState},
+            stop::{Claim, Gate},
+        },
         cluster::Crashes,
-        runs::{Check, FailureHistory, Local},
-        transfer::StoredState,
     },
     spec::ChildSpec,
     time::{Timestamp, WallTime},
@@ -25,17 +27,18 @@ pub(in crate::node) struct Detail {
     /// form.
     pub(super) reports: Vec<RemoteReport>,
     /// The local instance, which may be released or completed.
-    pub(in crate::node) local: Option<Box<Local>>,
+    pub(in crate::node::child) local: Option<Box<Local>>,
     /// Metadata of the record that holds its application state.
     pub(in crate::node) state: StoredState,
     pub(in crate::node) crashes: Crashes,
     pub(in crate::node) claim: Claim,
+    pub(in crate::node) gate: Gate,
     /// Whether this member has requested a handover of the child (R7).
     pub(in crate::node) wanted_here: bool,
     /// Whether this member has checked that it can run the child (R31).
     pub(in crate::node) check: Check,
     /// Whether this member has stopped a healthy run of the child for a move (R31).
-    pub(in crate::node) has_moved_away: bool,
+    pub(in crate::node::child) has_moved_away: bool,
     pub(in crate::node) history: Vec<(WallTime, &'static str)>,
     /// The deadline of the child's timer, if one is set.
     pub(in crate::node) due: Option<Timestamp>,
@@ -50,6 +53,7 @@ impl Detail {
             state: StoredState::NONE,
             crashes: Crashes::NONE,
             claim: Claim::NONE,
+            gate: Gate::NONE,
             wanted_here: false,
             check: Check::Needed,
             has_moved_away: false,
@@ -68,6 +72,7 @@ impl Detail {
             state,
             crashes,
             claim,
+            gate,
             wanted_here,
             check: _,
             has_moved_away,
@@ -81,6 +86,7 @@ impl Detail {
             && *state == StoredState::NONE
             && *claim == Claim::NONE
             && crashes.is_untouched()
+            && !gate.is_pending()
             && !wanted_here
             && !has_moved_away
             && due.is_none()
@@ -109,7 +115,9 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,
-    pub(in crate::node) alarm: Option<Box<Alarm>>,
+    pub(in crate::node::child) alarm: Option<Box<Alarm>>,
+    /// The latest change to the alarm, until the backend has responded to it.
+    pub(in crate::node::child) alarm_write: Option<Box<AlarmWrite>>,
 }
 
 impl Rare {
@@ -120,6 +128,7 @@ impl Rare {
         passed_on: None,
         rejections: Vec::new(),
         alarm: None,
+        alarm_write: None,
     };
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -131,6 +140,7 @@ impl Rare {
                 not_before: None,
                 passed_on: None,
                 alarm: None,
+                alarm_write: None,
                 ..
             }
         ) && self.rejections.is_empty()

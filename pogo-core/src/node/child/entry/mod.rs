@@ -1,23 +1,22 @@
 //! The per-child entry in the local copy of the cluster state.
 
-mod alarm;
 mod detail;
 mod reports;
 
-pub(in crate::node) use self::{alarm::Alarm, detail::Detail, reports::RemoteReport};
+pub(in crate::node) use self::{detail::Detail, reports::RemoteReport};
 
 use std::sync::Arc;
 
 use self::{detail::Rare, reports::CompactReport};
+use super::{Local, Phase};
 use crate::{
-    id::BootId,
+    id::{BootId, RunId},
     node::{
         cluster::{Members, PoolId},
         register::Desired,
-        runs::{Local, Phase},
         wire::{Activation, Suspension},
     },
-    record::Version,
+    record::{Record, Stage, Version},
     spec::{ChildSpec, Restart},
     time::Timestamp,
 };
@@ -110,7 +109,7 @@ impl Child {
         self.detail.as_ref()?.local.as_deref()
     }
 
-    pub(in crate::node) fn local_mut(&mut self) -> Option<&mut Local> {
+    pub(super) fn local_mut(&mut self) -> Option<&mut Local> {
         self.detail_if_any()?.local.as_deref_mut()
     }
 
@@ -202,13 +201,27 @@ impl Child {
 
     /// Returns whether any instance is ready.
     pub(in crate::node) fn is_ready(&self) -> bool {
-        self.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }))
-            || self.reports().any(|seen| seen.is_running())
+        self.local().is_some_and(Local::is_running) || self.reports().any(|seen| seen.is_running())
     }
 
     /// Returns the member to which this member has released the child.
     pub(in crate::node) fn local_release(&self) -> Option<BootId> {
-        let Phase::Released { to, .. } = self.local()?.phase else { return None };
+        let Phase::Released { to, .. } = *self.phase()? else { return None };
         Some(to)
+    }
+
+    /// Returns the local instance if `run` is its current run. Inputs from other runs are late, and have no effect.
+    pub(super) fn local_with(&mut self, run: RunId) -> Option<&mut Local> {
+        self.local_mut().filter(|it| it.run() == Some(run))
+    }
+
+    /// Returns the phase of the local instance.
+    pub(in crate::node) fn phase(&self) -> Option<&Phase> {
+        self.local().map(Local::phase)
+    }
+
+    /// Returns the spec record at a later stage.
+    pub(in crate::node) fn staged_record(&self, stage: Stage) -> Option<Record> {
+        self.desired()?.at(stage).to_record()
     }
 }

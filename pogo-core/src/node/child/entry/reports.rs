@@ -5,11 +5,11 @@
 
 use std::borrow::Cow;
 
-use super::Child;
 use crate::{
     id::BootId,
     node::{
         Status,
+        child::Child,
         wire::{Report, ReportPhase},
     },
     time::Timestamp,

@@ -1,0 +1,92 @@
+//! What a child's state machines may read about their member.
+
+use std::{num::NonZeroU32, time::Duration};
+
+use crate::{
+    id::BootId,
+    membership::Health,
+    node::{
+        Config,
+        cluster::{Leaving, Liveness, Members, Pools, Requirement, Session, grace, requirement},
+        disruption::Disruptions,
+        outbox::Outbox,
+    },
+    spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
+    time::{Now, Timestamp},
+};
+
+/// Read-only facts about this member. They include no other child's entry.
+#[derive(Debug)]
+pub(in crate::node) struct MemberFacts<'a> {
+    pub(in crate::node) boot: BootId,
+    pub(in crate::node) now: Now,
+    pub(in crate::node) config: &'a Config,
+    pub(in crate::node) members: &'a Members,
+    pub(in crate::node) pools: &'a Pools,
+    pub(in crate::node) session: &'a Session,
+    pub(in crate::node) liveness: &'a Liveness,
+    /// How many times this member has gained a quorum (R17).
+    pub(in crate::node) quorum_gains: u64,
+    pub(in crate::node) leaving: Leaving,
+    pub(in crate::node) outbox: &'a Outbox,
+    pub(in crate::node) disruptions: &'a Disruptions,
+}
+
+impl MemberFacts<'_> {
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving != Leaving::No
+    }
+
+    pub(in crate::node) fn requirement_of(&self, spec: &ChildSpec) -> Option<Requirement> {
+        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.liveness.ttl)
+    }
+
+    /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
+    /// noticed late, for example after a pause, a strict run gets only the time that remains until
+    /// its deadline.
+    pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
+        match (self.requirement_of(spec), spec.shutdown) {
+            (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
+            (Some(requirement @ Requirement::Lease { .. }), _) => {
+                let now = self.now.mono;
+                let is_over = self.liveness.is_over(requirement, now, self.members);
+                let until = self.liveness.until(requirement, self.members);
+                let late = if is_over { now.since(until) } else { Duration::ZERO };
+                Shutdown::Grace(requirement.grace(spec.shutdown, late))
+            }
+            (Some(Requirement::Quorum { .. }), shutdown) => shutdown,
+        }
+    }
+
+    /// Returns the earliest time at which another member may take over a quorum child that runs here, by the probe
+    /// results that were read last (R17).
+    pub(super) fn takeover_time(&self, spec: &ChildSpec) -> Timestamp {
+        let until = self.requirement_of(spec).map(|it| self.liveness.until(it, self.members));
+        until.unwrap_or(Timestamp::MAX) + grace(spec.shutdown)
+    }
+
+    /// Returns how many members must have a checkpoint of `spec`, if the backend does not decide that itself.
+    pub(super) fn state_quorum(&self, spec: &ChildSpec) -> Option<NonZeroU32> {
+        let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) else { return None };
+        self.session.capabilities.as_ref()?.quorum_records.then_some(size)
+    }
+
+    /// Returns an error message if `state` is too large to store.
+    pub(super) fn size_error(&self, state: &[u8]) -> Option<String> {
+        let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
+        let (len, limit) = (state.len(), limit.min(STATE_BYTES));
+        (len > limit)
+            .then(|| format!("the state has {len} bytes, but the backend allows at most {limit}"))
+    }
+
+    /// Returns whether the backend accepts state. Gossip does so even while a disk fails (R3).
+    pub(in crate::node) fn can_store(&self) -> bool {
+        let is_store = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
+        let is_degraded = is_store && self.session.health != Health::Healthy;
+        self.session.is_live() && !is_degraded && !self.outbox.is_state_failing()
+    }
+
+    pub(in crate::node) fn has_store_capacity(&self) -> bool {
+        self.disruptions.reservations.has_capacity(self.outbox.bulk_bytes())
+    }
+}

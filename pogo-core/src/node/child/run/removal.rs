@@ -1,0 +1,124 @@
+//! Removes a local instance that has no run.
+
+use std::sync::Arc;
+
+use super::{FailureHistory, Local, Phase, pass_on};
+use crate::{
+    id::BootId,
+    node::{
+        child::{ChildView, DrainNote, Effect, state},
+        wire::Report,
+    },
+    spec::Exclusivity,
+};
+
+/// The reason for removing a local instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum DropReason {
+    NotWanted,
+    OtherVersion,
+    TakenOver,
+    NotTakenOver,
+    Superseded,
+    QuorumLost,
+    NobodyEligible,
+    Leaving,
+    CompletionPublished,
+    Cordoned,
+}
+
+/// Removes the local instance. If it has retained state for a successor, stores that first.
+pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
+    let Some(local) = view.child.local_mut() else { return };
+    let is_handover = matches!(
+        why,
+        DropReason::NotWanted
+            | DropReason::OtherVersion
+            | DropReason::NobodyEligible
+            | DropReason::Leaving
+    );
+    if is_handover && local.state.is_retained() {
+        return pass_on(view, None);
+    }
+    let note = match why {
+        DropReason::NotWanted => "dropped: the child was stopped, paused or has completed",
+        DropReason::OtherVersion => "dropped: another spec version is desired",
+        DropReason::TakenOver => {
+            note_moved(view);
+            "taken over by another member"
+        }
+        DropReason::NotTakenOver => {
+            // Restore a quarantine, in case the child next starts here (R11).
+            let (now, policy) = (view.member.now.mono, &view.member.config.restart);
+            if local.failures.is_excessive(policy) {
+                local.phase = Phase::Quarantined { until: now + policy.quarantine_retry };
+            }
+            view.push(Effect::Drain(DrainNote::LeftBehind));
+            "released, but no member took over"
+        }
+        DropReason::Superseded => "dropped: another instance survives",
+        DropReason::QuorumLost => "dropped: it may run elsewhere since this member lost its quorum",
+        DropReason::NobodyEligible => {
+            view.push(Effect::Drain(DrainNote::Stopped));
+            "dropped: no eligible member"
+        }
+        DropReason::Leaving => "dropped: this member is leaving",
+        DropReason::CompletionPublished => "completion published",
+        DropReason::Cordoned => "dropped: cordoned before its claim was granted",
+    };
+    drop_local(view, note);
+}
+
+/// Cancels a prepared start after an eviction, if it has no attempt, reserved start or announced state to lose.
+/// Another member may run the child before this one rejoins (R22).
+pub(in crate::node) fn cancel_decided_start(view: &mut ChildView<'_>) {
+    let Some(local) = view.child.local().filter(|it| it.is_unstarted()) else { return };
+    let inheritance = view.child.inheritance(local);
+    if inheritance.is_lost || !inheritance.is_behind {
+        drop_local(view, "start cancelled: this member was evicted");
+    }
+}
+
+/// Records for a drain that another member has taken over the local instance.
+pub(super) fn note_moved(view: &mut ChildView<'_>) {
+    let is_healthy = |it: &Local| it.failures.is_clear() && !it.state.awaits_operator();
+    let was_healthy = view.child.local().is_some_and(is_healthy);
+    view.push(Effect::Drain(DrainNote::Moved { was_healthy }));
+}
+
+/// Removes the local instance. Reconciliation then decides whether to create a new one.
+pub(super) fn drop_local(view: &mut ChildView<'_>, note: &'static str) {
+    guard_release(view);
+    state::abandon(view);
+    view.note(note);
+    if let Some(local) = view.child.detail_mut().local.take() {
+        view.child.change_rare(|it| it.former = FailureHistory::of(*local));
+    }
+    view.push(Effect::InstanceChanged);
+    view.publish();
+    view.wait_until(None);
+}
+
+/// Prevents a second start through a release, before the local instance or release is removed.
+fn guard_release(view: &mut ChildView<'_>) {
+    let (child, member) = (&*view.child, view.member);
+    let Some(local) = child.local() else { return };
+    // The recipient may already see a stopped child started again, or a suspended one woken (R32).
+    let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);
+    match member.config.exclusivity_of(spec) {
+        Exclusivity::Quorum { .. } if child.local_release().is_some() => {
+            view.push(Effect::QuorumReleaseEnded(Arc::clone(spec)));
+        }
+        Exclusivity::Available => {
+            // The recipient's report may be in transit, or unread because this process was suspended.
+            let is_unseen = |to: &BootId| !child.report_by(*to).is_some_and(|it| it.is_holder());
+            // The author of a release that this member has used may have withdrawn it, and may start the child.
+            let is_used = |it: &Report| local.attempt > 0 && it.released_to() == Some(member.boot);
+            let author = || Some(child.reports().find(|it| is_used(&it.report))?.by);
+            if let Some(awaited) = child.local_release().filter(is_unseen).or_else(author) {
+                view.child.change_rare(|it| it.passed_on = Some((awaited, member.now.mono)));
+            }
+        }
+        Exclusivity::Quorum { .. } | Exclusivity::Strict => {}
+    }
+}

@@ -1,0 +1,217 @@
+//! Prepares and launches runs.
+//!
+//! A run may first need a published `Starting` report (R11), an at-most-once start marker (R5), a
+//! claim (R18) and its state (R9). These are requested concurrently.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    Check, Local, Needs, Phase, claims::lacks_claim, exits::quarantine_until, phase::set_phase,
+    removal::drop_local,
+};
+use crate::{
+    id::BootId,
+    membership::Health,
+    mutant::is_mutated,
+    node::{
+        Event, Output, RestartPolicy, StartChild,
+        child::{Child, ChildView, Effect, MemberFacts, state, stop},
+        cluster::Crashes,
+        wire::Report,
+    },
+    record::{Stage, Stamp, Version},
+};
+
+/// Creates a local instance and requests the prerequisites of its run.
+pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
+    let former = view.child.change_rare(|it| it.former.take());
+    let (child, member) = (&*view.child, view.member);
+    let (now, policy) = (member.now.mono, &member.config.restart);
+    let Some((spec, version)) = child.live_spec() else { return };
+    let released = last_release(child, version, member.boot);
+    let mut local = Local::new(version, Arc::clone(spec), now);
+    local.returns = member.quorum_gains;
+    local.is_on_probation = child.needs_probation(released);
+    let mut waits = former.and_then(|former| former.apply_to(&mut local, now));
+    let mut excessive = false;
+    if let Some(report) = released.filter(|_| !is_mutated("release forgets failures")) {
+        local.failures.inherit(report, policy, now);
+        excessive = local.failures.is_excessive(policy);
+        // Resume the local backoff only if the child also failed on the previous holder.
+        waits = waits.filter(|_| report.failures > 0);
+    }
+    let may_have_state =
+        child.may_have_state(member.session) || member.state_quorum(spec).is_some();
+    let crashes = &child.detail().crashes;
+    let needs = Needs {
+        report: !is_mutated("start before its report is told"),
+        spent: child.is_temporary() && !is_mutated("temporary start is not marked first"),
+        claim: member.config.is_strict(spec) && !child.detail().claim.is_confirmed(),
+        state: may_have_state && !is_mutated("handed-over state is not read"),
+        crashes: crashes.against(version) > 0 && !crashes.is_recorded(),
+    };
+    if crashes.are_too_many(version, member.members.name(member.boot)) {
+        let later = blame_for_crashes(crashes, &mut local, policy);
+        waits = Some(Phase::Quarantined { until: quarantine_until(view) + later });
+    } else if excessive {
+        waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
+    }
+    view.child.change_rare(|it| it.not_before = None);
+    view.child.forget_claim_denial();
+    if !view.child.is_rejected_by(member.boot) {
+        view.child.detail_mut().check = Check::Needed;
+    }
+    view.child.detail_mut().local = Some(Box::new(local));
+    view.push(Effect::InstanceChanged);
+    if needs.crashes {
+        state::store_crashes(view);
+    }
+    match waits {
+        Some(phase) => set_phase(view, phase, "delayed because of earlier failures"),
+        None => await_needs(view, needs, "preparing"),
+    }
+}
+
+/// Blames the child for the crashes of its members, and returns its extra quarantine (R11).
+fn blame_for_crashes(crashes: &Crashes, local: &mut Local, policy: &RestartPolicy) -> Duration {
+    let count = crashes.against(local.version);
+    local.failures.blame(policy, format!("{count} members crashed while starting this child"));
+    // Children that started together share the blame for a crash, so retry them at different times.
+    (policy.quarantine_retry / 3).saturating_mul(crashes.turn(local.version))
+}
+
+/// Stops blaming the child for the member `boot`, which was declared failed but is alive (R11).
+pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
+    view.push(Effect::Changed);
+    let was_recorded = view.child.detail_mut().crashes.retract_crash(boot);
+    if let Some(local) = view.child.local_mut()
+        && let Phase::Quarantined { until } = &mut local.phase
+        && !local.failures.is_excessive(&view.member.config.restart)
+    {
+        *until = view.member.now.mono;
+    }
+    if was_recorded && view.is_owner() {
+        state::store_crashes(view);
+    }
+}
+
+/// Prepares another attempt of the local instance.
+pub(super) fn prepare_again(view: &mut ChildView<'_>) {
+    let (child, session) = (&*view.child, view.member.session);
+    let needs = Needs {
+        // A quarantine for member crashes may have postponed the first attempt.
+        spent: child.is_temporary() && child.desired().is_some_and(|it| it.spent_by().is_none()),
+        // A retry can crash the member too, so report it first. During an outage, restart without waiting.
+        report: session.is_live() && session.health == Health::Healthy,
+        claim: lacks_claim(view),
+        state: child.must_read_again() || child.may_have_unread_state(session),
+        crashes: false,
+    };
+    await_needs(view, needs, "retrying");
+}
+
+/// Enters the phase `Preparing`, and requests what the run needs.
+pub(super) fn await_needs(view: &mut ChildView<'_>, needs: Needs, note: &'static str) {
+    set_phase(view, Phase::Preparing(needs), note);
+    if needs.state {
+        state::read(view);
+    }
+    if needs.claim {
+        stop::acquire_claim(view);
+    }
+    if needs.spent {
+        state::reserve_single_start(view);
+    }
+}
+
+/// Adopts a new version without running the child again. Either two members concurrently wrote
+/// the same spec (R3), or only labels changed (R30).
+pub(in crate::node) fn adopt_desired_version(view: &mut ChildView<'_>, former: Stamp) {
+    view.push(Effect::Changed);
+    let Some((spec, version)) = view.child.live_spec() else { return };
+    let spec = Arc::clone(spec);
+    // A set may copy this member's start marker before its write is acknowledged (R33).
+    let has_marker = view.child.desired().is_some_and(|it| it.spent_by() == Some(view.member.boot));
+    let Some(local) = view.child.local_mut() else { return };
+    // Storing a failure raises the hash of the version (R4).
+    let has_ended = former.stage == Stage::Done && local.version.is_same_change(former.version);
+    if (local.version == former.version || has_ended) && (has_marker || !local.is_reserving_start())
+    {
+        (local.version, local.spec) = (version, spec);
+        view.push(Effect::ReportChanged);
+        state::copy_mark(view, former.stage);
+    }
+}
+
+/// Drops the instance of version `of` after its start marker was rejected, and reconciles
+/// again. An instance of another version awaits its own response.
+pub(in crate::node) fn on_marker_conflict(view: &mut ChildView<'_>, of: Version) {
+    if view.child.local().is_some_and(|it| it.version == of && it.is_reserving_start()) {
+        drop_local(view, "dropped: could not reserve the temporary child's single start");
+    }
+    view.push(Effect::Revisit);
+}
+
+/// Handles the acknowledgement of the start marker for the version `of`.
+pub(in crate::node) fn on_marker_stored(view: &mut ChildView<'_>, of: Version) {
+    if view.child.local().is_some_and(|it| it.version == of) {
+        view.child.change_needs(|needs| needs.spent = false);
+    }
+    view.push(Effect::Changed);
+}
+
+pub(in crate::node) fn on_crashes_stored(view: &mut ChildView<'_>) {
+    view.child.change_needs(|needs| needs.crashes = false);
+    view.push(Effect::Changed);
+}
+
+/// Sets whether the run that is being prepared waits for a read of its state.
+pub(in crate::node::child) fn set_awaits_state(view: &mut ChildView<'_>, is_reading: bool) {
+    view.child.change_needs(|needs| needs.state = is_reading);
+}
+
+/// Lets a start proceed, or starts the timeout of a release, because the backend has the current report.
+pub(in crate::node) fn on_report_published(view: &mut ChildView<'_>) {
+    let Some(local) = view.child.local_mut() else { return };
+    if let Phase::Preparing(needs @ Needs { report: true, .. }) = &mut local.phase {
+        needs.report = false;
+        view.push(Effect::Revisit);
+    } else if let Phase::Released { until, .. } = &mut local.phase {
+        let MemberFacts { now, config, liveness, .. } = view.member;
+        until.get_or_insert(now.mono + liveness.handover_timeout(config, &local.spec));
+        view.push(Effect::Revisit);
+    }
+}
+
+/// Starts the run of a prepared instance.
+pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
+    // A claim granted after the child stopped being strict is about to be released.
+    let has_token =
+        view.child.needs_claim(view.member.config) && !is_mutated("start bears no token");
+    let token = view.child.detail().claim.token().filter(|_| has_token);
+    let Some(local) = view.child.local_mut() else { return };
+    let run = view.generators.next_run();
+    local.attempt = local.attempt.saturating_add(1);
+    local.clear_published_status();
+    local.phase = Phase::Starting { run, since: view.member.now.mono };
+    let (attempt, spec) = (local.attempt, Arc::clone(&local.spec));
+    view.note("started");
+    // Subscribers already see the child as starting. Only a retry needs an event, because it
+    // clears the previous endpoint and status.
+    view.push(if attempt == 1 { Effect::Revisit } else { Effect::Changed });
+    if let Some(requirement) = view.member.requirement_of(&spec) {
+        view.push(Effect::WatchValidity(requirement));
+    }
+    let inherited = state::inherit(view, run);
+    let start = StartChild { child: view.id.clone(), run, spec, attempt, inherited, token };
+    view.emit(Output::StartChild(start));
+    view.emit_event(Event::RunStarted { id: view.id.clone(), run, attempt });
+}
+
+/// Returns the report that releases this version, preferring a release to `me`.
+fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> {
+    child
+        .releases()
+        .filter(|report| report.version == version)
+        .max_by_key(|report| (report.released_to() == Some(me), report.released_state()))
+}

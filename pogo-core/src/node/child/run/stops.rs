@@ -1,0 +1,90 @@
+//! Asks a run to stop.
+
+use super::{
+    AfterExport, DropReason, Phase, StopCause,
+    handover::{begin_release, hand_over},
+    phase::set_phase,
+    remove,
+};
+use crate::{
+    id::RunId,
+    node::{
+        Event, Output, StopDelay,
+        child::{Child, ChildView, DrainNote, Effect, Move, state, stop},
+        wire::Suspension,
+    },
+    spec::{Restart, Shutdown},
+};
+
+/// Asks the local run to stop. `cause` decides what follows its exit.
+pub(in crate::node) fn request_stop(view: &mut ChildView<'_>, cause: StopCause) {
+    let member = view.member;
+    let Some((run, local)) = view.child.local_mut().and_then(|it| Some((it.run()?, it))) else {
+        return view.bug("cannot stop an instance that has no run");
+    };
+    let shutdown = if cause == StopCause::StartTimeout {
+        Shutdown::Immediate
+    } else if cause == StopCause::OwnershipLost {
+        member.last_grace(&local.spec)
+    } else {
+        local.spec.shutdown
+    };
+    state::limit_checkpoints(member, local);
+    let is_in_use =
+        local.hold.is_busy() || local.hold.pending_stop().delay == Some(StopDelay::Request);
+    if matches!(cause, StopCause::Moving { .. }) && local.is_running() && local.failures.is_clear()
+    {
+        view.child.detail_mut().has_moved_away = true;
+    }
+    if cause == StopCause::SupervisorStopped && is_in_use {
+        view.push(Effect::Drain(DrainNote::Interrupted));
+    }
+    if let StopCause::Superseded { by } = cause
+        && let Some(by) = member.members.name(by).cloned()
+    {
+        record_overlap(view.child);
+        view.emit_event(Event::Superseded { id: view.id.clone(), by });
+    }
+    let reason = cause.reason(|boot| member.members.name(boot).cloned());
+    set_phase(view, Phase::Stopping { run, cause }, "stop requested");
+    view.emit_event(Event::RunStopping { id: view.id.clone(), run, reason: reason.clone() });
+    view.emit(Output::StopChild { child: view.id.clone(), run, reason, shutdown });
+}
+
+/// Records when a superseded instance began to overlap with its duplicate.
+fn record_overlap(child: &mut Child) {
+    let other = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since).min();
+    if let Some((other, local)) = other.zip(child.local_mut())
+        && let Phase::Running { since, .. } = local.phase
+    {
+        local.beside = Some(since.max(other));
+    }
+}
+
+/// Handles a run that has closed its mailbox for lack of requests. An earlier stop takes precedence (R32).
+pub(in crate::node) fn on_idle_timeout(view: &mut ChildView<'_>, run: RunId) {
+    let local = view.child.local_with(run);
+    if local.is_some_and(|it| it.is_active() && it.spec.restart != Restart::Temporary) {
+        request_stop(view, StopCause::Suspended(Suspension::Idle));
+    }
+}
+
+/// Gives up the local instance if a voluntary stop may begin (R30). Returns whether it did.
+pub(in crate::node) fn try_move(view: &mut ChildView<'_>, mv: Move) -> bool {
+    let may_stop = stop::pass_gate(view, mv);
+    let Some(local) = view.child.local().filter(|_| may_stop) else { return false };
+    match (mv, local.run()) {
+        (Move::Requested(to) | Move::Succeeded(to), Some(_)) => {
+            request_stop(view, StopCause::Moving { to });
+        }
+        (Move::Requested(to), None) if local.state.is_retained() => {
+            hand_over(view, None, AfterExport::Release { to });
+        }
+        // Pass on state that no attempt has consumed.
+        (Move::Requested(to), None) => begin_release(view, to, view.child.unused_state()),
+        (Move::NobodyEligible, Some(_)) => request_stop(view, StopCause::NobodyEligible),
+        (Move::NobodyEligible, None) => remove(view, DropReason::NobodyEligible),
+        (Move::Awaited, _) | (Move::Succeeded(_), None) => return false,
+    }
+    true
+}

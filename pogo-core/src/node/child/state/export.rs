@@ -1,0 +1,219 @@
+//! Writes the final state of an instance, and reports state that its successor will not receive (R7).
+
+use bytes::Bytes;
+
+use super::{
+    fence::{NOT_OWNER, OUTDATED, allows_concurrent_writers},
+    forks::{report_unmerged_forks, send_fork, store_fork},
+    import::report_unused_announcement,
+    instance::{Write, WriteKind},
+    undo::{
+        Oversized, UNDO_AFTER, discard_retained_state, may_restart_with_state, may_undo_stop,
+        undo_stop,
+    },
+    write::{append, send},
+};
+use crate::{
+    id::{BootId, StateSequence},
+    node::{
+        ExitReason, Feature, RunEnd, StateUsage,
+        child::{AfterExport, Child, ChildView, Effect, Local, StopCause},
+        history::{Content, Delivery, Step},
+    },
+};
+
+impl Child {
+    /// Returns the state that `local` has last checkpointed or inherited, unless it was consumed or replaced.
+    fn latest_state(&self, local: &Local) -> Option<Bytes> {
+        let writer = &local.state.progress()?.writer;
+        let stored = || self.state_head().filter(|it| writer.knows(it))?.state();
+        local.state.unacknowledged().cloned().or_else(stored)
+    }
+}
+
+/// How far the final state of an instance has got.
+#[derive(Debug)]
+pub(in crate::node::child) enum Export {
+    /// A write is in flight.
+    Writing,
+    /// Nothing is left to write. The successor must accept no state older than this entry.
+    Finished(Option<StateSequence>),
+    /// The state cannot be stored because of this error. It is retained for another attempt on this member (R30).
+    Undone(String),
+    /// The state is too large to store, so the child's new spec version must start on this member.
+    TooLarge(Box<Oversized>),
+}
+
+/// Writes the final state, if there is any. Returns `None` if there is no local instance.
+pub(in crate::node::child) fn store_final(
+    view: &mut ChildView<'_>,
+    state: Option<Bytes>,
+    then: AfterExport,
+) -> Option<Export> {
+    let retained = view.child.progress().and_then(|it| it.retained.take());
+    let mut state = state.or(retained);
+    if let Some(error) = state.as_ref().and_then(|it| view.member.size_error(it))
+        && let Some(state) = state.take()
+    {
+        if may_undo_stop(view, then) {
+            return Some(undo_stop(view, state, &error));
+        }
+        if may_restart_with_state(view, then) {
+            return Some(Export::TooLarge(Oversized::of(view.child.local()?, state, error)));
+        }
+        view.report_state_lost(error);
+    }
+    export_storable(view, state, then)
+}
+
+fn export_storable(
+    view: &mut ChildView<'_>,
+    state: Option<Bytes>,
+    then: AfterExport,
+) -> Option<Export> {
+    let (child, local) = (&*view.child, view.child.local()?);
+    let recipient = if let AfterExport::Absorb { by } = then { Some(by) } else { None };
+    // A checkpoint that is still in flight could otherwise arrive after the successor's read.
+    let pending =
+        local.state.unacknowledged().filter(|_| recipient.is_none() && !local.state.is_outdated());
+    let state = state.or_else(|| pending.cloned());
+    // A losing instance has nothing to lose if it hands over its last checkpoint.
+    let is_loser = local.state.is_outdated() || (recipient.is_some() && !local.state.merges());
+    let stored = local.state.progress().and_then(|it| it.checkpoint.as_ref());
+    let state = state.filter(|it| !is_loser || Some(it) != stored);
+    // A terminated child has no successor to inherit the state.
+    let Some(state) = state.filter(|_| child.live_spec().is_some() && !child.has_outlived(local))
+    else {
+        // Announce the state that no attempt consumed, even if it is missing, so that the
+        // successor accepts nothing older.
+        return Some(Export::Finished(child.unused_state()));
+    };
+    // As a checkpoint, idle state also survives a crash after the child has woken up.
+    let is_checkpoint = local.state.has_checkpoint() || then == AfterExport::Idle;
+    let content = if is_checkpoint { Content::Checkpoint } else { Content::Handover };
+    let kind = WriteKind::Final { undo_at: view.member.now.mono + UNDO_AFTER };
+    Some(if local.state.is_outdated() {
+        export_outdated(view, state, content)
+    } else if let Some(to) = recipient.filter(|_| !has_winning_history(view, local)) {
+        export_superseded(view, state, content, to)
+    } else if then == AfterExport::Idle && view.member.state_quorum(local.spec()).is_some() {
+        // No successor confirms this state, so a minority must not take it for stored.
+        begin_export(view, Write::new(kind, state, Step::QuorumCheckpoint))
+    } else {
+        begin_export(view, Write::new(kind, state, Step::Final(content)))
+    })
+}
+
+/// Returns whether the stored checkpoint comes from `local`, so that even a duplicate that survives `local` will
+/// continue from its state.
+fn has_winning_history(view: &ChildView<'_>, local: &Local) -> bool {
+    let writer = local.state.progress().map(|it| &it.writer).filter(|it| it.has_checkpointed());
+    !allows_concurrent_writers(view.member, local)
+        && writer.zip(view.child.state_head()).is_some_and(|(writer, head)| writer.knows(head))
+}
+
+fn begin_export(view: &mut ChildView<'_>, write: Write) -> Export {
+    if let Some(progress) = view.child.progress() {
+        progress.queued = None;
+    }
+    send(view, write);
+    Export::Writing
+}
+
+/// Retains the final state of an instance that must not replace the stored state.
+fn export_outdated(view: &mut ChildView<'_>, state: Bytes, content: Content) -> Export {
+    if let Some(entry) = append(view, state, Step::Fork(content), None) {
+        store_fork(view, &entry);
+    }
+    view.report_state_lost(OUTDATED);
+    Export::Finished(view.child.unused_state())
+}
+
+/// Passes the final state of a superseded instance to the surviving one on the member `to`.
+fn export_superseded(
+    view: &mut ChildView<'_>,
+    state: Bytes,
+    content: Content,
+    to: BootId,
+) -> Export {
+    if view.member.members.get(to).is_some_and(|it| !it.supports(Feature::StateHistory)) {
+        // The recipient rewrites its own checkpoint, and this member's copy must not compete with that.
+        view.child.detail_mut().state.replica_mut().discard_copy();
+        return begin_export(
+            view,
+            Write::new(WriteKind::LegacyFork(to), state, Step::Final(content)),
+        );
+    }
+    if let Some(entry) = append(view, state, Step::Fork(content), None) {
+        send_fork(view, &entry, to, Delivery::ADDRESSED);
+    }
+    Export::Finished(None)
+}
+
+/// Handles a final state that will never be acknowledged.
+pub(super) fn fail_export(view: &mut ChildView<'_>, write: Write, reason: &str) -> Option<Export> {
+    if may_undo_stop(view, view.child.exporting()?) {
+        return Some(undo_stop(view, write.state, reason));
+    }
+    view.report_state_lost(reason);
+    // The backend may also have refused to delete the consumed state, for example because this
+    // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
+    Some(Export::Finished(view.child.local()?.state.is_volatile().then_some(write.sequence)))
+}
+
+/// Drops the unsent writes of an instance that is about to be removed, and reports the state that is lost with it.
+pub(in crate::node::child) fn abandon(view: &mut ChildView<'_>) {
+    report_unused_announcement(view);
+    if view.child.progress().is_some_and(|it| it.write.is_some()) {
+        view.push(Effect::CancelStateWrites);
+    }
+    discard_retained_state(view);
+}
+
+/// Reports a loss if a run ended with state that its successor will not receive.
+/// `cause` is `None` if the run was not asked to stop.
+pub(in crate::node::child) fn check_at_exit(
+    view: &mut ChildView<'_>,
+    cause: Option<StopCause>,
+    end: &RunEnd,
+) {
+    if cause == Some(StopCause::Terminated) {
+        return;
+    }
+    report_unmerged_forks(view);
+    let Some(local) = view.child.local() else { return };
+    let state = &local.state;
+    let discarded_because = match cause {
+        None if !view.member.is_leaving() => {
+            Some(format!("the run ended without a stop request: {}", end.reason))
+        }
+        Some(StopCause::StartTimeout) => Some("the run did not become ready in time".to_owned()),
+        Some(StopCause::OwnershipLost) => Some(NOT_OWNER.to_owned()),
+        Some(StopCause::NameTaken) => Some("another process has taken this member's name".into()),
+        None | Some(_) => None,
+    };
+    let reason = if let Some(handed_over) = &end.state {
+        discarded_because.filter(|_| view.child.latest_state(local).as_ref() != Some(handed_over))
+    } else if discarded_because.is_some()
+        || state.has_checkpoint()
+        || state.is_outdated()
+        || state.is_retained()
+    {
+        None
+    } else {
+        match (state.usage(), &end.reason) {
+            (Some(StateUsage::Stateless | StateUsage::Undecodable), _) => None,
+            (_, ExitReason::Failed(_) | ExitReason::Panicked(_)) => Some(end.reason.to_string()),
+            (Some(StateUsage::Unsaved), ExitReason::Aborted) if state.is_volatile() => {
+                Some("the grace period ended before the child called `hand_over`".to_owned())
+            }
+            (Some(StateUsage::Unsaved), ExitReason::Normal) => {
+                Some("`hand_over` returned an error".to_owned())
+            }
+            _ => None,
+        }
+    };
+    if let Some(reason) = reason {
+        view.report_state_lost(reason);
+    }
+}

@@ -1,0 +1,85 @@
+//! Fencing: keeps an instance that has been replaced from overwriting the state of its successor (R9).
+
+use crate::{
+    id::BootId,
+    node::{
+        child::{ChildView, Local, MemberFacts, StopCause},
+        history::{Step, Writer},
+    },
+    spec::{Exclusivity, Handover},
+};
+
+pub(super) const OUTDATED: &str = "another instance has stored newer state";
+pub(super) const NOT_OWNER: &str = "this member no longer owns the child";
+
+/// The local instance has become outdated, so its run must stop. The child then continues from the newer state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node::child) struct Fenced {
+    /// The member whose instance supersedes it.
+    pub(in crate::node::child) by: BootId,
+}
+
+/// Marks the local instance as outdated if another one has stored state that replaces its own.
+pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
+    let child = &*view.child;
+    let local = child.local().filter(|it| it.is_instance() && it.attempt() > 0)?;
+    let (head, life) = (child.state_head()?, child.life_of(local));
+    let unused = Writer::default();
+    let writer = local.state.progress().map_or(&unused, |it| &it.writer);
+    let may_continue =
+        allows_concurrent_writers(view.member, local) && !writer.is_overruled(head, life);
+    if may_continue || local.state.is_outdated() || !writer.is_outdated_by(head, life) {
+        return None;
+    }
+    let by = child.reports().find(|it| it.is_holder()).map_or(head.version.author, |it| it.by);
+    view.child.local_mut()?.state.progress_mut().is_outdated = true;
+    Some(Fenced { by })
+}
+
+/// Returns whether the child expects two instances to write, and merges their states itself.
+pub(super) fn allows_concurrent_writers(member: &MemberFacts<'_>, local: &Local) -> bool {
+    // A checkpoint found while rejoining comes from a failover, not from a start-first move.
+    let overlaps = local.spec().handover == Handover::StartFirst && member.session.is_live();
+    let can_diverge = !member.session.has_compare_and_set()
+        && member.config.exclusivity_of(local.spec()) == Exclusivity::Available;
+    let is_behind = local.state.progress().is_some_and(|it| it.is_behind);
+    !is_behind && (overlaps || (can_diverge && local.state.merges()))
+}
+
+/// Returns why the instance may not write a new checkpoint or alarm, if there is a reason.
+pub(super) fn write_refusal(member: &MemberFacts<'_>, local: &Local) -> Option<&'static str> {
+    // A checkpoint from the losing duplicate would make the survivor outdated.
+    let is_loser = matches!(local.stop_cause(), Some(StopCause::Superseded { .. }))
+        && !allows_concurrent_writers(member, local);
+    if local.state.is_outdated() {
+        Some(OUTDATED)
+    } else if has_lost_ownership(member, local) {
+        Some(NOT_OWNER)
+    } else {
+        is_loser.then_some("another instance has superseded this one")
+    }
+}
+
+/// Returns whether a write of `local` might reach only this side of a partition, and never the successor.
+fn has_lost_ownership(member: &MemberFacts<'_>, local: &Local) -> bool {
+    matches!(local.stop_cause(), Some(StopCause::OwnershipLost | StopCause::NameTaken))
+        && !member.session.has_compare_and_set()
+}
+
+/// Returns whether no successor can have read the state yet, so that it will find a checkpoint that is stored now.
+pub(super) fn precedes_successor(member: &MemberFacts<'_>, local: &Local, step: Step) -> bool {
+    if step != Step::QuorumCheckpoint {
+        return !has_lost_ownership(member, local);
+    }
+    let deadline = local.state.progress().and_then(|it| it.quorum_deadline);
+    local.stop_cause() != Some(StopCause::NameTaken)
+        && member.now.mono < deadline.unwrap_or_else(|| member.takeover_time(local.spec()))
+}
+
+/// Fixes the time until which the checkpoints of a stopping quorum child can be acknowledged. Other members do not
+/// wait for a quorum that its member regains.
+pub(in crate::node::child) fn limit_checkpoints(member: &MemberFacts<'_>, local: &mut Local) {
+    if member.state_quorum(local.spec()).is_some() {
+        local.state.progress_mut().quorum_deadline = Some(member.takeover_time(local.spec()));
+    }
+}

@@ -1,0 +1,231 @@
+//! Retains state that lost, and delivers the state of a superseded instance to the surviving one (R8, R9).
+
+use std::collections::BTreeMap;
+
+use super::fence::allows_concurrent_writers;
+use crate::{
+    id::BootId,
+    node::{
+        Feature, Output, StateUsage,
+        child::{Child, ChildView, Effect, Phase},
+        history::{Branch, Delivery, Entry, History, Life},
+        outbox::ChildWrite,
+        wire::{RecordError, fork_key},
+    },
+    record::{Record, Stamp},
+    time::Timestamp,
+};
+
+pub(in crate::node) const FORKED: &str =
+    "the history of the state has forked; the losing state is retained, see `pogo state`";
+const NOT_MERGED: &str = "the surviving instance did not read the state of the previous one \
+    with `absorbed`; that state is retained, see `pogo state`";
+
+/// The known records `fork/<branch>/<id>` of one child. There are usually none.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct Forks(BTreeMap<Branch, Fork>);
+
+/// A fork that this member has not acted on yet.
+#[derive(Debug)]
+pub(in crate::node) struct NewFork {
+    entry: Entry,
+    recipient: Option<BootId>,
+    delivery: Delivery,
+}
+
+#[derive(Debug, Clone)]
+struct Fork {
+    stamp: Stamp,
+    /// When this member received the record.
+    since: Timestamp,
+    /// `None` is a tombstone.
+    history: Option<History>,
+}
+
+impl Forks {
+    pub(in crate::node) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(in crate::node) fn forget(&mut self, branch: Branch) {
+        self.0.remove(&branch);
+    }
+
+    /// Iterates over the branch and stamp of each record, and the time at which this member received it.
+    pub(in crate::node) fn records(&self) -> impl Iterator<Item = (Branch, Stamp, Timestamp)> {
+        self.0.iter().map(|(branch, it)| (*branch, it.stamp, it.since))
+    }
+
+    pub(in crate::node) fn stamp(&self, branch: Branch) -> Option<Stamp> {
+        self.0.get(&branch).map(|it| it.stamp)
+    }
+
+    fn retained(&self) -> impl Iterator<Item = (Stamp, &History)> {
+        self.0.values().filter_map(|it| Some((it.stamp, it.history.as_ref()?)))
+    }
+
+    /// Iterates over the forks that have changes which the stored state of `child` lacks.
+    pub(in crate::node) fn unresolved(
+        &self,
+        child: &Child,
+    ) -> impl Iterator<Item = (Stamp, &History)> {
+        self.retained().filter(|(_, it)| is_unresolved(child, it))
+    }
+
+    /// Applies a record unless a newer one is known.
+    pub(in crate::node) fn merge(
+        &mut self,
+        branch: Branch,
+        record: &Record,
+        now: Timestamp,
+    ) -> Result<Option<NewFork>, RecordError> {
+        let (stamp, known) = (record.stamp, self.stamp(branch));
+        if known >= Some(stamp) {
+            return Ok(None);
+        }
+        let decoded =
+            record.value.as_ref().map(|it| Entry::decode(stamp.version, it)).transpose()?;
+        let history = decoded.as_ref().map(|(it, _)| it.history.clone());
+        self.0.insert(branch, Fork { stamp, since: now, history });
+        let new = decoded.filter(|_| known.map(without_time) != Some(without_time(stamp)));
+        Ok(new.map(|(entry, recipient)| NewFork {
+            entry,
+            recipient,
+            delivery: Delivery::of(stamp),
+        }))
+    }
+}
+
+/// Returns the part of a stamp that is the same on all members that retain the same entry.
+fn without_time(stamp: Stamp) -> (u64, Delivery) {
+    (stamp.version.hlc, Delivery::of(stamp))
+}
+
+/// Returns whether a retained entry has changes of the child's current life that the stored state lacks.
+fn is_unresolved(child: &Child, fork: &History) -> bool {
+    child.live_spec().is_some()
+        && !child.life().excludes(fork.life)
+        && child.state_head().is_none_or(|it| {
+            !it.history.descends_from(fork) && !it.history.life.excludes(fork.life)
+        })
+}
+
+/// Delivers a fork that is addressed to this member, or reports one that no member has reported.
+pub(in crate::node) fn on_new_fork(view: &mut ChildView<'_>, fork: &NewFork) {
+    if fork.recipient == Some(view.member.boot) {
+        deliver_fork(view, &fork.entry, fork.delivery);
+    } else if fork.delivery == Delivery::UNREPORTED
+        && view.is_owner()
+        && view.member.session.is_live()
+        && is_unresolved(view.child, &fork.entry.history)
+    {
+        retain_fork(view, &fork.entry);
+    }
+}
+
+/// Retains an entry that lost. Returns `false` if another member has done so.
+pub(super) fn store_fork(view: &mut ChildView<'_>, loser: &Entry) -> bool {
+    let Some(record) = Delivery::REPORTED.record(loser, None, view.member.now.wall) else {
+        return false;
+    };
+    let branch = loser.history.branch;
+    let is_new = view.forks.stamp(branch).map(without_time) < Some(without_time(record.stamp));
+    if is_new {
+        put_fork(view, branch, &record, ChildWrite::Background);
+    }
+    is_new
+}
+
+/// Retains an entry that lost, and reports the loss.
+pub(super) fn retain_fork(view: &mut ChildView<'_>, loser: &Entry) {
+    if !store_fork(view, loser) {
+        return;
+    }
+    // A child that merges receives the final state of the other instance.
+    let local = view.child.local().filter(|it| it.run().is_some() && !it.state.is_outdated());
+    if !local.is_some_and(|it| it.state.merges() && allows_concurrent_writers(view.member, it)) {
+        view.report_state_lost(FORKED);
+    }
+}
+
+/// Retains the state of a superseded instance, and asks the instance on the member `to` to merge it.
+pub(super) fn send_fork(view: &mut ChildView<'_>, entry: &Entry, to: BootId, delivery: Delivery) {
+    if let Some(record) = delivery.record(entry, Some(to), view.member.now.wall) {
+        put_fork(view, entry.history.branch, &record, ChildWrite::Fork);
+    }
+}
+
+fn put_fork(view: &mut ChildView<'_>, branch: Branch, record: &Record, purpose: ChildWrite) {
+    let key = fork_key(view.id, branch);
+    super::put_if_newer(view, key.clone(), record.clone(), purpose);
+    view.push(Effect::KeepRecord(key));
+    view.generators.observe_stamp(record.stamp);
+    match view.forks.merge(branch, record, view.member.now.mono) {
+        Ok(Some(fork)) => on_new_fork(view, &fork),
+        Ok(None) => {}
+        Err(_) => view.bug("cannot decode a fork of this member"),
+    }
+}
+
+/// Passes a fork to the local run, or forwards it if the child has moved.
+fn deliver_fork(view: &mut ChildView<'_>, entry: &Entry, delivery: Delivery) {
+    if view.child.live_spec().is_none() || view.child.life().excludes(entry.history.life) {
+        return;
+    }
+    let reads_forks =
+        |by| view.member.members.get(by).is_some_and(|it| it.supports(Feature::StateHistory));
+    let survivor =
+        view.child.reports().find(|it| it.is_running() && reads_forks(it.by)).map(|it| it.by);
+    if let Some((local, state)) = view.child.local_mut().zip(entry.state())
+        && let Phase::Running { run, .. } = *local.phase()
+    {
+        local.state.progress_mut().unread.push_back(entry.history.branch);
+        view.emit(Output::Absorb { child: view.id.clone(), run, state });
+    } else if let Some((to, delivery)) = survivor.zip(delivery.forwarded()) {
+        send_fork(view, entry, to, delivery);
+    } else {
+        view.report_state_lost(
+            "the instance that should have received the state is no longer running",
+        );
+    }
+}
+
+/// Handles what the local run has done with the oldest fork that it has not read.
+pub(super) fn on_fork_usage(view: &mut ChildView<'_>, usage: StateUsage) {
+    let Some(local) = view.child.local_mut() else { return };
+    let progress = local.state.progress_mut();
+    if usage == StateUsage::DoesNotMerge {
+        return view.report_state_lost(NOT_MERGED);
+    }
+    progress.has_failed_to_merge |= usage == StateUsage::MergeFailed;
+    if let Some(branch) = progress.unread.pop_front().filter(|_| usage == StateUsage::Merged) {
+        delete_fork(view, branch);
+    }
+}
+
+/// Reports the forks that a run which merges has received but not merged.
+pub(super) fn report_unmerged_forks(view: &mut ChildView<'_>) {
+    let Some(progress) = view.child.progress() else { return };
+    let has_unread = !std::mem::take(&mut progress.unread).is_empty() && progress.merges;
+    if std::mem::take(&mut progress.has_failed_to_merge) || has_unread {
+        view.report_state_lost(NOT_MERGED);
+    }
+}
+
+fn delete_fork(view: &mut ChildView<'_>, branch: Branch) {
+    if let Some(stamp) = view.forks.stamp(branch) {
+        put_fork(
+            view,
+            branch,
+            &Delivery::deletion(stamp, view.member.now.wall),
+            ChildWrite::Background,
+        );
+    }
+}
+
+pub(super) fn delete_forks_before(view: &mut ChildView<'_>, life: Life) {
+    let ended = view.forks.retained().filter(|(_, it)| life.excludes(it.life));
+    for branch in ended.map(|(_, it)| it.branch).collect::<Vec<_>>() {
+        delete_fork(view, branch);
+    }
+}

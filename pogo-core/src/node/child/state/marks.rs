@@ -1,0 +1,105 @@
+//! Marks a child as started, complete, idle or woken in its spec record, and stores its crash count.
+//!
+//! The version of the spec orders these writes. They are not part of the state's history, so `fence` does not apply.
+
+use std::sync::Arc;
+
+use crate::{
+    id::{BootId, StateSequence},
+    membership::{Expect, Put},
+    node::{
+        Feature,
+        child::{ChildView, Local},
+        outbox::ChildWrite,
+        register::{self, Desired},
+        wire::{crashes_key, spec_key, to_json},
+    },
+    record::{Record, Stage, Stamp},
+};
+
+/// The maximum number of characters of a stored error.
+const FAILURE_CHARS: usize = 1_024;
+
+/// Writes the at-most-once start marker of a temporary child (R5).
+pub(in crate::node::child) fn reserve_single_start(view: &mut ChildView<'_>) {
+    let Some(record) = view.child.staged_record(Stage::Spent(view.member.boot)) else { return };
+    let expect = if view.member.session.has_compare_and_set() {
+        Expect::Exactly(Stamp { stage: Stage::Live, ..record.stamp })
+    } else {
+        Expect::Newer
+    };
+    let put = Put { key: spec_key(view.id), record, expect };
+    super::put(view, put, ChildWrite::StartMarker);
+}
+
+/// Marks the desired spec version as complete (R4). Returns `false` if the child has no spec record.
+pub(in crate::node::child) fn mark_complete(view: &mut ChildView<'_>) -> bool {
+    let Some(record) = completion_record(view) else { return false };
+    super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Completion);
+    true
+}
+
+/// Returns the record that marks the child as finished, with the error that ended it.
+fn completion_record(view: &ChildView<'_>) -> Option<Record> {
+    // A 0.1.0 member finds the error only in a report that has the record's version.
+    if !view.member.members.all_support(Feature::Sets) {
+        return view.child.staged_record(Stage::Done);
+    }
+    // A run that ends by itself still has its instance.
+    let is_interrupted = !view.child.has_instance();
+    let failure = view.child.local().and_then(|local| local.extras().failure.as_deref());
+    let failure = failure.or_else(|| is_interrupted.then_some("it was stopped before it finished"));
+    let failure = failure.zip(view.member.session.me.as_ref()).map(|(text, me)| {
+        Arc::new((me.name.clone(), text.chars().take(FAILURE_CHARS).collect::<String>()))
+    });
+    register::finished(view.child.desired()?, failure)
+}
+
+/// Gives the spec version that the local instance has adopted the stage of its `former` version.
+pub(in crate::node::child) fn copy_mark(view: &mut ChildView<'_>, former: Stage) {
+    let key = spec_key(view.id);
+    if view.child.local().is_some_and(Local::is_reserving_start)
+        && former != Stage::Done
+        && let Some(record) = view.child.desired().and_then(Desired::to_record)
+    {
+        return super::put_if_newer(view, key, record, ChildWrite::StartMarker);
+    }
+    let record = match former {
+        Stage::Live => None,
+        Stage::Spent(_) => view.child.staged_record(former),
+        Stage::Done => completion_record(view),
+    };
+    if let Some(record) = record {
+        super::merge_and_put(view, key, record, ChildWrite::Background);
+    }
+}
+
+/// Marks the child as idle. Its state is stored under the sequence number `state` (R32).
+pub(in crate::node::child) fn mark_idle(view: &mut ChildView<'_>, state: Option<StateSequence>) {
+    update_spec(view, |known, me, time| register::idle(known, state, me, time));
+}
+
+/// Removes the idle mark.
+pub(super) fn wake(view: &mut ChildView<'_>) {
+    update_spec(view, register::woken);
+}
+
+fn update_spec(
+    view: &mut ChildView<'_>,
+    update: impl FnOnce(&Desired, BootId, u64) -> Option<Record>,
+) {
+    let time = view.generators.hlc.tick(view.member.now.wall);
+    match view.child.desired().and_then(|known| update(known, view.member.boot, time)) {
+        Some(record) => {
+            super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Background);
+        }
+        None => view.bug("cannot serialize a stored spec"),
+    }
+}
+
+/// Writes the member crashes that are attributed to the child (R11).
+pub(in crate::node) fn store_crashes(view: &mut ChildView<'_>) {
+    let value = view.child.detail().crashes.to_record().and_then(|it| to_json(&it).ok());
+    let record = view.generators.new_record(view.member.now, view.member.boot, value);
+    super::put_if_newer(view, crashes_key(view.id), record, ChildWrite::Crashes);
+}

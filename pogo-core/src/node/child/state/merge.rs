@@ -1,0 +1,168 @@
+//! Applies received state records, and repairs the backend if it holds a losing entry or none (R9, R15).
+
+use super::{
+    Fenced,
+    fence::fence_if_outdated,
+    forks::{delete_forks_before, retain_fork, send_fork},
+    undo::clear_store_error,
+};
+use crate::{
+    id::BootId,
+    membership::{Expect, Put},
+    node::{
+        child::{ChildView, Effect},
+        history::{Delivery, Entry, Replica},
+        outbox::ChildWrite,
+        wire::{RecordError, state_key},
+    },
+    record::{Record, Stamp},
+};
+
+/// A decoded state record.
+#[derive(Debug)]
+pub(in crate::node) struct Received<'a> {
+    record: &'a Record,
+    /// `None` is a tombstone.
+    entry: Option<Entry>,
+    /// The member whose instance should merge the state.
+    recipient: Option<BootId>,
+}
+
+impl<'a> Received<'a> {
+    pub(in crate::node) fn decode(record: &'a Record) -> Result<Self, RecordError> {
+        let decoded = record.value.as_ref().map(|it| Entry::decode(record.stamp.version, it));
+        let (entry, recipient) = decoded.transpose()?.unzip();
+        Ok(Self { record, entry, recipient: recipient.flatten() })
+    }
+
+    pub(in crate::node) const fn recipient(&self) -> Option<BootId> {
+        self.recipient
+    }
+}
+
+/// Applies a state record from the change feed or from a backend response.
+pub(in crate::node::child) fn merge(
+    view: &mut ChildView<'_>,
+    received: Received<'_>,
+) -> Option<Fenced> {
+    let Received { record, entry, recipient } = received;
+    let bytes = record.value.as_ref().map_or(0, bytes::Bytes::len);
+    if !observe_stored(view, record.stamp, (entry, bytes), recipient.is_some()) {
+        return None;
+    }
+    // A member of an older release sends a superseded instance's state through this record.
+    if recipient == Some(view.member.boot)
+        && let Some(entry) = Entry::read_addressed(record)
+    {
+        send_fork(view, &entry, view.member.boot, Delivery::ADDRESSED);
+    }
+    repair(view);
+    fence_if_outdated(view)
+}
+
+/// Applies the stored entry and its size to the replica, and retains the loser. Returns whether the record is new.
+pub(super) fn observe_stored(
+    view: &mut ChildView<'_>,
+    stamp: Stamp,
+    (entry, bytes): (Option<Entry>, usize),
+    is_addressed: bool,
+) -> bool {
+    view.push(Effect::Changed);
+    let observer = view.child.observer();
+    let replica = view.child.detail_mut().state.replica_mut();
+    let is_new = replica.stamp() < Some(stamp);
+    if is_new {
+        replica.stored_bytes = bytes;
+    }
+    let loser = replica.observe(stamp, entry, observer);
+    if let Some(loser) = loser.filter(|it| is_new && !(is_addressed && it.version == stamp.version))
+    {
+        retain_fork(view, &loser);
+    }
+    is_new
+}
+
+/// Writes this member's copy back if the backend holds something that the copy replaces.
+pub(super) fn repair(view: &mut ChildView<'_>) {
+    let has_cas = view.member.session.has_compare_and_set();
+    if view.child.desired().is_some()
+        && let Some(replica) = view.child.detail().state.replica()
+        && let Some((record, expect)) = replica.repair(view.child.life(), has_cas)
+    {
+        let put = Put { key: state_key(view.id), record, expect };
+        super::put(view, put, ChildWrite::Repair);
+    }
+}
+
+pub(in crate::node) fn on_repaired(view: &mut ChildView<'_>) {
+    if let Some(detail) = view.child.detail_if_any() {
+        detail.state.is_repair_refused = false;
+    }
+    clear_store_error(view, false);
+    delete_if_ended(view);
+}
+
+/// Handles a repair that conflicted with the record `found`. If that record was new, merging it has already
+/// repeated the repair.
+pub(in crate::node) fn on_repair_conflict(
+    view: &mut ChildView<'_>,
+    put: &Put,
+    found: Option<Stamp>,
+) {
+    if matches!(put.expect, Expect::Exactly(expected) if found < Some(expected)) {
+        view.child.detail_mut().state.replica_mut().roll_back();
+        repair(view);
+    }
+}
+
+/// Records that the backend refused a repair. The outbox retries it.
+pub(in crate::node) fn on_repair_refused(view: &mut ChildView<'_>) {
+    view.child.detail_mut().state.is_repair_refused = true;
+}
+
+/// Handles a state record that the backend no longer has. If the child still needs it, writes back the copy or a
+/// marker that the checkpoint is missing.
+pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool) {
+    let child = &mut *view.child;
+    let (life, exists) = (child.life(), child.desired().is_some());
+    let is_live = child.live_spec().is_some();
+    let Some(replica) = child.detail_if_any().and_then(|it| it.state.replica_if_any()) else {
+        return;
+    };
+    // Without a rollback, the child may have been stopped, collected and created again.
+    if (is_rolled_back && exists) || (is_live && replica.is_of_latest_start(life)) {
+        replica.observe_absence();
+        view.push(Effect::Revisit);
+        repair(view);
+    } else {
+        child.detail_mut().state.forget();
+        child.tidy();
+    }
+}
+
+/// Discards the state of a life that has just ended. If this member `is_responsible` or has a copy, it also deletes
+/// the records.
+pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) {
+    let life = view.child.life();
+    if is_responsible || view.child.detail().state.replica().is_some_and(Replica::has_copy) {
+        delete_if_ended(view);
+    }
+    if is_responsible {
+        delete_forks_before(view, life);
+    }
+    if let Some(detail) = view.child.detail_if_any() {
+        detail.state.holder_known();
+        if let Some(replica) = detail.state.replica_if_any() {
+            replica.end_life(life);
+        }
+    }
+}
+
+/// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
+pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
+    let (life, replica) = (view.child.life(), view.child.detail().state.replica());
+    let has_ended = view.child.live_spec().is_none() && life.after.is_some();
+    if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
+        super::put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);
+    }
+}

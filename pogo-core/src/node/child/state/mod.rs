@@ -1,0 +1,91 @@
+//! The *state* machine: every read and write of a child's shared records on behalf of its runs (R9).
+//!
+//! Only this module can create a [`RecordWrite`]. The pure module `history` orders the entries of `state/<id>`, and
+//! `fence` decides whether an instance may still write.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `stored`, `instance` | What every member knows about the state record, and what only the local instance knows |
+//! | `fence` | Which writes are refused, and which are acknowledged |
+//! | `merge`, `summaries` | Apply received records, and repair the backend |
+//! | `import` | Reads the state before a start |
+//! | `checkpoint`, `export` | Write it during a run and after a stop, both through `write` |
+//! | `undo` | Retains a final state that cannot be stored |
+//! | `forks` | Retains losing state, and delivers it to an instance that merges it |
+//! | `alarm`, `alarm_record` | The record `alarm/<id>` |
+//! | `marks` | Completion, and the other marks in the spec and crash records |
+
+mod alarm;
+mod alarm_record;
+mod checkpoint;
+mod export;
+mod fence;
+mod forks;
+mod import;
+mod instance;
+mod marks;
+mod merge;
+mod stored;
+mod summaries;
+mod undo;
+mod write;
+
+pub use self::alarm::AlarmChange;
+pub(super) use self::{
+    alarm::{AlarmWrite, on_alarm_conflict, on_alarm_written},
+    checkpoint::refuse_queued_checkpoint,
+    export::{Export, abandon, check_at_exit, store_final},
+    fence::{Fenced, limit_checkpoints},
+    import::{STATE_IS_MISSING, consume, inherit, on_read, read},
+    instance::InstanceState,
+    marks::{copy_mark, mark_complete, mark_idle, reserve_single_start},
+    merge::{delete_if_ended, merge, on_repair_conflict, on_repaired},
+    stored::StoredState,
+    summaries::{AfterSummary, merge_summary},
+    undo::{carry_over, stays_after_exit},
+    write::{Retry, on_conflict, on_failed, on_refused, on_written, was_inherited},
+};
+pub(in crate::node) use self::{
+    alarm::{on_alarm_change, on_alarm_handled, replace_alarm, serve_alarm, sweep_alarm},
+    alarm_record::Alarm,
+    checkpoint::on_checkpoint,
+    forks::{FORKED, Forks, on_new_fork},
+    import::{await_operator, on_usage},
+    marks::store_crashes,
+    merge::{Received, end_life, on_absent, on_repair_refused},
+    undo::allow_store_attempt,
+};
+
+use super::{ChildView, Effect};
+use crate::{
+    id::ChildId,
+    membership::{Expect, Put},
+    node::outbox::{ChildWrite, Purpose},
+    record::{Key, Record},
+};
+
+/// A write of one of the child's shared records.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct RecordWrite(Put, ChildWrite);
+
+impl RecordWrite {
+    pub(in crate::node) fn into_parts(self, id: &ChildId) -> (Put, Purpose) {
+        let is_awaited = self.1 != ChildWrite::Background;
+        (self.0, if is_awaited { Purpose::Child(id.clone(), self.1) } else { Purpose::Fact })
+    }
+}
+
+fn put(view: &mut ChildView<'_>, put: Put, purpose: ChildWrite) {
+    view.push(Effect::Write(RecordWrite(put, purpose)));
+}
+
+/// Writes a record unless a newer one is stored.
+fn put_if_newer(view: &mut ChildView<'_>, key: Key, record: Record, purpose: ChildWrite) {
+    put(view, Put { key, record, expect: Expect::Newer }, purpose);
+}
+
+/// Like [`put_if_newer`], but the record takes effect on this member without waiting for the backend.
+fn merge_and_put(view: &mut ChildView<'_>, key: Key, record: Record, purpose: ChildWrite) {
+    view.push(Effect::Merge(key.clone(), record.clone()));
+    put_if_newer(view, key, record, purpose);
+}

@@ -1,0 +1,171 @@
+//! What every member knows about a child's state record.
+
+use crate::{
+    id::StateSequence,
+    node::{
+        child::{Child, Local},
+        history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
+        wire::Report,
+    },
+    record::Stamp,
+};
+
+/// This member's knowledge of the record `state/<id>`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) struct StoredState {
+    /// Allocated on first use, because most children are stateless.
+    replica: Option<Box<Replica>>,
+    /// Whether the previous holder may have written state that this member has not heard of.
+    may_be_unannounced: bool,
+    /// Whether the backend has refused the latest repair of the record.
+    pub(super) is_repair_refused: bool,
+    /// Whether this member owned the child when it was woken, and has seen no holder since.
+    is_woken_here: bool,
+}
+
+impl StoredState {
+    pub(in crate::node) const NONE: Self = Self {
+        replica: None,
+        may_be_unannounced: false,
+        is_repair_refused: false,
+        is_woken_here: false,
+    };
+
+    pub(in crate::node) fn replica(&self) -> Option<&Replica> {
+        self.replica.as_deref()
+    }
+
+    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+        self.replica.get_or_insert_default()
+    }
+
+    pub(super) fn replica_if_any(&mut self) -> Option<&mut Replica> {
+        self.replica.as_deref_mut()
+    }
+
+    pub(in crate::node) fn stamp(&self) -> Option<Stamp> {
+        self.replica()?.stamp()
+    }
+
+    /// Returns the size of the record when this member last saw it.
+    pub(in crate::node) fn stored_bytes(&self) -> usize {
+        self.replica().map_or(0, |it| it.stored_bytes)
+    }
+
+    /// Returns whether the backend may have state of any life for the child.
+    pub(in crate::node) fn has_state(&self) -> bool {
+        self.replica().is_some_and(Replica::has_state)
+    }
+
+    pub(super) const fn may_be_unannounced(&self) -> bool {
+        self.may_be_unannounced
+    }
+
+    /// Records that a holder gave up the child without announcing state to this member.
+    pub(in crate::node) const fn holder_vanished(&mut self) {
+        (self.may_be_unannounced, self.is_woken_here) = (true, false);
+    }
+
+    /// Records that the child has a known holder, which will announce any state it hands over.
+    pub(in crate::node) const fn holder_known(&mut self) {
+        (self.may_be_unannounced, self.is_woken_here) = (false, false);
+    }
+
+    /// Records that a holder has crashed, perhaps with a checkpoint that only its own disk has.
+    pub(in crate::node) fn holder_crashed(&mut self) {
+        self.is_woken_here = false;
+        if let Some(replica) = &mut self.replica {
+            replica.note_failover();
+        }
+    }
+
+    /// Records that state was written, even if the change feed has not delivered it yet.
+    pub(in crate::node) fn announce(&mut self, sequence: Option<StateSequence>) {
+        if let Some(sequence) = sequence {
+            self.replica_mut().announce(sequence);
+        }
+    }
+
+    /// Forgets a record that the backend has garbage-collected.
+    pub(in crate::node) fn forget(&mut self) {
+        (self.replica, self.is_repair_refused, self.is_woken_here) = (None, false, false);
+    }
+
+    pub(in crate::node) const fn set_woken_here(&mut self, is_woken_here: bool) {
+        self.is_woken_here = is_woken_here;
+    }
+
+    /// Prepares for a snapshot in which the record may be older than the known one.
+    pub(in crate::node) fn roll_back(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.roll_back();
+        }
+    }
+}
+
+impl Child {
+    /// Returns the child's current life. A list that prunes a child does not end its life (R34).
+    pub(in crate::node) fn life(&self) -> Life {
+        let Some(desired) = self.desired().filter(|it| !it.is_pruned()) else {
+            return Life::default();
+        };
+        let at = SpecPosition::of(desired.version);
+        Life { after: if desired.spec().is_some() { desired.previous_end() } else { Some(at) }, at }
+    }
+
+    /// Returns whether the child was stopped or has finished since `local` was created, even if it was started again.
+    pub(in crate::node) fn has_outlived(&self, local: &Local) -> bool {
+        self.desired().is_none() || self.life().has_outlived(SpecPosition::of(local.version()))
+    }
+
+    /// Returns the life in which `local` writes.
+    pub(super) fn life_of(&self, local: &Local) -> Life {
+        Life { at: SpecPosition::of(local.version()), ..self.life() }
+    }
+
+    pub(super) fn observer(&self) -> Observer {
+        let keeps_value = self.local().is_some_and(Local::is_instance);
+        Observer { life: self.life(), is_live: self.live_spec().is_some(), keeps_value }
+    }
+
+    /// Returns the newest known entry of the child's current life.
+    pub(in crate::node) fn state_head(&self) -> Option<&Entry> {
+        self.detail().state.replica()?.head(self.life())
+    }
+
+    /// Returns what the next attempt of `local` would inherit from the backend.
+    pub(in crate::node) fn inheritance(&self, local: &Local) -> Inheritance {
+        let replica = self.detail().state.replica();
+        replica.map(|it| it.inheritance(self.life(), &local.spec().kind)).unwrap_or_default()
+    }
+
+    /// Returns the highest sequence number that a release announces. Releases to other members
+    /// count too: their receiver may be gone, and reports can arrive before the state record.
+    /// The spec record of a child that has been idle counts as a release (R32).
+    pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
+        let is_current = |it: &&Report| !self.life().has_outlived(SpecPosition::of(it.version));
+        let announced = self.releases().filter(is_current).filter_map(Report::released_state);
+        announced.max().max(self.activation().state)
+    }
+
+    /// Returns whether this member has the entry that the child stored when it became idle, and no instance has run since.
+    pub(super) fn has_current_state(&self) -> bool {
+        let (idle, stored) = (self.activation().state, &self.detail().state);
+        stored.is_woken_here
+            && !self.is_reported()
+            && self.state_head().is_some_and(|it| Some(it.history.sequence()) == idle)
+    }
+
+    /// Returns the sequence number of the newest state that no attempt has consumed.
+    pub(in crate::node) fn unused_state(&self) -> Option<StateSequence> {
+        self.detail().state.replica()?.available(self.life())
+    }
+
+    /// Returns the sequence number of the entry that marks a handover as consumed, if the backend refuses to store it.
+    /// A release announces that number, so that the successor rejects the handover as too old.
+    pub(in crate::node::child) fn unstored_consumption(&self) -> Option<StateSequence> {
+        let stored = &self.detail().state;
+        let head = self.state_head().filter(|it| stored.is_repair_refused && !it.has_state())?;
+        (stored.stamp()?.version != head.version).then(|| head.history.sequence())
+    }
+}

@@ -1,0 +1,139 @@
+//! Undoes a voluntary stop whose state cannot be stored: the child continues on this member with that state (R30).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{Export, instance::Unstored};
+use crate::{
+    node::{
+        child::{AfterExport, ChildView, Effect, Local},
+        cluster::Leaving,
+        history::Writer,
+    },
+    spec::Restart,
+};
+
+/// A failed write of a final state is retried for this long before the stop is undone. Callers wait meanwhile.
+pub(super) const UNDO_AFTER: Duration = Duration::from_millis(500);
+/// The delay before a child is stopped again. It doubles with each undone stop, up to the quarantine's retry interval.
+const FIRST_DELAY: Duration = Duration::from_secs(5);
+
+/// A state that is too large to store, on its way to the next instance on this member.
+#[derive(Debug)]
+pub(in crate::node::child) struct Oversized {
+    state: Bytes,
+    error: String,
+    /// The writer of a checkpoint that is still in flight, which must not make the new instance outdated.
+    writer: Option<Writer>,
+}
+
+impl Oversized {
+    pub(super) fn of(local: &Local, state: Bytes, error: String) -> Box<Self> {
+        let progress = local.state.progress().filter(|it| it.write.is_some());
+        Box::new(Self { state, error, writer: progress.map(|it| it.writer.clone()) })
+    }
+}
+
+/// Returns whether the state of `local` may be used for another run on this member.
+fn may_stay(view: &ChildView<'_>, local: &Local) -> bool {
+    view.child.suspension().is_none()
+        && !local.state.is_outdated()
+        && view.member.leaving != Leaving::Now
+        && !view.member.session.is_displaced
+}
+
+/// Returns whether the child may stay on this member instead of `then`.
+pub(super) fn may_undo_stop(view: &ChildView<'_>, then: AfterExport) -> bool {
+    let Some(local) = view.child.local() else { return false };
+    matches!(then, AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Idle)
+        && view.child.live_spec().is_some_and(|(_, version)| version == local.version())
+        && !view.child.is_rejected_by(view.member.boot)
+        && local.spec().restart != Restart::Temporary
+        && may_stay(view, local)
+}
+
+/// Returns whether the child's new spec version may start on this member, to inherit a state that is too large.
+pub(super) fn may_restart_with_state(view: &ChildView<'_>, then: AfterExport) -> bool {
+    let child = &*view.child;
+    let Some(((spec, version), local)) = child.live_spec().zip(child.local()) else { return false };
+    let is_replaced = matches!(then, AfterExport::Release { .. } | AfterExport::Drop)
+        && version != local.version()
+        && !child.is_held_elsewhere()
+        && (&spec.kind, spec.exclusivity, &spec.placement)
+            == (&local.spec().kind, local.spec().exclusivity, &local.spec().placement);
+    (then == AfterExport::Restart || is_replaced)
+        && !child.has_outlived(local)
+        && may_stay(view, local)
+}
+
+/// Gives a new local instance the state of its predecessor.
+pub(in crate::node::child) fn carry_over(view: &mut ChildView<'_>, oversized: Oversized) {
+    retain_state(view, oversized.state, &oversized.error);
+    if let Some((writer, progress)) = oversized.writer.zip(view.child.progress()) {
+        progress.writer = writer;
+    }
+}
+
+/// Retains `state` for another attempt. The child is unhealthy until the backend stores its state.
+pub(super) fn undo_stop(view: &mut ChildView<'_>, state: Bytes, error: &str) -> Export {
+    view.push(Effect::CancelStateWrites);
+    retain_state(view, state, error);
+    Export::Undone(error.to_owned())
+}
+
+/// Returns whether a run that exited by itself during a drain must restart with backoff. That is so after an undone
+/// stop, because a handover could be undone again immediately. The next attempt then inherits `state`.
+pub(in crate::node::child) fn stays_after_exit(
+    view: &mut ChildView<'_>,
+    state: Option<&Bytes>,
+) -> bool {
+    let may_stay = may_undo_stop(view, AfterExport::Drop);
+    let progress = view.child.progress().filter(|it| may_stay && it.unstored.is_some());
+    let Some(progress) = progress else { return false };
+    progress.retained = state.cloned().or_else(|| progress.retained.take());
+    true
+}
+
+/// Keeps state in memory for the next attempt of the local instance.
+fn retain_state(view: &mut ChildView<'_>, state: Bytes, error: &str) {
+    let Some(local) = view.child.local_mut() else { return };
+    let progress = local.state.progress_mut();
+    let delay = progress.unstored.as_ref().map_or(FIRST_DELAY, |it| it.delay * 2);
+    let delay = delay.min(view.member.config.restart.quarantine_retry.max(FIRST_DELAY));
+    progress.unstored = Some(Box::new(Unstored {
+        error: Some(format!("its state cannot be stored, so it stays on this member: {error}")),
+        is_too_large: view.member.size_error(&state).is_some(),
+        delay,
+        next_attempt: view.member.now.mono + delay,
+    }));
+    (progress.retained, progress.write, progress.queued) = (Some(state), None, None);
+}
+
+/// Ends the report of an undone stop after a successful write. A write without state shows only that the backend
+/// works again, and says nothing about a state that was too large.
+pub(super) fn clear_store_error(view: &mut ChildView<'_>, has_state: bool) {
+    if let Some(unstored) = view.child.progress().and_then(|it| it.unstored.as_mut())
+        && (has_state || !unstored.is_too_large)
+        && unstored.error.take().is_some()
+    {
+        view.publish();
+    }
+}
+
+/// Lets a drain try again immediately to store the state of a child whose stop was undone.
+pub(in crate::node) fn allow_store_attempt(view: &mut ChildView<'_>) {
+    if let Some(unstored) = view.child.progress().and_then(|it| it.unstored.as_mut()) {
+        unstored.next_attempt = view.member.now.mono;
+    }
+}
+
+/// Reports a loss if the local instance has retained state that no run will inherit.
+pub(super) fn discard_retained_state(view: &mut ChildView<'_>) {
+    let retained = view.child.progress().and_then(|it| it.retained.take());
+    if retained.is_some() && view.child.live_spec().is_some() {
+        view.report_state_lost(
+            "the state could not be stored, and this member no longer owns the child",
+        );
+    }
+}

@@ -1,0 +1,119 @@
+//! Collects the facts about a voluntary stop from the cluster state.
+
+use super::gate::VoluntaryStop;
+use crate::{
+    id::BootId,
+    node::{
+        Feature,
+        child::{Child, ChildView, Local, MemberFacts},
+        disruption::{Announcement, Condition, Facts, Requests, Stage, Storage, decide},
+        wire::{Report, ReportPhase},
+    },
+    spec::Handover,
+};
+
+/// A child counts as broken after this many recent failures, and no longer delays its group.
+const BROKEN_AFTER: u32 = 2;
+
+/// A move that placement requires of a local instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Move {
+    /// The new owner has not requested the child yet.
+    Awaited,
+    /// This member has requested the child.
+    Requested(BootId),
+    /// The successor of a start-first child is running on this member.
+    Succeeded(BootId),
+    /// This member is draining, and no other member is eligible.
+    NobodyEligible,
+}
+
+pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -> Option<Facts> {
+    let (member, local) = (view.member, view.child.local()?);
+    let takes_from_group = matches!(mv, Move::Awaited | Move::Requested(_))
+        && local.is_running()
+        && local.spec().handover == Handover::StopFirst;
+    let group = || member.disruptions.groups.facts(view.id, announcement(view, stop));
+    let has_requests = member.config.await_requests && local.run().is_some();
+    Some(Facts {
+        is_busy: local.hold.is_busy(),
+        is_requested: mv != Move::Awaited,
+        // Waiting would only prolong the time in which both instances run.
+        storage: if matches!(mv, Move::Succeeded(_)) {
+            Storage::Available
+        } else {
+            storage(member, local)
+        },
+        group: takes_from_group.then(group).flatten(),
+        requests: if has_requests { stop.requests } else { Requests::Answered },
+    })
+}
+
+fn storage(member: &MemberFacts<'_>, local: &Local) -> Storage {
+    if !local.state.needs_storing(local.run().is_some()) {
+        Storage::Available
+    } else if !member.can_store() || local.state.next_store_attempt() > Some(member.now.mono) {
+        Storage::Failing
+    } else if member.disruptions.reservations.contains(&local.spec().id)
+        || member.has_store_capacity()
+    {
+        Storage::Available
+    } else {
+        Storage::Congested
+    }
+}
+
+fn announcement(view: &ChildView<'_>, stop: &VoluntaryStop) -> Announcement {
+    let MemberFacts { boot, members, disruptions, .. } = *view.member;
+    if stop.stage == Stage::Waiting {
+        Announcement::None
+    } else if disruptions.silent_holders(view.id, stop.round, boot, members).next().is_some() {
+        Announcement::Sent
+    } else {
+        Announcement::Seen
+    }
+}
+
+/// Returns whether the local instance, which has no open request, may go idle now (R32).
+pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> bool {
+    let Some(local) = child.local() else { return false };
+    let facts = Facts {
+        is_busy: local.hold.is_busy(),
+        is_requested: true,
+        storage: storage(member, local),
+        // No caller needs the child, so its group loses nothing.
+        group: None,
+        requests: Requests::Answered,
+    };
+    member.members.all_support(Feature::Suspension)
+        && !child.is_alarm_due(member.now.wall)
+        && decide(&facts).stage == Stage::Stopping
+}
+
+/// Returns the condition of a child, or `None` if it is not expected to become ready soon.
+pub(in crate::node) fn group_condition(child: &Child, me: BootId) -> Option<Condition> {
+    let local = child.local();
+    if let Some(local) = local.filter(|it| it.is_running()) {
+        return Some(Condition::Ready {
+            holder: me,
+            is_announced: local.hold.pending_stop().is_announced,
+        });
+    }
+    if let Some(seen) = child.reports().find(|it| it.is_running()) {
+        let is_announced = seen.report.stop().is_announced;
+        return Some(Condition::Ready { holder: seen.by, is_announced });
+    }
+    let is_broken = local.is_some_and(|it| is_broken(&it.to_report(None, None)))
+        || child.reports().any(|it| is_broken(&it.report));
+    (!is_broken && child.owner().is_some() && !child.is_temporary()).then_some(Condition::Down)
+}
+
+fn is_broken(report: &Report) -> bool {
+    let is_blocked = report.phase == ReportPhase::Starting && !report.may_be_starting();
+    // A failure that is specific to its member is not counted in the report (R11).
+    let is_failing = matches!(report.phase, ReportPhase::Backoff { .. }) && report.failures == 0;
+    is_blocked
+        || is_failing
+        || report.failures >= BROKEN_AFTER
+        || matches!(report.phase, ReportPhase::Quarantined { .. } | ReportPhase::Stuck)
+}

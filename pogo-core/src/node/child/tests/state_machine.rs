@@ -1,0 +1,106 @@
+//! Reads, writes, fencing and acknowledgement.
+
+use super::*;
+use crate::node::{history::Entry, outbox::Lookup};
+
+fn checkpoint(it: &mut Fixture, run: RunId, number: u64) -> Option<(Put, ChildWrite)> {
+    it.with(|view| state::on_checkpoint(view, run, number, number.to_string().into()));
+    it.write()
+}
+
+/// Returns a checkpoint of another member's instance.
+fn rival_checkpoint() -> Record {
+    let mut rival = Fixture::new(PEER);
+    rival.with(run::prepare);
+    let run = rival.launch();
+    checkpoint(&mut rival, run, 9).unwrap().0.record
+}
+
+#[test]
+fn checkpoints_behind_a_write_share_the_next_one() {
+    let (mut it, run) = Fixture::running();
+    let first = checkpoint(&mut it, run, 1).unwrap();
+    assert!(it.outputs().is_empty());
+    assert_eq!((checkpoint(&mut it, run, 2), checkpoint(&mut it, run, 3)), (None, None));
+    it.store(&first);
+    assert!(matches!(it.outputs()[..], [Output::Kept { number: 1, refusal: None, .. }]));
+    let second = it.write().unwrap();
+    assert_eq!(Entry::read(&second.0.record).unwrap().state().unwrap(), "3");
+    it.store(&second);
+    assert!(matches!(
+        it.outputs()[..],
+        [
+            Output::Kept { number: 2, refusal: None, .. },
+            Output::Kept { number: 3, refusal: None, .. }
+        ]
+    ));
+}
+
+#[test]
+fn fenced_instance_writes_neither_checkpoints_nor_alarms() {
+    let ((mut it, run), record) = (Fixture::running(), rival_checkpoint());
+    let fenced = it.with(|view| state::merge(view, state::Received::decode(&record).unwrap()));
+    assert!(fenced.is_some());
+    assert_eq!(checkpoint(&mut it, run, 1), None);
+    assert!(matches!(it.outputs()[..], [Output::Kept { refusal: Some(_), .. }]));
+    it.with(|view| state::on_alarm_change(view, run, 1, AlarmChange::Cancel));
+    assert_eq!(it.write(), None);
+    assert!(matches!(it.outputs()[..], [Output::AlarmStored { refusal: Some(_), .. }]));
+}
+
+#[test]
+fn fenced_run_is_stopped_before_its_queued_checkpoint_is_refused() {
+    let (mut it, run) = Fixture::running();
+    checkpoint(&mut it, run, 1);
+    checkpoint(&mut it, run, 2);
+    it.receive(&rival_checkpoint());
+    assert!(matches!(
+        it.outputs()[..],
+        [Output::StopChild { .. }, Output::Kept { number: 2, refusal: Some(_), .. }]
+    ));
+}
+
+#[test]
+fn refusal_after_an_ambiguous_attempt_is_an_unknown_outcome() {
+    let (mut it, run) = Fixture::running();
+    let Some((_, ChildWrite::State { sequence, .. })) = checkpoint(&mut it, run, 1) else {
+        panic!("no write")
+    };
+    assert!(matches!(
+        it.with(|view| state::on_failed(view, sequence, ("timeout", true))),
+        state::Retry::Needed
+    ));
+    it.with(|view| state::on_refused(view, sequence, "denied"));
+    assert!(matches!(it.outputs()[..], [Output::CheckpointUnknown { number: 1, .. }]));
+}
+
+#[test]
+fn final_state_that_keeps_failing_goes_to_the_next_attempt() {
+    let (mut it, run) = Fixture::running();
+    it.with(|view| run::request_stop(view, StopCause::Moving { to: PEER }));
+    it.exit(run, ExitReason::Normal, Some("1"));
+    let Some((_, ChildWrite::State { sequence, .. })) = it.write() else { panic!("no write") };
+    let fail =
+        |view: &mut ChildView<'_>| responses::on_state_failed(view, sequence, ("full", false));
+    assert!(it.with(fail));
+    it.now.mono = it.now.mono + Duration::from_secs(1);
+    assert!(!it.with(fail));
+    it.with(run::launch);
+    assert!(
+        matches!(it.outputs()[..], [Output::StartChild(start)] if start.inherited == Some("1".into()))
+    );
+}
+
+#[test]
+fn only_the_latest_read_ends_the_wait_of_a_start() {
+    let mut it = Fixture::new(ME);
+    it.with(run::prepare);
+    let reads = [(); 2].map(|()| {
+        it.with(state::read);
+        let [Effect::ReadState(Lookup::State { read, .. })] = it.effects[..] else {
+            panic!("no read")
+        };
+        read
+    });
+    assert_eq!(reads.map(|read| it.with(|view| state::on_read(view, read, None))), [false, true]);
+}
