@@ -171,7 +171,7 @@ impl ChildRunner {
 
     /// Executes [`Output::Kept`](crate::node::Output::Kept).
     pub fn kept(&self, run: RunId, number: u64, refusal: Option<String>) {
-        self.runs.kept(run, number, refusal);
+        self.runs.checkpoint_answered(run, number, refusal);
     }
 
     /// Executes [`Output::CheckpointUnknown`](crate::node::Output::CheckpointUnknown).

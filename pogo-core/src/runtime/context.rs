@@ -485,7 +485,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn checkpoint(&self, state: &S) -> Result<(), CheckpointError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         self.check_size(&state)?;
-        self.run.keep(state).result().await
+        self.run.checkpoint(state).result().await
     }
 
     /// The name of [`checkpoint`](Self::checkpoint) in 0.2.0.

@@ -65,7 +65,7 @@ pub(super) enum Command {
     StopDeadline(Arc<ChildSpec>, oneshot::Sender<Option<StopDeadline>>),
     /// Replies after the given delay. Handles use this for timeouts because a test may have paused
     /// their own runtime's clock, which then skips ahead.
-    Wake(Duration, oneshot::Sender<()>),
+    Sleep(Duration, oneshot::Sender<()>),
     /// Subscribes to events, starting with a snapshot.
     Subscribe(Option<SharedFilter>, oneshot::Sender<Subscription>),
     /// Watches the status of one child.
@@ -122,7 +122,7 @@ impl Inbox {
     }
 }
 
-enum Wake {
+enum Trigger {
     Session(SessionInput),
     Notice(Notice),
     Command(Command),
@@ -139,18 +139,18 @@ impl Driver {
         while !stopped {
             stopped = self.fire_timers(self.clock.now().mono)
                 || match self.wait().await {
-                    Wake::Session(session_input) => {
+                    Trigger::Session(session_input) => {
                         self.process_burst(session_input, Self::session_input, Self::on_session)
                     }
-                    Wake::Notice(notice) => {
+                    Trigger::Notice(notice) => {
                         self.process_burst(notice, Self::notice, Self::on_notice)
                     }
-                    Wake::Command(command) => self.on_command(command),
-                    Wake::Leave(id) => {
+                    Trigger::Command(command) => self.on_command(command),
+                    Trigger::Leave(id) => {
                         self.sessions.request(id, MembershipRequest::Leave);
                         false
                     }
-                    Wake::Timer => false,
+                    Trigger::Timer => false,
                 };
         }
         self.observers.flush(self.node.inspect());
@@ -161,7 +161,7 @@ impl Driver {
         self.ready
     }
 
-    async fn wait(&mut self) -> Wake {
+    async fn wait(&mut self) -> Trigger {
         self.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
         self.problems.flush(now);
@@ -174,11 +174,11 @@ impl Driver {
             }
         };
         tokio::select! {
-            session_input = self.sessions.next() => Wake::Session(session_input),
-            Some(notice) = self.notices.recv() => Wake::Notice(notice),
-            Some(command) = self.inbox.commands.recv() => Wake::Command(command),
-            Some(Ok(id)) = self.leaving.join_next() => Wake::Leave(id),
-            () = timer => Wake::Timer,
+            session_input = self.sessions.next() => Trigger::Session(session_input),
+            Some(notice) = self.notices.recv() => Trigger::Notice(notice),
+            Some(command) = self.inbox.commands.recv() => Trigger::Command(command),
+            Some(Ok(id)) = self.leaving.join_next() => Trigger::Leave(id),
+            () = timer => Trigger::Timer,
         }
     }
 
@@ -297,7 +297,7 @@ impl Driver {
                 drop(reply.send(metrics));
             }
             Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
-            Command::Wake(after, reply) => drop(tokio::spawn(wake(after, reply))),
+            Command::Sleep(after, reply) => drop(tokio::spawn(reply_after(after, reply))),
             Command::Connect(member, reply) => drop(reply.send(self.connect(&member))),
             Command::Subscribe(filter, reply) => {
                 drop(reply.send(self.observers.subscribe(filter, self.node.inspect())));
@@ -386,7 +386,9 @@ impl Driver {
                 self.runs.stop(now.mono, run, reason, shutdown);
             }
             Output::Absorb { run, state, .. } => self.runs.absorb(run, state),
-            Output::Kept { run, number, refusal, .. } => self.runs.kept(run, number, refusal),
+            Output::Kept { run, number, refusal, .. } => {
+                self.runs.checkpoint_answered(run, number, refusal);
+            }
             Output::CheckpointUnknown { run, number, reason, .. } => {
                 self.runs.checkpoint_unknown(run, number, reason);
             }
@@ -443,7 +445,7 @@ async fn reply_with_members(
 }
 
 /// Replies after the delay, unless the caller stops waiting first.
-pub(super) async fn wake(after: Duration, mut reply: oneshot::Sender<()>) {
+pub(super) async fn reply_after(after: Duration, mut reply: oneshot::Sender<()>) {
     tokio::select! {
         () = sleep(after) => drop(reply.send(())),
         () = reply.closed() => {}

@@ -263,7 +263,7 @@ impl<B> Supervisor<B> {
             }
             None
         };
-        let over = self.inner.ask(|reply| Command::Wake(within, reply));
+        let over = self.inner.ask(|reply| Command::Sleep(within, reply));
         tokio::select! {
             biased;
             seen = seen => seen.ok_or_else(|| Stopped.into()),

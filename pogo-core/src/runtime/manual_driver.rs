@@ -15,7 +15,7 @@ use tokio::{
 
 use super::{
     calls::{Asker, PendingStream, Router},
-    driver::{Command, wake, with_drain_report},
+    driver::{Command, reply_after, with_drain_report},
     events::Observers,
     metrics::MetricsCollector,
     runs::Runs,
@@ -175,7 +175,7 @@ impl ManualDriver {
             Command::StopDeadline(spec, reply) => {
                 let _sent = reply.send(StopDeadline::at(now, node, &spec, contact.cloned()));
             }
-            Command::Wake(after, reply) => drop(self.runtime.spawn(wake(after, reply))),
+            Command::Sleep(after, reply) => drop(self.runtime.spawn(reply_after(after, reply))),
             Command::Connect(member, reply) => {
                 let is_peer = inspect.members().iter().any(|it| !it.is_me && it.id.name == member);
                 drop(reply.send(is_peer.then(|| (self.connect)(&member))));

@@ -369,7 +369,7 @@ impl Run {
     }
 
     /// Requests a checkpoint.
-    pub(super) fn keep(&self, state: Bytes) -> checkpoints::Request<'_> {
+    pub(super) fn checkpoint(&self, state: Bytes) -> checkpoints::Request<'_> {
         let mut control = self.control();
         let number = control.states().checkpoints.begin();
         // Send while holding the lock, so that sequence numbers arrive in order.

@@ -202,7 +202,7 @@ impl Runs {
     }
 
     /// Delivers the result of a checkpoint request to a run.
-    pub(super) fn kept(&self, id: RunId, number: u64, refusal: Option<String>) {
+    pub(super) fn checkpoint_answered(&self, id: RunId, number: u64, refusal: Option<String>) {
         self.finish_checkpoint(
             id,
             number,

@@ -39,7 +39,7 @@ impl Node {
         if !self.balancer.take_member_change() {
             return;
         }
-        self.wake_quorum_orphans();
+        self.unblock_quorum_orphans();
         let (balancer, cluster) = self.balancer_mut();
         let Some(affected) = balancer.refresh_policy(cluster) else { return };
         for id in affected {

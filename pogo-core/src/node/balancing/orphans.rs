@@ -53,7 +53,7 @@ impl Node {
     }
 
     /// Retries the starts that wait for equal views, if the views are equal now.
-    pub(in crate::node) fn wake_quorum_orphans(&mut self) {
+    pub(in crate::node) fn unblock_quorum_orphans(&mut self) {
         if self.balancer.awaits_views && self.members.views_agree() {
             self.balancer.awaits_views = false;
             self.children.unblock();

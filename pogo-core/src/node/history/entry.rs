@@ -120,7 +120,7 @@ impl Entry {
             lineage: self.history.sequence(),
             absorb_by: if self.has_state() { recipient } else { Some(NO_RECIPIENT) },
             state,
-            is_kept: self.content == Content::Checkpoint,
+            is_checkpoint: self.content == Content::Checkpoint,
         }
     }
 
@@ -196,14 +196,14 @@ fn author_of(history: &History) -> BootId {
 
 /// Derives the content and history of a record that 0.2.0 or an earlier release wrote.
 fn legacy_history(record: &StateRecord, version: Version) -> (Content, History) {
-    let content = match (record.is_kept, record.absorb_by) {
+    let content = match (record.is_checkpoint, record.absorb_by) {
         (true, _) => Content::Checkpoint,
         (false, None) => Content::Handover,
         (false, Some(_)) => Content::Empty,
     };
     // The final state of a superseded instance ranks like its predecessor, because it was not acknowledged.
     let sequence = record.lineage.get().saturating_sub(record.absorb_by.is_some().into());
-    let checkpoints = if record.is_kept { sequence.max(1) } else { 0 };
+    let checkpoints = if record.is_checkpoint { sequence.max(1) } else { 0 };
     // Its instance was launched after its spec version was written, and before the next start.
     let life = Life { after: None, at: SpecPosition::of(version) };
     let position = Position { checkpoints, sequence, ..Position::default() };

@@ -165,7 +165,7 @@ impl Node {
                     }
                 }
             }
-            (Change::Activation(transition), present) => {
+            (Change::Transition(transition), present) => {
                 self.next_transition_step(open, *transition, present)
             }
             (Change::Declare { spec, list }, _) => self.next_declare_step(spec, list),
@@ -352,7 +352,7 @@ impl Node {
                 return self.emit_event(Event::bug("a read-only check wrote a record"));
             }
             Change::Terminate | Change::Prune(_) => Reply::Terminated(Ok(Terminated::Accepted)),
-            Change::Restart | Change::Activation(_) => Reply::Restarted(Ok(true)),
+            Change::Restart | Change::Transition(_) => Reply::Restarted(Ok(true)),
         };
         if self.has_lost_to_older_list(id, stamp) {
             return self.on_change_read(id, self.known_stamp(&id.child));
@@ -420,7 +420,7 @@ fn intent_of<'a>(change: &'a Change, spec: Option<&'a Arc<ChildSpec>>) -> Intent
         },
         Change::Declare { list, .. } => register::Put::Declare(list),
         Change::Restart => register::Put::Restart,
-        Change::Activation(transition) => register::Put::Transition(*transition),
+        Change::Transition(transition) => register::Put::Transition(*transition),
     };
     spec.map_or(Intent::Stop, |spec| Intent::Put(spec, put))
 }
@@ -440,7 +440,7 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
         }
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
         (
-            Change::Activation(Transition::Pause | Transition::Resume),
+            Change::Transition(Transition::Pause | Transition::Resume),
             Reply::Restarted(Ok(true)),
         ) => true,
         (
@@ -450,7 +450,7 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
             | Change::Prune(_)
             | Change::Terminate
             | Change::Restart
-            | Change::Activation(_),
+            | Change::Transition(_),
             _,
         ) => false,
     }

@@ -121,7 +121,7 @@ pub(super) enum Change {
     Prune(Arc<Declaration>),
     Terminate,
     Restart,
-    Activation(Transition),
+    Transition(Transition),
 }
 
 impl Change {
@@ -132,7 +132,7 @@ impl Change {
                 Reply::Started(vec![Err(error.into())])
             }
             Self::Terminate | Self::Prune(_) => Reply::Terminated(Err(error)),
-            Self::Restart | Self::Activation(_) => Reply::Restarted(Err(error)),
+            Self::Restart | Self::Transition(_) => Reply::Restarted(Err(error)),
         }
     }
 }

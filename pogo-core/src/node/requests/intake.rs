@@ -18,7 +18,7 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_request(&mut self, request: RequestId, body: Request) {
         if self.is_leaving()
-            && !(matches!(body, Request::Activate { .. }) && self.activates_while_leaving())
+            && !(matches!(body, Request::Activate { .. }) && self.wakes_while_leaving())
         {
             return self.refuse(request, body);
         }
@@ -36,11 +36,11 @@ impl Node {
             Request::Terminate(id) => self.open_one(request, id, Change::Terminate),
             Request::TerminateMany(ids) => self.on_terminate_many(request, ids),
             Request::Restart(id) => self.open_one(request, id, Change::Restart),
-            Request::Pause(id) => self.open_one(request, id, Change::Activation(Transition::Pause)),
+            Request::Pause(id) => self.open_one(request, id, Change::Transition(Transition::Pause)),
             Request::Resume(id) => {
-                self.open_one(request, id, Change::Activation(Transition::Resume));
+                self.open_one(request, id, Change::Transition(Transition::Resume));
             }
-            Request::Activate { id, spec } => self.on_activate(request, id, spec),
+            Request::Activate { id, spec } => self.on_wake(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),

@@ -1,6 +1,5 @@
 //! Client requests and queries.
 
-mod activation;
 mod backpressure;
 mod changes;
 mod child_queries;
@@ -17,6 +16,7 @@ mod member_changes;
 mod outcome;
 mod replies;
 mod stops;
+mod suspension;
 
 pub use self::{declared::ListRequest, listing::Inspect};
 pub(in crate::node) use self::{in_flight::Requests, leaving::Departure};

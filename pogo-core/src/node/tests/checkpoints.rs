@@ -30,7 +30,7 @@ fn next_start_inherits_the_latest_checkpoint() {
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.keeps("x", 2, b"2");
-    assert_eq!(solo.kept, [(1, None), (2, None)]);
+    assert_eq!(solo.checkpoint_results, [(1, None), (2, None)]);
     // Simulate a crash, in which nothing is handed over.
     assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"2"[..]));
     solo.exit("x", ExitReason::Failed("no".to_owned()));
@@ -76,7 +76,8 @@ fn termination_deletes_the_checkpoint() {
 pub(super) fn left_elsewhere(solo: &TestNode, absorb_by: Option<BootId>) -> Record {
     let kind = Kind::new("k").unwrap();
     let (lineage, state) = (crate::id::StateSequence::new(9), bytes::Bytes::from_static(b"other"));
-    let theirs = StateRecord { kind, lineage, absorb_by, state, is_kept: absorb_by.is_none() };
+    let theirs =
+        StateRecord { kind, lineage, absorb_by, state, is_checkpoint: absorb_by.is_none() };
     let bytes = Some(theirs.pack().unwrap());
     let newest = solo.store.values().map(|record| record.stamp.version.hlc).max().unwrap();
     let version = Version::of(newest + 5, boot("b"), bytes.as_deref());
@@ -103,7 +104,7 @@ fn oversized_checkpoint_is_rejected_with_its_size() {
     solo.running("x");
     solo.keeps("x", 1, b"abc");
     solo.keeps("x", 2, b"abcd");
-    let (number, refusal) = solo.kept.pop().unwrap();
+    let (number, refusal) = solo.checkpoint_results.pop().unwrap();
     assert_eq!((number, refusal.unwrap().contains("4 bytes")), (2, true));
     assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"abc"[..]));
 }
@@ -185,7 +186,7 @@ fn concurrent_handovers_report_one_loss() {
     solo.want("b", &child);
     let mut theirs = left_elsewhere(&solo, None);
     let checkpoint = StateRecord::unpack(theirs.value.as_ref().unwrap()).unwrap();
-    theirs.value = Some(StateRecord { is_kept: false, ..checkpoint }.pack().unwrap());
+    theirs.value = Some(StateRecord { is_checkpoint: false, ..checkpoint }.pack().unwrap());
     solo.overtaken = Some(theirs);
     solo.leaves(&child, b"mine");
     let record = solo.store[&state_key(&id(&child))].clone();

@@ -29,7 +29,11 @@ fn outdated_checkpoint_is_rejected_and_the_child_restarts_from_the_newer_one() {
     let mut solo = TestNode::new();
     overtake(&mut solo, None);
     solo.keeps("x", 2, b"stale");
-    assert!(matches!(solo.kept[..], [(1, None), (2, Some(_))]), "{:?}", solo.kept);
+    assert!(
+        matches!(solo.checkpoint_results[..], [(1, None), (2, Some(_))]),
+        "{:?}",
+        solo.checkpoint_results
+    );
     assert_eq!(solo.stopped[0].2, StopReason::Superseded);
     solo.leaves("x", b"stale");
     assert_eq!((last_inherited(&solo), losses(&solo)), (&b"other"[..], 1));
@@ -66,7 +70,7 @@ fn retry_after_a_failure_inherits_the_newer_checkpoint() {
     solo.advance(Duration::from_secs(1));
     assert_eq!(last_inherited(&solo), b"other");
     solo.keeps("x", 1, b"new");
-    assert_eq!(solo.kept, [(1, None), (1, None)]);
+    assert_eq!(solo.checkpoint_results, [(1, None), (1, None)]);
 }
 
 #[test]

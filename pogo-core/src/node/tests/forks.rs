@@ -89,7 +89,10 @@ fn failed_checkpoint_is_unknown_only_if_an_attempt_may_have_been_applied() {
             solo.input(Input::Answer(request, Answer::Failed(error)));
             solo.advance(Duration::from_secs(1));
         }
-        assert_eq!((solo.unknown.len(), solo.kept.len()), if is_unknown { (1, 1) } else { (0, 2) });
+        assert_eq!(
+            (solo.unknown.len(), solo.checkpoint_results.len()),
+            if is_unknown { (1, 1) } else { (0, 2) }
+        );
         solo.exit("x", ExitReason::Failed("no".to_owned()));
         solo.advance(Duration::from_secs(1));
         assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"stored"[..]));
@@ -107,6 +110,6 @@ fn concurrent_checkpoints_share_one_write() {
     solo.puts.clear();
     let request = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(request, Answer::Put(vec![PutOutcome::Applied])));
-    assert_eq!(solo.kept, [1, 2, 3, 4].map(|number| (number, None)));
+    assert_eq!(solo.checkpoint_results, [1, 2, 3, 4].map(|number| (number, None)));
     assert_eq!((solo.puts.len(), stored_state(&solo, "x").unwrap()), (1, "last".into()));
 }

@@ -121,7 +121,8 @@ fn marks_of_initial_children_survive_a_member_that_does_not_list_them() {
 fn orphaned_state_is_collected_unless_its_spec_is_unreadable() {
     let mut solo = member();
     let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(1));
-    let state = StateRecord { kind, lineage, absorb_by: None, state: "1".into(), is_kept: true };
+    let state =
+        StateRecord { kind, lineage, absorb_by: None, state: "1".into(), is_checkpoint: true };
     store(&mut solo, spec_key(&id("newer")), "a future format".into());
     for child in ["newer", "orphan"] {
         store(&mut solo, state_key(&id(child)), state.pack().unwrap());

@@ -97,7 +97,7 @@ struct TestNode {
     /// The shutdown mode of the last stop.
     shutdown: Option<Shutdown>,
     /// The result of each checkpoint.
-    kept: Vec<(u64, Option<String>)>,
+    checkpoint_results: Vec<(u64, Option<String>)>,
     /// The checkpoints whose outcome is unknown.
     unknown: Vec<u64>,
     /// The children whose run was told that it lacks its state.
@@ -202,7 +202,7 @@ impl TestNode {
             checks: Vec::new(),
             stopped: Vec::new(),
             shutdown: None,
-            kept: Vec::new(),
+            checkpoint_results: Vec::new(),
             unknown: Vec::new(),
             without_state: Vec::new(),
             alarms: Vec::new(),
@@ -270,7 +270,9 @@ impl TestNode {
                     self.stopped.push((child, run, reason));
                     self.shutdown = Some(shutdown);
                 }
-                Output::Kept { number, refusal, .. } => self.kept.push((number, refusal)),
+                Output::Kept { number, refusal, .. } => {
+                    self.checkpoint_results.push((number, refusal))
+                }
                 Output::CheckpointUnknown { number, .. } => self.unknown.push(number),
                 Output::StateLost { child, .. } => self.without_state.push(child),
                 Output::AlarmDue { run, number, .. } => self.alarms.push((run, number)),

@@ -134,7 +134,7 @@ fn owner_requests_a_handover_and_starts_with_the_state() {
         lineage: StateSequence::new(4),
         absorb_by: None,
         state: bytes::Bytes::from_static(b"7"),
-        is_kept: false,
+        is_checkpoint: false,
     };
     let bytes = Some(to_packed(&state).unwrap());
     let stamp = crate::record::Stamp {
@@ -385,7 +385,7 @@ pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
         lineage: StateSequence::new(lineage),
         absorb_by: None,
         state: bytes::Bytes::from_static(text.as_bytes()),
-        is_kept: false,
+        is_checkpoint: false,
     };
     let bytes = Some(to_packed(&value).unwrap());
     let version = Version::of(2_000_000 + lineage, boot("b"), bytes.as_deref());

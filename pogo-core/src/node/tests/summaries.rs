@@ -100,7 +100,7 @@ fn writer_does_not_read_its_own_state_and_writes_it_back_after_a_rollback() {
     deliver(&mut solo, &key(), &twin.store[&key()]);
     solo.answers_put = true;
     solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Put(vec![PutOutcome::Applied])));
-    assert_eq!(solo.kept, [(1, None), (2, None)]);
+    assert_eq!(solo.checkpoint_results, [(1, None), (2, None)]);
 
     read_snapshot(&mut solo, &backup, true);
     assert_eq!(stored_state(&solo, "x").unwrap(), "2");

@@ -66,7 +66,7 @@ impl Node {
             self.balancer.member_changed();
         }
         let change = self.members.set_view(boot, view);
-        self.wake_quorum_orphans();
+        self.unblock_quorum_orphans();
         if change == ViewChange::None {
             // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {

@@ -58,7 +58,7 @@ pub(crate) fn sample_child() -> Option<(ChildId, Bytes, Bytes)> {
     let spec = ChildSpec::of_kind(id.clone(), kind.clone(), Args::new(&1_u8).ok()?);
     let spec = SpecRecord::of_a_new_child(Arc::new(spec)).write(Encoding::Short).ok()?;
     let (lineage, state) = (StateSequence::new(3), Bytes::from_static(b"[1]"));
-    let state = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
+    let state = StateRecord { kind, lineage, absorb_by: None, state, is_checkpoint: true };
     Some((id, spec, state.pack().ok()?))
 }
 

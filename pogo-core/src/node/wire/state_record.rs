@@ -21,7 +21,7 @@ pub(in crate::node) struct StateRecord {
     /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
     /// an optional trailing byte, which early 0.1.0 ignores.
     #[serde(skip)]
-    pub(in crate::node) is_kept: bool,
+    pub(in crate::node) is_checkpoint: bool,
 }
 
 /// The same fields, without a copy of the state.
@@ -36,14 +36,14 @@ struct Borrowed<'a> {
 impl StateRecord {
     /// Encodes the record as 0.2.0 does.
     pub(in crate::node) fn pack(&self) -> Result<Bytes, RecordError> {
-        if self.is_kept { self.pack_with_trailer(&()) } else { self.encode(&self) }
+        if self.is_checkpoint { self.pack_with_trailer(&()) } else { self.encode(&self) }
     }
 
     pub(in crate::node) fn pack_with_trailer(
         &self,
         trailer: &impl Serialize,
     ) -> Result<Bytes, RecordError> {
-        self.encode(&(self, self.is_kept, trailer))
+        self.encode(&(self, self.is_checkpoint, trailer))
     }
 
     fn encode(&self, value: &impl Serialize) -> Result<Bytes, RecordError> {
@@ -69,9 +69,9 @@ impl StateRecord {
 
     fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
         let (Borrowed { kind, lineage, absorb_by, state }, rest) = take_packed(bytes)?;
-        let (is_kept, trailer) = rest.split_first().unwrap_or((&0, &[]));
+        let (is_checkpoint, trailer) = rest.split_first().unwrap_or((&0, &[]));
         let state = bytes.slice_ref(state);
-        Ok((Self { kind, lineage, absorb_by, state, is_kept: *is_kept == 1 }, trailer))
+        Ok((Self { kind, lineage, absorb_by, state, is_checkpoint: *is_checkpoint == 1 }, trailer))
     }
 }
 
@@ -91,12 +91,12 @@ mod tests {
         }
         let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
         let state = Bytes::from_static(b"41");
-        let record = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
+        let record = StateRecord { kind, lineage, absorb_by: None, state, is_checkpoint: true };
         let bytes = record.pack().unwrap();
         assert_eq!(StateRecord::unpack(&bytes), Ok(record.clone()));
         let former: Former = postcard::from_bytes(&bytes[1..]).unwrap();
         assert_eq!((former.lineage, &former.state), (lineage, &record.state));
-        let handed_over = StateRecord { is_kept: false, ..record };
+        let handed_over = StateRecord { is_checkpoint: false, ..record };
         let bytes = super::super::to_packed(&former).unwrap();
         assert_eq!(handed_over.pack().unwrap(), bytes);
         assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));

@@ -82,7 +82,7 @@ mod tests {
     fn record(state: &[u8], absorb_by: Option<BootId>) -> Record {
         let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
         let state = Bytes::copy_from_slice(state);
-        let record = StateRecord { kind, lineage, absorb_by, state, is_kept: true };
+        let record = StateRecord { kind, lineage, absorb_by, state, is_checkpoint: true };
         let value = record.pack_with_trailer(&"history").unwrap();
         let version = Version::of(7, BootId::from_random(1), Some(&value));
         Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value) }

@@ -13,9 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     CallError, Callable, Replied,
-    activation::Target,
     request::{Call, Cast, Untyped},
     router::{Directory, PendingStream, Router},
+    wake::Target,
 };
 use crate::{
     id::{ChildId, MemberName},

@@ -3,8 +3,7 @@
 use std::{fmt, marker::PhantomData, sync::Arc};
 
 use super::{
-    CallError, Callable, Calling, activation::Target, api::DEFAULT_TIMEOUT, request::Cast,
-    router::Router,
+    CallError, Callable, Calling, api::DEFAULT_TIMEOUT, request::Cast, router::Router, wake::Target,
 };
 use crate::{id::ChildId, node::StartChildError, runtime::Supervisor, spec::ChildSpec};
 

@@ -8,7 +8,6 @@
 //! Delivery is at most once. A request is retried with the child's next run only if it is certain
 //! that no run has read it (R29).
 
-mod activation;
 mod api;
 mod backlog;
 mod call_metrics;
@@ -30,6 +29,7 @@ mod router;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod wake;
 mod wire;
 mod without_driver;
 

@@ -22,12 +22,12 @@ use tokio::{
 
 use super::{
     CallError, Replied, Unread,
-    activation::Target,
     call_metrics::{CallCounter, CallMetrics},
     local_runs::LocalRuns,
     outbound::{Outbound, SendError},
     request::{CallRequest, PendingReply},
     timer::CallTimer,
+    wake::Target,
     wire::{Outcome, RequestHeader},
 };
 use crate::{
@@ -254,11 +254,11 @@ impl Router {
             };
             match tried {
                 Ok(replied) => return Ok(replied),
-                Err(error) if error.needs_activation(target) => {
+                Err(error) if error.needs_wake(target) => {
                     // Subscribe first, so that the effect of the request cannot be missed.
                     if let Some(status) = &status {
                         // Boxed, to keep the future of a call to a running child small.
-                        Box::pin(self.await_activation(target, status.clone(), progress)).await?;
+                        Box::pin(self.await_wake(target, status.clone(), progress)).await?;
                     }
                 }
                 Err(AttemptError::Fatal(CallError::NotFound { .. } | CallError::Paused { .. }))
@@ -296,7 +296,7 @@ impl Router {
     }
 
     /// Wakes or creates a child. Returns when its status has changed or the node has replied.
-    async fn await_activation(
+    async fn await_wake(
         &self,
         target: Target<'_>,
         mut status: ChildStatus,
@@ -305,7 +305,7 @@ impl Router {
         let result = tokio::select! {
             biased;
             changed = status.changed() => changed.map_err(|_closed| CallError::from(Stopped)),
-            result = self.activate(target) => result,
+            result = self.wake(target) => result,
         };
         match result {
             Err(error) if error.is_retryable() => *lock(&progress.last_error) = Some(error),
@@ -593,7 +593,7 @@ impl Progress {
 }
 
 impl AttemptError {
-    const fn needs_activation(&self, target: Target<'_>) -> bool {
+    const fn needs_wake(&self, target: Target<'_>) -> bool {
         matches!(
             (self, target.spec),
             (Self::Idle, _) | (Self::Fatal(CallError::NotFound { .. }), Some(_))

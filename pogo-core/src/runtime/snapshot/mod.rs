@@ -102,7 +102,7 @@ impl<B> Supervisor<B> {
                     if it.is_retryable() && clock.now().mono < deadline => {}
                 result => return result,
             }
-            self.inner.ask(|reply| Command::Wake(RETRY_INTERVAL, reply)).await?;
+            self.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
         }
     }
 

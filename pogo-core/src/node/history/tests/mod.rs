@@ -53,9 +53,10 @@ fn run(from: Option<&Entry>, boot: u128, steps: &[Step]) -> Entry {
     run_on(&mut replica_of(from), boot, steps)
 }
 
-fn legacy(lineage: u64, is_kept: bool, hlc: u64) -> Entry {
+fn legacy(lineage: u64, is_checkpoint: bool, hlc: u64) -> Entry {
     let lineage = StateSequence::new(lineage);
-    let record = StateRecord { kind: kind(), lineage, absorb_by: None, state: "7".into(), is_kept };
+    let record =
+        StateRecord { kind: kind(), lineage, absorb_by: None, state: "7".into(), is_checkpoint };
     let value = record.pack().unwrap();
     Entry::decode(Version::of(hlc, BootId::from_random(9), Some(&value)), &value).unwrap().0
 }
@@ -129,12 +130,12 @@ fn history_continues_across_records_of_an_older_release() {
 fn older_release_reads_an_entry_as_its_own_record() {
     let read = |step| StateRecord::unpack(run(None, 1, &[step]).value.as_ref().unwrap()).unwrap();
     let checkpoint = read(Step::Checkpoint);
-    assert!(checkpoint.is_kept && checkpoint.absorb_by.is_none() && checkpoint.state == "7");
+    assert!(checkpoint.is_checkpoint && checkpoint.absorb_by.is_none() && checkpoint.state == "7");
     let handover = read(Step::Final(Content::Handover));
-    assert!(!handover.is_kept && handover.absorb_by.is_none());
+    assert!(!handover.is_checkpoint && handover.absorb_by.is_none());
     // It inherits no handover that names a recipient.
     let empty = read(Step::Final(Content::Empty));
-    assert!(!empty.is_kept && empty.absorb_by.is_some());
+    assert!(!empty.is_checkpoint && empty.absorb_by.is_some());
 }
 
 #[test]

@@ -26,7 +26,7 @@ impl<'a> From<&'a ChildId> for Target<'a> {
 
 impl Router {
     /// Requests that the child runs. Only its status shows whether it does.
-    pub(super) async fn activate(&self, target: Target<'_>) -> Result<(), CallError> {
+    pub(super) async fn wake(&self, target: Target<'_>) -> Result<(), CallError> {
         let request = Request::Activate { id: target.id.clone(), spec: target.spec.cloned() };
         match error_in(self.directory.request(request).await?) {
             // After a conflict, the call goes to the child that another member has created.

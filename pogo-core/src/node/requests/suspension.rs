@@ -19,11 +19,11 @@ use crate::{
 impl Node {
     /// Returns whether this leaving member still wakes children. Once it has no instance left, further
     /// writes would only delay its exit.
-    pub(super) fn activates_while_leaving(&self) -> bool {
+    pub(super) fn wakes_while_leaving(&self) -> bool {
         self.children.local().any(|(_, child)| child.local().is_some_and(Local::is_instance))
     }
 
-    pub(super) fn on_activate(
+    pub(super) fn on_wake(
         &mut self,
         request: RequestId,
         id: ChildId,
@@ -37,7 +37,7 @@ impl Node {
         } else if let Some(spec) = spec.filter(|_| !exists) {
             self.on_start(request, vec![Arc::unwrap_or_clone(spec)], StartMode::OnDemand, false);
         } else {
-            self.open_one(request, id, Change::Activation(Transition::Wake));
+            self.open_one(request, id, Change::Transition(Transition::Wake));
         }
     }
 
