@@ -142,24 +142,3 @@ fn every_crate_keeps_the_workspace_lints() {
         );
     }
 }
-
-/// The modules of the node that hold data or pure rules, and must not know the node itself.
-const BELOW_THE_NODE: [&str; 6] = ["balance", "cluster", "history", "register", "sets", "wire"];
-
-#[test]
-fn data_and_pure_rules_have_no_access_to_the_node() {
-    let node = workspace().workspace_root.into_std_path_buf().join("pogo-core/src/node");
-    for module in BELOW_THE_NODE {
-        let paths =
-            std::fs::read_dir(node.join(module)).expect(module).map(|it| it.unwrap().path());
-        for path in paths.filter(|it| it.is_file()) {
-            let text = std::fs::read_to_string(&path).unwrap();
-            let mut code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-            let names_node = |line: &&str| {
-                line.split(|it: char| !it.is_alphanumeric())
-                    .any(|word| ["Node", "Inspect"].contains(&word))
-            };
-            assert_eq!(code.find(names_node), None, "in {}", path.display());
-        }
-    }
-}

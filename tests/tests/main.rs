@@ -29,6 +29,8 @@ mod elixir_parity;
 #[cfg(test)]
 mod failing_children;
 #[cfg(test)]
+mod node_layers;
+#[cfg(test)]
 mod on_demand;
 #[cfg(test)]
 mod scale;

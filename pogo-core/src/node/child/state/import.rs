@@ -16,7 +16,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Output, StateUsage,
-        child::{Child, ChildView, Effect, run::Local},
+        child::{Child, ChildView, Effect, Local},
         cluster::Session,
         history::{Content, Step, Writer},
         outbox::Lookup,
