@@ -1,4 +1,4 @@
-//! The sans-IO state machine that decides which member runs each child (R1-R28).
+//! The sans-IO state machine that decides which member runs each child.
 //!
 //! ```text
 //!            Input                                   Output

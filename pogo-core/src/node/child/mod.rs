@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`run`] | The [`Phase`] of the local instance: starts, exits, backoff and handovers |
 //! | [`stop`] | The gate for voluntary stops, busy guards and the claim |
-//! | [`state`] | Every read and write of the child's records, with fencing and acknowledgement |
+//! | [`state`] | Every read and write on behalf of a run, with fencing and acknowledgement |
 //!
 //! `run` calls the other two. They read the phase but never call `run`: they return what must happen next.
 //! [`responses`] passes such results on if the input comes from the backend.

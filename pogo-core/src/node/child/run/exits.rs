@@ -52,6 +52,7 @@ pub(in crate::node) fn on_exited(
     let asked =
         if let Phase::Stuck { cause, .. } = local.phase { cause } else { local.stop_cause() };
     let was_starting = matches!(local.phase, Phase::Starting { .. } | Phase::Stopping { .. });
+    // The instance has no run from here on. Its next phase is set before this input has been handled.
     local.phase = Phase::Ended { run, state: None, until: now };
     let restart = local.spec.restart;
     let outcome = match asked {
