@@ -460,7 +460,10 @@ fn with_addresses(url: &str, _query: &str) -> String {
 
 fn finish(end: End) -> Departure {
     match end {
-        End::Cut => Departure::Cut,
+        End::Cut => {
+            tracing::warn!(target: log::TARGET, "exiting at a second signal; any running programs are killed");
+            Departure::Cut
+        }
         End::Stopped => Departure::Left,
         End::Drained { report, forgotten } => {
             if let Some(first) = report.children.left_behind.first() {

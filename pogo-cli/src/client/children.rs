@@ -1,4 +1,4 @@
-//! Commands that list, start, replace, stop, restart and explain children.
+//! Commands that list, start and replace children.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,8 +10,7 @@ use std::{
 use bytes::Bytes;
 use hyper::Method;
 use pogo::{
-    Args, ChildId, ChildInfo, ChildSpec, Ending, Exclusivity, Explanation, Kind, MemberView,
-    Shutdown, Status,
+    Args, ChildId, ChildInfo, ChildSpec, Ending, Exclusivity, Kind, MemberView, Shutdown, Status,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -353,54 +352,6 @@ pub(super) async fn is_present(client: &Client, id: &str) -> Result<bool, Client
 
 pub(super) fn is_absent(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused { code, .. } if code == "not_found")
-}
-
-pub(super) async fn explain(client: &Client, id: &str) -> Result<Answered, ClientError> {
-    let path = format!("{}/explain", path_of(id)?);
-    let explanation: Explanation = client.agent.request(Method::GET, &path, None).await?;
-    client.show(&explanation, to_text)?;
-    Ok(Answered::Done)
-}
-
-fn to_text(explanation: &Explanation) -> String {
-    let mut text = table(display::CHILD, &[display::child(&explanation.child)]);
-    if let Some(finding) = &explanation.child.finding {
-        text.push_str(&app_status::details(finding));
-    }
-    let mut section = |head: &str, lines: Vec<String>| {
-        if !lines.is_empty() {
-            text.extend(["\n", head, "\n"]);
-        }
-        for line in &lines {
-            text.extend(["  ", &printable(line), "\n"]);
-        }
-    };
-    section("load bound and placement rules", explanation.placement.clone());
-    let order = explanation.order.iter().enumerate();
-    let order = order.map(|(at, member)| format!("{}. {member}", at + 1)).collect();
-    section("eligible members, in order of preference", order);
-    let excluded = explanation.excluded.iter();
-    let excluded = excluded.map(|(member, why)| format!("{member} {}", display::exclusion(why)));
-    section("ineligible members", excluded.collect());
-    let rejected = explanation.rejected.iter().map(|(member, why)| format!("{member}: {why}"));
-    section("members that cannot run the child", rejected.collect());
-    let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
-    let delay = explanation.stop_delay.filter(|it| *it != pogo::StopDelay::Busy);
-    section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
-    let unstable = explanation.on_probation.iter().map(ToString::to_string);
-    section("members on probation after repeated crashes", unstable.collect());
-    let forgotten = explanation.forgotten.iter().map(ToString::to_string);
-    section("forgotten members (`pogo uncordon` readmits them)", forgotten.collect());
-    let failed = explanation.failed_members.iter().map(ToString::to_string);
-    section("failed members that count against the quorum (see `pogo forget`)", failed.collect());
-    let reports = explanation.reports.iter();
-    section(
-        "instance status, by member",
-        reports.map(|(member, phase)| format!("{member}: {phase}")).collect(),
-    );
-    let history = explanation.history.iter().map(|line| display::history_line(line));
-    section("recent history on the queried member", history.collect());
-    text
 }
 
 #[cfg(test)]

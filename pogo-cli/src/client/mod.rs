@@ -12,6 +12,7 @@ mod control;
 mod display;
 mod drain;
 mod events;
+mod explain;
 mod groups;
 mod jobs;
 mod logs;
@@ -250,7 +251,7 @@ pub(crate) async fn run_with(
         }
         C::History { id, target } => jobs::history(&Client::of(&target)?, &id).await,
         C::Trigger(args) => jobs::trigger(&args).await,
-        C::Explain { id, target } => children::explain(&Client::of(&target)?, &id).await,
+        C::Explain { id, target } => explain::run(&Client::of(&target)?, &id).await,
         C::Cordon { member, target } => {
             members::change(&Client::of(&target)?, &member, "cordon").await
         }

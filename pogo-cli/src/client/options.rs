@@ -180,7 +180,7 @@ pub enum ClientCommand {
     Trigger(super::TriggerArgs),
     /// Explains a child's placement and shows its recent history
     Explain {
-        /// Child id
+        /// Child id or replica group
         id: String,
         /// Connection and output options
         #[command(flatten)]

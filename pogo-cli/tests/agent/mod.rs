@@ -50,6 +50,8 @@ mod snapshots;
 #[cfg(target_os = "linux")]
 mod state;
 mod status;
+#[cfg(target_os = "linux")]
+mod termination;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;
 #[cfg(unix)]

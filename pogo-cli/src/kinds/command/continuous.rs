@@ -11,7 +11,10 @@ use tokio::time::timeout;
 
 use super::{
     DeadlineExpired, Environment, Process, ScheduleState, Settings, SharedPolicy,
-    environment::replica_index, health::Monitor, output_capture::OutputCapture,
+    environment::replica_index,
+    health::Monitor,
+    output_capture::OutputCapture,
+    termination::{ReportedProcess, stop_cause},
 };
 
 /// How long descendants may take to exit after the program itself has exited.
@@ -34,6 +37,7 @@ pub(super) async fn run(
     let mut process = Process::spawn(settings, &environment, cx).await?;
     capture.write(Pen::Pogo, "started".to_owned());
     process.capture(&capture);
+    let mut process = ReportedProcess::new(process, &capture, cx);
     let unhealthy = if let Some(check) = check {
         Monitor { check, settings, environment: &environment, capture: &capture, cx }
             .until_failed()
@@ -58,6 +62,7 @@ pub(super) async fn run(
     if let Some(exit) = ended {
         // Processes that take longer are killed when `process` is dropped.
         drop(timeout(DESCENDANTS_TIMEOUT, process.gone()).await);
+        drop(process);
         let how = exit.as_ref().map_or_else(ToString::to_string, |()| "exit status: 0".to_owned());
         capture.write(Pen::Pogo, format!("ended: {how}"));
         return exit;
@@ -65,11 +70,12 @@ pub(super) async fn run(
     // The stop was requested, so any exit status is a success. If the grace period ends first,
     // this future is dropped, which kills all remaining processes.
     process.gone().await;
-    capture.write(Pen::Pogo, "stopped on request".to_owned());
+    drop(process);
+    capture.write(Pen::Pogo, format!("stopped on request{}", stop_cause(cx)));
     Ok(())
 }
 
-async fn stop_unhealthy(mut process: Process, shutdown: Shutdown) {
+async fn stop_unhealthy(mut process: ReportedProcess<'_>, shutdown: Shutdown) {
     let grace = match shutdown {
         Shutdown::Grace(grace) => grace,
         Shutdown::Unbounded => UNHEALTHY_GRACE,
@@ -89,7 +95,7 @@ pub(super) fn has_expired(exit: &Exit) -> bool {
 /// The supervisor normally notices the same expiry and stops the run, which is not a failure. If the lease or quorum
 /// was renewed at the last moment, the run fails instead, so that its restart policy applies.
 pub(super) async fn finish_expired(
-    mut process: Process,
+    mut process: ReportedProcess<'_>,
     capture: &OutputCapture,
     cx: &ChildContext<ScheduleState>,
 ) -> Exit {

@@ -39,6 +39,7 @@ mod shim;
 #[cfg(target_os = "linux")]
 mod shim_protocol;
 mod stop;
+mod termination;
 mod user;
 mod variables;
 #[cfg(target_os = "linux")]

@@ -24,6 +24,7 @@ use super::{
     reexec::SHIM_ARG,
     run_lock,
     shim_protocol::{Control, LaunchRequest, ShimStatus},
+    termination::Cleanup,
     watchdog::{Deadline, Renewal},
 };
 
@@ -41,7 +42,7 @@ pub(super) struct Process {
     /// Tasks that capture stdout and stderr until the pipes close.
     copies: JoinSet<()>,
     socket: Lines<BufReader<UnixStream>>,
-    is_gone: bool,
+    cleanup: Cleanup,
     /// Present if the program is strict or needs a quorum.
     renewal: Option<Renewal>,
 }
@@ -75,7 +76,7 @@ impl Process {
             shim,
             copies: JoinSet::new(),
             socket: BufReader::new(agent).lines(),
-            is_gone: false,
+            cleanup: Cleanup::default(),
             renewal,
         })
     }
@@ -112,9 +113,9 @@ impl Process {
                 // The text is, for example, "exit status: 3" or "signal: 9 (SIGKILL)".
                 if status.success() { Ok(()) } else { Err(status.to_string().into()) }
             }
-            Some(ShimStatus::Expired) => Err(DeadlineExpired.into()),
+            Some(ShimStatus::Expired | ShimStatus::Killed) => Err(DeadlineExpired.into()),
             Some(ShimStatus::Refused(why)) => Err(why.into()),
-            Some(ShimStatus::Gone) | None => {
+            Some(ShimStatus::Gone | ShimStatus::Leftovers) | None => {
                 let status = self.shim.end().await?;
                 Err(format!("the program's supervising process exited unexpectedly: {status}")
                     .into())
@@ -133,19 +134,25 @@ impl Process {
         drop(timeout(OUTPUT_TIMEOUT, copied).await);
     }
 
+    pub(super) const fn cleanup(&self) -> Cleanup {
+        self.cleanup
+    }
+
     async fn wait_for_end(&mut self) {
-        while !self.is_gone {
+        while !self.cleanup.is_complete {
             match self.next_status().await {
                 Some(ShimStatus::Gone) => {
                     drop(self.shim.end().await);
-                    self.is_gone = true;
+                    self.cleanup.is_complete = true;
                 }
+                Some(ShimStatus::Leftovers) => self.cleanup.had_leftovers = true,
+                Some(ShimStatus::Killed) => self.cleanup.was_fenced = true,
                 Some(ShimStatus::Ended(_) | ShimStatus::Refused(_) | ShimStatus::Expired) => {}
                 None => {
                     // The shim was killed, or could not start the program.
                     drop(self.shim.end().await);
                     self.shim.kill_descendants().await;
-                    self.is_gone = true;
+                    self.cleanup.is_complete = true;
                 }
             }
         }
@@ -166,7 +173,7 @@ impl Drop for Process {
         self.renewal = None;
         // Keep capturing output until the pipes close.
         self.copies.detach_all();
-        if self.is_gone {
+        if self.cleanup.is_complete {
             return;
         }
         // If the socket cannot be duplicated, skip the wait. Closing it still makes the shim kill

@@ -6,7 +6,10 @@ use std::{io, process::Stdio};
 use pogo::{ChildContext, Exit, http::Pen};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
-use super::{Environment, ScheduleState, Settings, output_capture::OutputCapture, stop::Stop};
+use super::{
+    Environment, ScheduleState, Settings, output_capture::OutputCapture, stop::Stop,
+    termination::Cleanup,
+};
 
 /// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
@@ -61,6 +64,10 @@ impl Process {
         let status = self.child.wait().await?;
         // The text is, for example, "exit status: 3" or "signal: 9 (SIGKILL)".
         if status.success() { Ok(()) } else { Err(status.to_string().into()) }
+    }
+
+    pub(super) fn cleanup(&self) -> Cleanup {
+        Cleanup { is_complete: self.child.id().is_none(), ..Cleanup::default() }
     }
 
     /// Waits for the program to exit. The rest of the group is killed on drop.

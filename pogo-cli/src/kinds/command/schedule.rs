@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     Command, DESCENDANTS_TIMEOUT, DeadlineExpired, Process, ScheduleState, Settings,
-    finish_expired, has_expired, output_capture::OutputCapture,
+    finish_expired, has_expired, output_capture::OutputCapture, termination::ReportedProcess,
 };
 use crate::text;
 
@@ -117,7 +117,8 @@ async fn execute(
     let capture = OutputCapture::new(&command.output, cx);
     let _last_lines = LastLines(&capture, &run);
     let process = Process::start(&capture, &settings, cx, &command.policy).await;
-    let mut process = process.map_err(|error| format!("cannot start: {error}"))?;
+    let process = process.map_err(|error| format!("cannot start: {error}"))?;
+    let mut process = ReportedProcess::new(process, &capture, cx);
     let exit = tokio::select! {
         // Check for an exit first, so that a finished run is not reported as interrupted.
         biased;

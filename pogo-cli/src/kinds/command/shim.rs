@@ -197,6 +197,9 @@ impl Shim<'_> {
         if !matches!(self.stage, Stage::Running) {
             return;
         }
+        if self.has_ended && self.reap() {
+            self.agent.send(&ShimStatus::Leftovers);
+        }
         let signal = self.stop.signal.into();
         self.stage = match self.stop.target {
             StopTarget::All => Stage::Terminating(Termination::new(signal, self.signal(signal))),
@@ -214,6 +217,7 @@ impl Shim<'_> {
             group.kill();
         }
         self.signal(Signal::KILL);
+        self.agent.send(&ShimStatus::Killed);
         self.stage = Stage::Killing(ScanBackoff::new(KILL_SCAN_DELAY));
     }
 

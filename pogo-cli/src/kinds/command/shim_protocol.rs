@@ -55,6 +55,10 @@ pub(super) enum ShimStatus {
     Ended(i32),
     /// The deadline has passed, and the shim is stopping the program.
     Expired,
+    /// The program has exited by itself, and the shim is stopping its descendants.
+    Leftovers,
+    /// The shim has sent SIGKILL.
+    Killed,
     /// The program and all its descendants have exited.
     Gone,
 }
