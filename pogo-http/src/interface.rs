@@ -155,6 +155,7 @@ struct Inner {
     gone: DepartedMembers,
     history: Arc<History>,
     settings: Settings,
+    reload_error: watch::Sender<Option<String>>,
     /// Limits how many event streams receive a snapshot at once.
     snapshots: Limiter,
     /// Limits the number of open event and log streams.
@@ -192,6 +193,7 @@ impl Interface {
             gone: DepartedMembers::default(),
             history: Arc::default(),
             settings,
+            reload_error: watch::Sender::new(None),
             snapshots: Limiter::new(limits::LISTS),
             streams: Limiter::new(limits::EVENT_STREAMS),
             closing: watch::Sender::new(false),
@@ -238,6 +240,15 @@ impl Interface {
     /// revoked one. Returns whether the tokens changed.
     pub fn change_tokens(&self, tokens: Tokens) -> bool {
         self.inner.guard.change(tokens)
+    }
+
+    /// Sets or clears the error of the latest configuration reload, which `/v1/status` lists as a problem.
+    pub fn set_reload_error(&self, error: Option<String>) {
+        self.inner.reload_error.send_replace(error);
+    }
+
+    pub(super) fn reload_error(&self) -> Option<String> {
+        self.inner.reload_error.borrow().clone()
     }
 
     /// Serves on `listener` until the server is stopped or dropped.

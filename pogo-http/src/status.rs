@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Health, MemberStatus, Storage},
@@ -11,7 +11,7 @@ use pogo_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Interface, display, error::ApiError};
+use super::{Interface, auth::Access, display, error::ApiError};
 
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";
@@ -133,6 +133,16 @@ impl ClusterStatus {
         self
     }
 
+    /// Adds the failure of the queried member's latest reload.
+    fn with_reload_error(mut self, members: &[MemberView], error: Option<String>) -> Self {
+        if let Some((me, error)) = members.iter().find(|it| it.is_me).zip(error) {
+            let reason = format!("the previous settings and tokens still apply: {error}");
+            self.problems.insert(0, Problem::of_member(&me.id.name, "reload-failed", reason));
+            self.healthy = false;
+        }
+        self
+    }
+
     /// Adds the children whose history has forked. They keep running, so they come last.
     fn with_forks(mut self, forked: &[ChildId]) -> Self {
         let room = MAX_CHILDREN
@@ -228,7 +238,10 @@ const fn is_routine(why: &PendingReason) -> bool {
     )
 }
 
-pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterStatus>, ApiError> {
+pub(super) async fn show(
+    State(api): State<Interface>,
+    Extension(access): Extension<Access>,
+) -> Result<Json<ClusterStatus>, ApiError> {
     let supervisor = api.supervisor()?;
     let members = supervisor.members().await?;
     let metrics = supervisor.metrics().await?;
@@ -236,7 +249,11 @@ pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterSta
     let children = supervisor.which_children(Listing::Global).await?;
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
+    // A parser's message can quote a secret in the file.
+    let redact =
+        |error| if access == Access::All { error } else { "see the member's log".to_owned() };
     let status = ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
+        .with_reload_error(&members, api.reload_error().map(redact))
         .with_storage(&members, metrics.storage);
     Ok(Json(
         status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),

@@ -33,7 +33,9 @@ impl Reload {
     pub(super) async fn run(self, mut hangups: Hangups) {
         loop {
             hangups.next().await;
-            if let Err(reason) = self.reload().await {
+            let error = self.reload().await.err();
+            self.interface.set_reload_error(error.clone());
+            if let Some(reason) = error {
                 tracing::warn!(target: TARGET, reason, "cannot reload; no setting was changed");
             }
         }

@@ -293,25 +293,36 @@ fn read(path: &Path) -> Result<(File, Policy), AgentError> {
     };
     let mut file: File = text::from_toml(&text).map_err(at)?;
     let CommandTable { allow, allow_env, env_dirs } = std::mem::take(&mut file.command);
-    let programs = programs(allow).map_err(at)?;
-    let env_dirs = env_dirs.into_iter().map(env_dir).collect::<Result<_, _>>().map_err(at)?;
+    let warn = |offset, problem: String| {
+        tracing::warn!(target: super::log::TARGET, "{}", at((offset, problem)));
+    };
+    let programs = programs(allow, warn).map_err(at)?;
+    let env_dirs = env_dirs.into_iter().map(|dir| env_dir(dir, warn));
+    let env_dirs = env_dirs.collect::<Result<_, _>>().map_err(at)?;
     Ok((file, Policy { programs, variables: allow_env, env_dirs }))
 }
 
-/// Validates an entry of `env_dirs`.
-fn env_dir(dir: Spanned<PathBuf>) -> Result<PathBuf, (usize, String)> {
+/// Validates an entry of `env_dirs`. A missing directory is only a warning, like a missing program.
+fn env_dir(
+    dir: Spanned<PathBuf>,
+    warn: impl Fn(usize, String),
+) -> Result<PathBuf, (usize, String)> {
     let (start, dir) = (dir.span().start, dir.into_inner());
-    if dir.is_absolute() && dir.is_dir() {
-        return Ok(dir);
+    if !dir.is_absolute() {
+        return Err((start, format!("\"{}\" is not an absolute path", dir.display())));
     }
-    Err((
-        start,
-        format!("\"{}\" is not the absolute path of a directory on this machine", dir.display()),
-    ))
+    if !dir.is_dir() {
+        warn(start, format!("\"{}\" is not a directory on this machine", dir.display()));
+    }
+    Ok(dir)
 }
 
-/// Validates the allowed programs. Each must exist, or children placed on this member would fail.
-fn programs(allow: Vec<Spanned<String>>) -> Result<AllowedPrograms, (usize, String)> {
+/// Validates the allowed programs. One that cannot run is only a warning: releases come and go while the settings stay
+/// the same, and every start checks its program again.
+fn programs(
+    allow: Vec<Spanned<String>>,
+    warn: impl Fn(usize, String),
+) -> Result<AllowedPrograms, (usize, String)> {
     let mut programs = Vec::new();
     for program in allow {
         let start = program.span().start;
@@ -320,7 +331,12 @@ fn programs(allow: Vec<Spanned<String>>) -> Result<AllowedPrograms, (usize, Stri
         AllowedPrograms::try_from(vec![path.clone()])
             .map_err(|error| (start, error.to_string()))?;
         if let Some(fault) = text::program_fault(&path) {
-            return Err((start, fault));
+            warn(start, format!("{fault}; this member rejects the children that need it"));
+        } else if Path::new(&path).is_dir() {
+            warn(
+                start,
+                format!("{path:?} is a directory, which allows nothing: list each program"),
+            );
         }
         programs.push(path);
     }

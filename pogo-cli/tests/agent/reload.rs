@@ -106,3 +106,26 @@ fn program_that_no_member_allows_keeps_running_but_is_not_started_again() {
     wait_for_text(agent, "service", "does not allow");
     assert_eq!(lives(&pid), Some(false));
 }
+
+#[test]
+fn unusable_paths_are_warnings_at_the_start_and_in_a_reload() {
+    let table = "allow = ['/no/such', '/bin', '/bin/sh']\nenv_dirs = ['/no/dir']";
+    let member = Member::start("a", "memory://x", table, &[]);
+    assert!(member.reload(table));
+    for text in ["pogo.toml:2:10", "does not exist", "allows nothing", "is not a directory"] {
+        assert_eq!(member.log().matches(text).count(), 2, "{text}: {}", member.log());
+    }
+    member.agent.run_child("p", &json!({"kind": "command", "args": shell(FOREVER)}));
+}
+
+#[test]
+fn failed_reload_needs_attention_until_one_succeeds() {
+    let member = Member::start("a", "memory://x", ALLOW_SHELL, &[]);
+    assert!(!member.reload("alow = []"));
+    let output = member.agent.command(&["status"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains("reload-failed") && text.contains("`alow`"), "{text}");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(member.reload(ALLOW_SHELL));
+    wait_for("a clean status", || member.agent.command(&["status"]).status.success().then_some(()));
+}

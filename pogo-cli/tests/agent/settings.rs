@@ -98,7 +98,6 @@ fn invalid_file_error_has_a_position() {
         ("[restart]\nfirst_delay = \"1m\"\n", &["pogo.toml:1:", "`longest_delay` 30s"]),
         ("[restart]\nfirst_delay = 5\n", &["pogo.toml:2:15", "string"]),
         ("[restart]\nfirst_delay = \"0s\"\n", &["pogo.toml:2:15", "above zero"]),
-        ("[command]\nallow = [\"/no/such\"]\n", &["pogo.toml:2:10", "\"/no/such\" does not exist"]),
     ] {
         let (_dir, path) = file(text);
         let output = pogo(&["agent", "--config", path.to_str().unwrap()]).output().unwrap();
