@@ -19,7 +19,7 @@ use pogo_core::{
     membership::MemberStatus,
     runtime::{EventFilter, EventItem, Snapshot, Stopped, Supervisor},
 };
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
 use super::{
     auth::{self, Guard},
@@ -155,6 +155,7 @@ struct Inner {
     gone: DepartedMembers,
     history: Arc<History>,
     settings: Settings,
+    deploy_writer: deploys::Writer,
     reload_error: watch::Sender<Option<String>>,
     /// Limits how many event streams receive a snapshot at once.
     snapshots: Limiter,
@@ -193,6 +194,7 @@ impl Interface {
             gone: DepartedMembers::default(),
             history: Arc::default(),
             settings,
+            deploy_writer: deploys::Writer::default(),
             reload_error: watch::Sender::new(None),
             snapshots: Limiter::new(limits::LISTS),
             streams: Limiter::new(limits::EVENT_STREAMS),
@@ -327,6 +329,22 @@ impl Interface {
 
     pub(super) fn supervisor(&self) -> Result<&Supervisor<()>, ApiError> {
         self.inner.supervisor.get().ok_or_else(ApiError::joining)
+    }
+
+    /// Runs a background task until the server closes.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        let mut closing = self.inner.closing.subscribe();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                () = task => {}
+                () = closed(&mut closing) => {}
+            }
+        });
+        task.abort_handle()
+    }
+
+    pub(super) fn deploy_writer(&self) -> &deploys::Writer {
+        &self.inner.deploy_writer
     }
 
     pub(super) fn guard(&self) -> &Guard {

@@ -41,6 +41,18 @@ impl<B> Supervisor<B> {
         self.retrying(|| self.get_records((0..slots).map(key).collect())).await
     }
 
+    /// Reads one deploy record from the backend.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped, or if the read keeps failing for 30 s.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn deploy_record(&self, slot: usize) -> Result<Option<Record>, SnapshotError> {
+        Ok(self.retrying(|| self.get_records(vec![key(slot)])).await?.pop().flatten())
+    }
+
     /// Replaces the deploy record that has the stamp `stored`, or deletes it if `value` is `None`. Returns `false` if
     /// the slot has changed since it was read.
     ///

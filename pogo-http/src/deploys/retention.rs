@@ -45,15 +45,46 @@ impl Slot {
     }
 }
 
+/// Issues ids that are close to the time. Each member has its own residue class, so concurrent deploys differ in their id.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct IdSource {
+    /// The time in Unix milliseconds.
+    pub(super) now: u64,
+    /// This member's position among the `members`.
+    pub(super) rank: u64,
+    pub(super) members: u64,
+}
+
+impl IdSource {
+    fn next(self, slots: &[Slot]) -> u64 {
+        let least = slots
+            .iter()
+            .filter_map(Slot::id)
+            .map(|id| id.saturating_add(1))
+            .fold(self.now, u64::max);
+        least.saturating_add((self.rank + self.members - least % self.members) % self.members)
+    }
+}
+
+/// Returns whether a stored deploy is missing or outdated, and was not deleted for being the oldest.
+pub(super) fn is_lost(slots: &[Slot], written: &Deploy) -> bool {
+    match slots.get(slot_for(slots, written.id)) {
+        Some(Slot::Used { deploy, .. }) => {
+            (deploy.id, deploy.finished) < (written.id, written.finished)
+        }
+        Some(Slot::Free | Slot::Unreadable) | None => true,
+    }
+}
+
 /// Returns the id of `new`, and the new content of each slot that changes, beginning with its own. `specs` are the
-/// cluster's current specs, and `now` is in Unix milliseconds.
+/// cluster's current specs.
 pub(super) fn plan(
     slots: Vec<Slot>,
     mut new: Deploy,
     specs: &BTreeMap<&ChildId, &ChildSpec>,
-    now: u64,
+    ids: IdSource,
 ) -> (u64, Vec<(usize, Option<Deploy>)>) {
-    let next = slots.iter().filter_map(Slot::id).map(|id| id.saturating_add(1)).fold(now, u64::max);
+    let next = ids.next(&slots);
     // An id that was never issued would stay ahead of all later deploys.
     if new.id == 0 || new.id > next {
         new.id = next;
@@ -132,7 +163,12 @@ mod tests {
                     Change { previous: None, applied: Some(spec), member: None, set: None },
                 );
             }
-            let (id, writes) = plan(self.slots.clone(), deploy, &self.specs.iter().collect(), 100);
+            let (id, writes) = plan(
+                self.slots.clone(),
+                deploy,
+                &self.specs.iter().collect(),
+                IdSource { now: 100, rank: 0, members: 1 },
+            );
             for (index, deploy) in writes {
                 self.slots[index] = Slot::decode(deploy.as_ref().map(Deploy::encode).as_deref());
             }
@@ -178,5 +214,23 @@ mod tests {
         }
         store.deploy(0, &["new"]);
         assert_eq!(store.content(), ["63", "64", "new"]);
+    }
+
+    #[test]
+    fn members_issue_different_ids_in_the_same_millisecond() {
+        let ids = [0, 1, 2].map(|rank| IdSource { now: 100, rank, members: 3 }.next(&[]));
+        assert_eq!(ids, [102, 100, 101]);
+    }
+
+    #[test]
+    fn deploy_that_was_deleted_for_its_age_is_not_lost() {
+        let (mut store, mut deploy) = (Store::new(), Deploy::default());
+        for number in 0..=SLOTS {
+            store.deploy(0, &[&number.to_string()]);
+        }
+        for (id, expected) in [(100, false), (101, false), (200, true)] {
+            deploy.id = id;
+            assert_eq!(is_lost(&store.slots, &deploy), expected, "{id}");
+        }
     }
 }
