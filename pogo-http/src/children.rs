@@ -24,6 +24,7 @@ use super::{
     admission::Admission,
     auth::Access,
     batch,
+    deploys::manual_changes,
     error::ApiError,
     extract::{ChildPath, QueryParams, read_body},
     filter::Filter,
@@ -279,11 +280,16 @@ pub(super) async fn put(
         .map_err(|error| ApiError::bad_request("bad_spec", error))?;
     spec.id = id.clone();
     Admission::new(supervisor).check(&spec).await?;
+    let may_replace = !matches!(query.replace, Replace::False);
+    let replaces = may_replace && supervisor.spec(&id).await?.is_some_and(|old| *old != spec);
     let started = match query.replace {
         Replace::False => supervisor.start_child(spec).await?,
         Replace::True => supervisor.start_or_replace(spec).await?,
         Replace::Existing => supervisor.replace_child(spec).await?,
     };
+    if replaces {
+        manual_changes::mark(supervisor, &id).await;
+    }
     Ok(Json(Outcome::of(RequestedId::Parsed(id), Ok(started))))
 }
 
@@ -294,6 +300,7 @@ pub(super) async fn terminate(
     if api.supervisor()?.terminate_child(&id).await? == Terminated::NotFound {
         return Err(absent(&id));
     }
+    manual_changes::mark(api.supervisor()?, &id).await;
     Ok(Json(Outcome::done(&id, "accepted")))
 }
 

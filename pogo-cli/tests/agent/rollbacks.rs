@@ -357,3 +357,37 @@ fn every_command_that_interrupts_a_scheduled_run_says_so() {
         }
     }
 }
+
+#[test]
+fn bare_rollback_deletes_nothing_after_a_manual_change() {
+    let cluster = Cluster::start(1);
+    let agent = &cluster.agents[0];
+    agent.run_child("manual", &json!({"kind": "idle"}));
+    cluster.expect(0, &json!({"id": "api", "kind": "idle"}), &[]);
+    let unrecorded = json!({"specs": [{"id": "api", "kind": "idle", "args": 2}]});
+    let changes: [(&dyn Fn() -> String, _); 3] = [
+        (&|| expect(agent, 0, "replace manual --args 2"), "--stop-created"),
+        (&|| agent.ask("POST", "/v1/apply", Some(&unrecorded)).body, "backup"),
+        (&|| expect(agent, 0, "stop manual"), "--stop-created"),
+    ];
+    for (change, confirmation) in changes {
+        cluster.expect(0, &idle("backup", 1, 1), &[]);
+        change();
+        let before = cluster.specs();
+        let text = expect(agent, 1, "rollback");
+        assert!(
+            text.contains("backup-0 would be stopped") && text.contains("--stop-created"),
+            "{text}"
+        );
+        assert_eq!(cluster.specs(), before);
+        assert!(expect(agent, 0, &format!("rollback {confirmation}")).contains("1 stopped"));
+    }
+    // Neither an earlier change nor a new child needs a confirmation.
+    cluster.expect(0, &idle("backup", 1, 1), &[]);
+    agent.run_child("new", &json!({"kind": "idle"}));
+    assert!(expect(agent, 0, "rollback").contains("1 stopped"));
+    // Nor does a rollback that deletes nothing.
+    cluster.expect(0, &json!({"id": "api", "kind": "idle"}), &[]);
+    agent.done(&["stop", "new"]);
+    assert!(expect(agent, 0, "rollback --healthy-for 0s").contains("1 changed"));
+}

@@ -46,6 +46,14 @@ pub(super) struct Change {
     pub(super) set: Option<SetName>,
 }
 
+impl Change {
+    /// Returns whether another command has replaced the deployed spec with `current`.
+    pub(super) fn is_replaced_by(&self, current: &ChildSpec) -> bool {
+        self.applied.as_ref().is_some_and(|it| it != current)
+            && self.previous.as_ref() != Some(current)
+    }
+}
+
 impl Deploy {
     /// Parses a request body.
     pub(super) fn parse(json: &[u8]) -> Result<Self, String> {

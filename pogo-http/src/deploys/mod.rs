@@ -1,6 +1,7 @@
 //! Handlers for `/v1/deploys`: the specs before and after recent deploys, which `pogo rollback` reads.
 
 mod format;
+pub(super) mod manual_changes;
 mod retention;
 mod writer;
 
@@ -8,10 +9,12 @@ use std::{cmp::Reverse, collections::BTreeSet};
 
 use axum::{Extension, Json, body::Body, extract::State, http::HeaderMap};
 use pogo_core::{
+    id::ChildId,
     node::{Feature, RequestError},
     record::{Record, Stamp},
     runtime::{Stopped, Supervisor},
 };
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
@@ -22,15 +25,28 @@ use self::{
 };
 use super::{Interface, auth::Access, error::ApiError, extract::read_body, limits};
 
+/// A deploy in the response of `GET /v1/deploys`.
+#[derive(Debug, Serialize)]
+pub(super) struct Listed {
+    #[serde(flatten)]
+    deploy: Deploy,
+    /// For the latest deploy, some of the children that an operator has replaced or stopped since.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    changed_since: BTreeSet<ChildId>,
+}
+
 /// Returns the deploys, the latest first. This needs full access, because specs can hold secrets.
 pub(super) async fn list(
     State(api): State<Interface>,
     Extension(access): Extension<Access>,
-) -> Result<Json<Vec<Deploy>>, ApiError> {
+) -> Result<Json<Vec<Listed>>, ApiError> {
     if access != Access::All {
         return Err(ApiError::read_only());
     }
-    Ok(Json(all(api.supervisor()?).await?))
+    let deploys = all(api.supervisor()?).await?;
+    let mut changed = manual_changes::find(api.supervisor()?, &deploys).await?;
+    let listed = |deploy| Listed { deploy, changed_since: std::mem::take(&mut changed) };
+    Ok(Json(deploys.into_iter().map(listed).collect()))
 }
 
 /// Returns the deploys, the latest first. Each child appears only in its latest deploy.
@@ -56,7 +72,11 @@ pub(super) async fn store(
 ) -> Result<Json<Value>, ApiError> {
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let deploy = Deploy::parse(&body).map_err(|it| ApiError::bad_request("bad_json", it))?;
+    let is_new = deploy.id == 0;
     let id = writer::store(&api, deploy).await?;
+    if is_new {
+        manual_changes::clear(api.supervisor()?).await;
+    }
     Ok(Json(json!({"id": id})))
 }
 

@@ -37,6 +37,9 @@ pub(super) struct Record {
     pub(super) finished: bool,
     /// Empty in a stored record if the deploy was too large.
     pub(super) changes: Changes,
+    /// Some of the children that an operator has replaced or stopped since, if this is the latest deploy.
+    #[serde(default, skip_serializing)]
+    pub(super) changed_since: Vec<ChildId>,
     #[serde(skip)]
     has_warned: bool,
 }

@@ -19,7 +19,7 @@ use crate::{
             DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size,
             conflicts::Conflicts,
             interruption::until_signal,
-            note,
+            names, note,
             plan::Plan,
             preflight,
             record::{Change, Record},
@@ -54,6 +54,9 @@ pub(crate) struct RollbackArgs {
     /// How long the children must stay healthy [default: 2s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     healthy_for: Option<Duration>,
+    /// Stop the children that the deploy created, even if a child was replaced or stopped manually since
+    #[arg(long)]
+    stop_created: bool,
     /// Print the planned changes, field by field, without applying them
     #[arg(long)]
     dry_run: bool,
@@ -76,6 +79,10 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let mut plan = Plan::default();
     plan.dry_run = args.dry_run;
     let mut rollback = Rollback::new(&cluster, &record.changes, (size, times), &mut plan);
+    if rollback.needs_confirmation(&args, &record).await? {
+        client.show(&plan, Plan::to_text)?;
+        return Ok(Answered::Refused);
+    }
     let result = until_signal(Box::pin(rollback.run_as_command(&args))).await;
     if result.is_err() && !args.dry_run {
         note(format_args!(
@@ -112,6 +119,35 @@ fn choose(records: Vec<Record>, name: Option<&str>) -> Result<Record, ClientErro
 }
 
 impl Rollback<'_> {
+    /// Returns whether the rollback would delete children although the operator may mean a later, unrecorded change. If
+    /// so, it explains that and turns the plan into a preview.
+    async fn needs_confirmation(
+        &mut self,
+        args: &RollbackArgs,
+        record: &Record,
+    ) -> Result<bool, ClientError> {
+        if args.name.is_some() || args.stop_created || record.changed_since.is_empty() {
+            return Ok(false);
+        }
+        let survey = Survey::take(self.cluster, self.changes).await?;
+        let created = survey.with(Step::Stop);
+        if created.is_empty() {
+            return Ok(false);
+        }
+        note(format_args!(
+            "a rollback cannot undo what was replaced or stopped after that deploy: {}",
+            names(&record.changed_since)
+        ));
+        note(format_args!(
+            "nothing was changed, because undoing the deploy would delete {}, including state and history; \
+             to do that, run `pogo rollback --stop-created`",
+            names(&created)
+        ));
+        self.preview(&survey, args.at_once);
+        self.plan.dry_run = true;
+        Ok(true)
+    }
+
     async fn run_as_command(&mut self, args: &RollbackArgs) -> Result<(), ClientError> {
         let survey = self.survey().await?;
         self.plan.unchanged = survey.with(Step::Done);
