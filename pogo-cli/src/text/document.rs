@@ -110,6 +110,18 @@ impl Node {
         }
     }
 
+    /// Removes the map entry at `path` if it has no value.
+    pub(super) fn remove_if_null(&mut self, path: &[&str]) {
+        let (Content::Map(entries), [first, rest @ ..]) = (&mut self.content, path) else { return };
+        entries.retain_mut(|(key, node)| {
+            if key != first {
+                return true;
+            }
+            node.remove_if_null(rest);
+            !(rest.is_empty() && matches!(node.content, Content::Scalar(Value::Null, _)))
+        });
+    }
+
     /// Calls `edit` for each scalar at `path`, in which `*` matches any key or index. A final
     /// `**` matches any number of them.
     pub(super) fn edit(&mut self, path: &[&str], edit: &impl Fn(&mut Value, Range<usize>)) {

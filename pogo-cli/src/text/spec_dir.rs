@@ -15,6 +15,7 @@ use super::{
     limits, read,
     replicas::{ReplicaTotal, Template},
     spec_source::{SourceFile, SpecSource},
+    toml::with_line_feeds,
 };
 
 /// The path of an invalid file and the error message.
@@ -68,6 +69,7 @@ impl SpecFiles {
 
     fn read_file(&mut self, path: &Path) -> Result<Vec<SpecSource>, String> {
         let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
+        let text = with_line_feeds(&text);
         let format = Format::from_extension(path).unwrap_or_else(|| Format::guess(&text));
         let file = Arc::new(SourceFile::new(path, &text));
         let mut specs = Vec::new();
@@ -331,5 +333,16 @@ mod tests {
         ] {
             assert_eq!(read_one(name, text).unwrap().empty.len(), 1, "{text}");
         }
+    }
+
+    #[test]
+    fn empty_collections_and_cr_line_endings_do_not_change_a_spec() {
+        let plain = "id: p\nkind: command\nargs:\n  program: /a\n";
+        let empty =
+            format!("{plain}  env:\n  args:\n  env_files:\nlabels:\nrequire:\nplacement:\n");
+        let toml = "[[child]]\rid = 'p'\rkind = 'command'\rargs.program = '/a'\r";
+        let dir = written(&[("plain", plain), ("empty", &empty), ("toml", toml)]);
+        let read = |name| read_folder(&dir.path().join(name)).unwrap();
+        assert_eq!([read("empty"), read("toml")], [read("plain"), read("plain")]);
     }
 }

@@ -42,6 +42,18 @@ const COMMAND_STRINGS: Strings = &[
 ];
 const MONITOR_STRINGS: Strings = &[&["args", "name"]];
 
+/// Paths of optional maps and lists. In YAML, one without entries is null.
+const SPEC_COLLECTIONS: &[&[&str]] = &[
+    &["labels"],
+    &["require"],
+    &["prefer"],
+    &["placement"],
+    &["placement", "require"],
+    &["placement", "prefer"],
+];
+const COMMAND_COLLECTIONS: &[&[&str]] =
+    &[&["args", "args"], &["args", "env"], &["args", "env_files"], &["args", "health", "args"]];
+
 /// The path of a file and the positions of its lines.
 #[derive(Debug)]
 pub(super) struct SourceFile {
@@ -51,8 +63,7 @@ pub(super) struct SourceFile {
 
 impl SourceFile {
     pub(super) fn new(path: &Path, text: &str) -> Self {
-        let line_end = if text.contains('\n') { '\n' } else { '\r' };
-        let line_ends = text.match_indices(line_end).map(|(offset, _)| offset).collect();
+        let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
         Self { path: path.to_owned(), line_ends }
     }
 
@@ -72,6 +83,10 @@ pub(crate) struct SpecSource {
 impl SpecSource {
     /// Wraps `node`. If a string is expected, a number or boolean is replaced by its source `text`.
     pub(super) fn new(file: Arc<SourceFile>, mut node: Node, text: &str) -> Self {
+        let of_kind = if kind(&node) == Command::KIND { COMMAND_COLLECTIONS } else { &[] };
+        for path in SPEC_COLLECTIONS.iter().chain(of_kind) {
+            node.remove_if_null(path);
+        }
         let argument_strings = match kind(&node) {
             Command::KIND => {
                 node.edit(&["args", "retry"], &|value, _| read_as_boolean(value));
