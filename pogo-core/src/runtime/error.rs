@@ -6,7 +6,7 @@ use crate::{
     backend::BackendError,
     id::{ChildId, IdError, Kind},
     membership::{Guarantee, MembershipError},
-    node::{ChildInfo, StartChildError},
+    node::{ChildInfo, StartChildError, Status},
     spec::SpecError,
 };
 
@@ -151,5 +151,30 @@ impl WaitError {
 }
 
 fn seen_text(last: Option<&ChildInfo>) -> String {
-    last.map_or_else(|| "not present".to_owned(), |child| format!("{:?}", child.status))
+    let Some(ChildInfo { status, waits_for, .. }) = last else { return "not present".to_owned() };
+    match (status, waits_for) {
+        (Status::Pending { why }, _) => format!("pending ({why})"),
+        (Status::Moving { to }, _) => format!("moving to {to}"),
+        (Status::Backoff { last }, _) => format!("in backoff ({last})"),
+        (Status::Quarantined { last: reason }, _) | (_, Some(reason)) => {
+            format!("{} ({reason})", status.name())
+        }
+        (_, None) => status.name().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn wait_error_describes_the_status_in_words() {
+        let child = json!({"id": "c", "kind": "k", "restarts": 1, "generation": 1, "labels": {},
+            "status": {"state": "backoff", "last": "exit 3"}});
+        let (id, last) = ("c".parse().unwrap(), from_value(child).unwrap());
+        let error = WaitError::Timeout { id, within: Duration::from_secs(1), last };
+        assert_eq!(error.to_string(), "\"c\" is in backoff (exit 3) after 1s");
+    }
 }
