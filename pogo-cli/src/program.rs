@@ -44,8 +44,9 @@ enum Command {
     Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
-    /// Lists children that are unhealthy, failing or unable to start, failed one-off jobs, forked
-    /// state, members that failed in the last hour, and a degraded backend.
+    /// Lists services that are down or half deployed,
+    /// children that are unhealthy, failing or unable to start, failed one-off jobs, forked
+    /// state, members that failed in the last hour, a failed reload, and a degraded backend.
     Status(client::Target),
     State(client::state::StateArgs),
     Rollback(client::rollback::RollbackArgs),

@@ -16,6 +16,8 @@ const PAGE_SIZE = 10;
 const REFRESH_MS = 30_000;
 // Nor does it include children that have ended.
 const FAILURES_MS = 3_000;
+// Nor services. The member lists all children to find them, so a slow response lengthens this interval.
+const SERVICES_MS = 3_000;
 
 export class Problems {
   /**
@@ -35,6 +37,8 @@ export class Problems {
     this.limit = PAGE_SIZE;
     /** @type {Problem[]} */
     this.ofMembers = [];
+    /** @type {Problem[]} */
+    this.ofServices = [];
     /** The member states for which `ofMembers` was requested. */
     this.requested = "";
     /** The entries on the page. They are redrawn only if they change, to preserve the selection. */
@@ -46,6 +50,7 @@ export class Problems {
     });
     setInterval(() => { if (this.ofMembers.length > 0) this.loadMembers(); }, REFRESH_MS);
     setInterval(() => { if (!document.hidden) this.loadFailures(); }, FAILURES_MS);
+    setTimeout(() => this.pollServices(), SERVICES_MS);
   }
 
   /** Redraws the panel after a change to the model. */
@@ -90,6 +95,19 @@ export class Problems {
     this.onFailures();
   }
 
+  async pollServices() {
+    const began = performance.now();
+    if (!document.hidden && this.model.at !== null && !document.body.classList.contains("stale")) {
+      /** @type {{ problems: Problem[] } | null} */
+      const response = await read("/v1/services").catch(() => null);
+      if (response && JSON.stringify(response.problems) !== JSON.stringify(this.ofServices)) {
+        this.ofServices = response.problems;
+        this.draw();
+      }
+    }
+    setTimeout(() => this.pollServices(), Math.min(SERVICES_MS + 50 * (performance.now() - began), REFRESH_MS));
+  }
+
   draw() {
     const batches = this.model.problems ? batched(this.model.ordered ?? []) : [];
     const shown = batches.slice(0, this.limit).map((batch) => this.entry(batch));
@@ -97,11 +115,12 @@ export class Problems {
     const failed = [...this.model.failed].map(([id, { member, status, reason }]) => (
       { name: id, id, status, where: member ? `on ${member}` : "", reason }
     ));
-    const total = this.ofMembers.length + batches.length + failed.length + this.omitted;
+    const services = this.ofServices.map(({ child, status, reason }) => ({ name: `Service ${child}`, status, where: "", reason }));
+    const total = this.ofMembers.length + services.length + batches.length + failed.length + this.omitted;
     if (this.omitted > 0) {
       failed.push({ name: count(this.omitted, "more child", "more children"), status: "failed", where: "", reason: "not listed" });
     }
-    const ofChildren = [...shown, ...failed].sort((a, b) => Number(a.status === "pending") - Number(b.status === "pending"));
+    const ofChildren = [...services, ...shown, ...failed].sort((a, b) => Number(a.status === "pending") - Number(b.status === "pending"));
     /** @type {Entry[]} */
     const entries = [
       ...this.ofMembers.map(({ member, status, reason }) => ({ name: `Member ${member}`, status, where: "", reason })),
@@ -109,7 +128,7 @@ export class Problems {
     ];
     this.root.hidden = entries.length === 0;
     setText(this.root.querySelector(".many"), number(total));
-    this.more.hidden = batches.length + failed.length <= this.limit;
+    this.more.hidden = services.length + batches.length + failed.length <= this.limit;
     const drawn = JSON.stringify(entries);
     if (drawn === this.drawn) return;
     this.drawn = drawn;

@@ -63,10 +63,15 @@ export class ReplicaGroups {
     const response = await read("/v1/mixed-groups").catch(() => null);
     this.isOutdated ||= !response;
     if (!response) return false;
+    const services = Object.keys(response).length > 0 ? await read("/v1/services").catch(() => null) : null;
+    const ages = new Map(Object.entries(services?.spec_ages ?? {}));
     this.mixed = { groups: new Map(), replicas: new Map() };
     for (const [group, specs] of Object.entries(response)) {
       this.mixed.groups.set(group, `deploy unfinished: ${number(specs.length)} different specs`);
-      specs.forEach((ids, at) => ids.forEach((id) => this.mixed.replicas.set(id, `spec ${at + 1} of ${specs.length}`)));
+      specs.forEach((ids, at) => {
+        const age = ids.map((id) => ages.get(id)).find(Boolean);
+        for (const id of ids) this.mixed.replicas.set(id, `spec ${at + 1} of ${specs.length}${age ? `, ${age}` : ""}`);
+      });
     }
     return true;
   }

@@ -29,7 +29,10 @@ use super::{
     concurrency::{self, Limiter},
     dashboard, dashboard_stream,
     departed::DepartedMembers,
-    deploys,
+    deploys::{
+        self,
+        heartbeat::{self, Heartbeats},
+    },
     error::ApiError,
     events,
     history::{self, History},
@@ -39,7 +42,7 @@ use super::{
     metrics::{self, Missed},
     mixed_groups, output_handover, preflight,
     server::{Server, closed},
-    snapshot, specs, state,
+    services, snapshot, specs, state,
     token::Tokens,
 };
 
@@ -156,6 +159,7 @@ struct Inner {
     history: Arc<History>,
     settings: Settings,
     deploy_writer: deploys::Writer,
+    heartbeats: Heartbeats,
     reload_error: watch::Sender<Option<String>>,
     /// Limits how many event streams receive a snapshot at once.
     snapshots: Limiter,
@@ -194,6 +198,7 @@ impl Interface {
             gone: DepartedMembers::default(),
             history: Arc::default(),
             settings,
+            heartbeats: Heartbeats::default(),
             deploy_writer: deploys::Writer::default(),
             reload_error: watch::Sender::new(None),
             snapshots: Limiter::new(limits::LISTS),
@@ -285,18 +290,14 @@ impl Interface {
             .route("/v1/openapi.json", get(dashboard::openapi))
             .route("/v1/failures", get(super::status::failures).layer(metrics_limit.clone()))
             .route("/v1/status", get(super::status::show).layer(metrics_limit.clone()))
-            .route("/v1/members", get(members::list))
-            .route("/v1/members/{name}/cordon", post(members::cordon))
-            .route("/v1/members/{name}/uncordon", post(members::uncordon))
-            .route("/v1/members/{name}/forget", post(members::forget))
-            .route("/v1/members/{name}/drain", post(members::drain))
-            .route("/v1/members/{name}/last-drain", get(members::last_drain))
+            .merge(member_routes())
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))
             .route("/v1/children", get(children::list).layer(lists.clone()))
             .route("/v1/children", post(children::start).layer(starts.clone()))
             .route("/v1/check", post(preflight::check).layer(starts.clone()))
             .route("/v1/apply", post(crate::apply::apply).layer(starts.clone()))
             .route("/v1/deploys", get(deploys::list).post(deploys::store).layer(starts.clone()))
+            .route("/v1/deploys/heartbeat", post(heartbeat::receive))
             .route("/v1/stop", post(children::terminate_many).layer(starts))
             .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
@@ -317,6 +318,7 @@ impl Interface {
             .route("/v1/children/{id}/spec", get(specs::one))
             .route("/v1/children/{id}/ending", get(specs::ending))
             .route("/v1/mixed-groups", get(mixed_groups::list).layer(lists.clone()))
+            .route("/v1/services", get(services::show).layer(lists.clone()))
             .route("/v1/specs", get(specs::list).layer(lists))
             .route("/v1/count", get(children::count).layer(metrics_limit))
             .route("/v1/events", get(events::stream))
@@ -345,6 +347,10 @@ impl Interface {
 
     pub(super) fn deploy_writer(&self) -> &deploys::Writer {
         &self.inner.deploy_writer
+    }
+
+    pub(super) fn heartbeats(&self) -> &Heartbeats {
+        &self.inner.heartbeats
     }
 
     pub(super) fn guard(&self) -> &Guard {
@@ -400,6 +406,17 @@ impl Interface {
             || io::Error::other("the peer uses HTTPS, but this member has no certificates");
         certificates.ok_or_else(missing)?.encrypt(stream, address).await
     }
+}
+
+/// Returns the routes of members that have no concurrency limit.
+fn member_routes() -> Router<Interface> {
+    Router::new()
+        .route("/v1/members", get(members::list))
+        .route("/v1/members/{name}/cordon", post(members::cordon))
+        .route("/v1/members/{name}/uncordon", post(members::uncordon))
+        .route("/v1/members/{name}/forget", post(members::forget))
+        .route("/v1/members/{name}/drain", post(members::drain))
+        .route("/v1/members/{name}/last-drain", get(members::last_drain))
 }
 
 /// Returns this process's boot id. Peers verify it before they send their token.

@@ -58,6 +58,7 @@ mod preflight;
 mod proxy;
 mod revocation;
 mod server;
+mod services;
 mod snapshot;
 mod specs;
 mod state;

@@ -6,7 +6,7 @@ use axum::{Json, extract::State};
 use pogo_core::{id::ChildId, runtime::Stopped, spec::ChildSpec};
 use tokio::task::spawn_blocking;
 
-use super::{Interface, error::ApiError};
+use super::{Interface, error::ApiError, services::REPLICA_OF};
 
 /// For each group, its replicas divided by spec.
 type Groups = BTreeMap<String, Vec<Vec<ChildId>>>;
@@ -20,7 +20,7 @@ pub(super) async fn list(State(api): State<Interface>) -> Result<Json<Groups>, A
 fn find(specs: &[Arc<ChildSpec>]) -> Groups {
     let mut groups = BTreeMap::<&String, BTreeMap<String, Vec<ChildId>>>::new();
     for spec in specs {
-        let Some(group) = spec.labels.get("pogo.replica-of") else { continue };
+        let Some(group) = spec.labels.get(REPLICA_OF) else { continue };
         let Ok(group_id) = group.parse() else { continue };
         let mut template = ChildSpec::clone(spec);
         template.id = group_id;

@@ -11,7 +11,7 @@ use pogo_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Interface, auth::Access, display, error::ApiError};
+use super::{Interface, auth::Access, display, error::ApiError, services::Services};
 
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";
@@ -40,7 +40,7 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
-    /// The child's id, or `None` if the problem is with the member itself.
+    /// The id of the child or replica group, or `None` if the problem is with the member itself.
     pub child: Option<String>,
     /// The member that has the problem or runs the child.
     pub member: Option<MemberName>,
@@ -65,6 +65,11 @@ impl Problem {
             status,
             reason,
         })
+    }
+
+    pub(super) fn of_service(name: &str, status: &str, reason: &str) -> Self {
+        let (status, reason) = (status.to_owned(), reason.to_owned());
+        Self { child: Some(name.to_owned()), member: None, status, reason }
     }
 
     fn of_fork(id: &ChildId) -> Self {
@@ -140,6 +145,18 @@ impl ClusterStatus {
             self.problems.insert(0, Problem::of_member(&me.id.name, "reload-failed", reason));
             self.healthy = false;
         }
+        self
+    }
+
+    /// Adds the problems of services before those of children, which they may displace up to half of the limit.
+    fn with_services(mut self, mut services: Vec<Problem>) -> Self {
+        let total = self.problems.len() + services.len();
+        let first = self.problems.iter().take_while(|it| it.child.is_none()).count();
+        self.healthy &= services.is_empty();
+        services.truncate(MAX_CHILDREN / 2);
+        self.problems.splice(first..first, services);
+        self.problems.truncate(first + MAX_CHILDREN);
+        self.omitted += total - self.problems.len();
         self
     }
 
@@ -253,6 +270,7 @@ pub(super) async fn show(
     let redact =
         |error| if access == Access::All { error } else { "see the member's log".to_owned() };
     let status = ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
+        .with_services(Services::read(supervisor, &children).await?.problems)
         .with_reload_error(&members, api.reload_error().map(redact))
         .with_storage(&members, metrics.storage);
     Ok(Json(
@@ -371,5 +389,14 @@ mod tests {
         assert_eq!(first, ["degraded", "probation", "failed", "unhealthy", "pending"]);
         assert_eq!((status.healthy, status.problems.len(), status.omitted), (false, 103, 51));
         assert_eq!(json!(status.children), json!({"pending": 150, "unhealthy": 1}));
+    }
+
+    #[test]
+    fn services_and_children_share_the_limit() {
+        let children = vec![child(&json!({"unhealthy": "disk full"})); 80];
+        let status = ClusterStatus::new(&[], &[], &Health::Healthy, &children, &[])
+            .with_services(vec![Problem::of_service("web", "down", ""); 70]);
+        let listed = count(status.problems.into_iter().map(|it| it.status));
+        assert_eq!((json!(listed), status.omitted), (json!({"down": 50, "unhealthy": 50}), 50));
     }
 }

@@ -7,6 +7,7 @@ use std::{
 
 use hyper::Method;
 use pogo::{ChildId, ChildInfo, Ending};
+use serde::Deserialize;
 
 use super::{
     Client, ClientError,
@@ -44,7 +45,7 @@ pub(super) async fn resolve(client: &Client, name: &str) -> Result<Vec<String>, 
     Ok(replicas.iter().map(|child| child.id.to_string()).collect())
 }
 
-/// Returns a note such as `spec 1 of 2` for each replica whose group has different specs, and warns
+/// Returns a note such as `spec 1 of 2, new` for each replica whose group has different specs, and warns
 /// about those groups.
 pub(super) async fn mixed_specs(
     client: &Client,
@@ -65,7 +66,7 @@ pub(super) async fn mixed_specs(
             printable(group)
         ));
     }
-    spec_notes(mixed)
+    spec_notes(client, mixed).await
 }
 
 /// For each group with different specs, its replicas divided by spec.
@@ -76,12 +77,23 @@ pub(super) async fn mixed_groups(client: &Client) -> MixedGroups {
     client.agent.request(Method::GET, "/v1/mixed-groups", None).await.unwrap_or_default()
 }
 
-pub(super) fn spec_notes(groups: MixedGroups) -> BTreeMap<ChildId, String> {
+pub(super) async fn spec_notes(client: &Client, groups: MixedGroups) -> BTreeMap<ChildId, String> {
+    #[derive(Default, Deserialize)]
+    struct Services {
+        spec_ages: BTreeMap<ChildId, String>,
+    }
     let mut notes = BTreeMap::new();
+    if groups.is_empty() {
+        return notes;
+    }
+    let Services { spec_ages } =
+        client.agent.request(Method::GET, "/v1/services", None).await.unwrap_or_default();
     for variants in groups.into_values() {
         let total = variants.len();
         for (ids, number) in variants.into_iter().zip(1_usize..) {
-            notes.extend(ids.into_iter().map(|id| (id, format!("spec {number} of {total}"))));
+            let age = ids.iter().find_map(|id| spec_ages.get(id));
+            let age = age.map(|it| format!(", {it}")).unwrap_or_default();
+            notes.extend(ids.into_iter().map(|id| (id, format!("spec {number} of {total}{age}"))));
         }
     }
     notes

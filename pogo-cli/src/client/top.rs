@@ -210,7 +210,7 @@ pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
     let mut due = Instant::now();
     let mut notes = pin!(stream::unfold(Duration::ZERO, async |delay| {
         tokio::time::sleep(delay).await;
-        Some((groups::spec_notes(groups::mixed_groups(client).await), NOTES_INTERVAL))
+        Some((groups::spec_notes(client, groups::mixed_groups(client).await).await, NOTES_INTERVAL))
     }));
     let ended = loop {
         if Instant::now() >= due || !view.is_live {

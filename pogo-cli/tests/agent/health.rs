@@ -75,3 +75,22 @@ fn status_fails_for_a_failed_one_off_job_and_for_a_running_child_that_kept_faili
     start("loop", "permanent", "echo >> $0; test $(wc -l < $0) -gt 2 && exec sleep 600");
     wait_for_status(&agent, 1, "unhealthy: it has failed 2 times");
 }
+
+#[cfg(unix)]
+#[test]
+fn service_is_down_until_a_replica_is_ready() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = super::command::agent(dir.path());
+    let replica = |id| {
+        let health =
+            json!({"program": "/bin/sh", "args": ["-c", "test -e $0", dir.path().join(id)]});
+        let args = json!({"program": "/bin/sh", "args": ["-c", "sleep 600"], "health": health});
+        json!({"id": id, "kind": "command", "args": args, "labels": {"pogo.replica-of": "web"}})
+    };
+    agent.ask("POST", "/v1/children", Some(&json!(["w0", "w1"].map(replica))));
+    wait_for_status(&agent, 1, "down: no replica is ready");
+    std::fs::write(dir.path().join("w0"), "").unwrap();
+    wait_for_status(&agent, 0, "1 running, 1 starting");
+    agent.done(&["pause", "web"]);
+    wait_for_status(&agent, 0, "2 paused");
+}

@@ -161,7 +161,7 @@ fn interrupted_deploy_says_what_it_left() {
     for part in ["w-0, w-1", "w-2, w-3", "run the same command again", "`pogo rollback`"] {
         assert!(text.contains(part), "{text}");
     }
-    assert_eq!(cluster.agents[0].done(&["children"]).matches("(spec 1 of 2)").count(), 2);
+    assert_eq!(cluster.agents[0].done(&["children"]).matches("(spec 1 of 2, new)").count(), 2);
     expect(&cluster.agents[0], 0, "rollback --healthy-for 0s");
     assert_eq!((cluster.count("v1"), cluster.record().matches("down").count()), (8, 4));
 }
@@ -390,4 +390,20 @@ fn bare_rollback_deletes_nothing_after_a_manual_change() {
     cluster.expect(0, &json!({"id": "api", "kind": "idle"}), &[]);
     agent.done(&["stop", "new"]);
     assert!(expect(agent, 0, "rollback --healthy-for 0s").contains("1 changed"));
+}
+
+#[test]
+fn deploy_needs_attention_only_after_its_command_has_ended() {
+    let cluster = Cluster::with_workers(2, 8);
+    let status = || String::from_utf8(cluster.agents[1].command(&["status"]).stdout).unwrap();
+    let mut deploy = cluster.begin(&workers("v2", 8), &["--rolling", "2", "--healthy-for", "1h"]);
+    wait_for("the other member sees a deploy in progress", || {
+        let is_mixed = cluster.agents[1].done(&["children"]).contains("of 2, old)");
+        (is_mixed && status().contains("nothing needs attention")).then_some(())
+    });
+    assert!(Command::new("kill").arg(deploy.id().to_string()).status().unwrap().success());
+    deploy.wait().unwrap();
+    wait_for("the problem", || status().contains("half-deployed").then_some(()));
+    expect(&cluster.agents[1], 0, "rollback --healthy-for 0s");
+    expect(&cluster.agents[1], 0, "status");
 }

@@ -208,3 +208,23 @@ fn burst_of_output_shows_its_end_and_the_number_of_skipped_lines() {
     wait_for_text(&mut page, "#child-log > :last-child", "3000");
     page.screenshot("burst");
 }
+
+#[test]
+fn service_that_is_down_or_half_deployed_needs_attention() {
+    let agent = Agent::alone();
+    let spec = |id, args| json!({"id": id, "kind": "idle", "args": args, "labels": {"pogo.replica-of": "web"}});
+    let change = |id| json!({"previous": spec(id, 1), "applied": spec(id, 2)});
+    let deploy = json!({"finished": true, "changes": {"w0": change("w0"), "w1": change("w1")}});
+    agent.done(&["cordon", "solo"]);
+    start_all(&agent, [spec("w0", 2), spec("w1", 1)].into_iter());
+    assert_eq!(agent.ask("POST", "/v1/deploys", Some(&deploy)).status, 200);
+    let mut page = page(&agent, 1280);
+    wait_for_text(&mut page, "#problems li", "no replica is ready");
+    wait_for_text(&mut page, "#problems li", "left unfinished");
+    page.click("[data-id=web]:not([hidden])");
+    wait_for_text(&mut page, "[data-id=w0]", "spec 1 of 2, new");
+    page.screenshot("service-down");
+    agent.done(&["uncordon", "solo"]);
+    agent.done(&["replace", "w1", "--args", "2"]);
+    page.wait("document.querySelector('#problems').hidden");
+}

@@ -1,7 +1,9 @@
 //! Handlers for `/v1/deploys`: the specs before and after recent deploys, which `pogo rollback` reads.
 
 mod format;
+pub(super) mod heartbeat;
 pub(super) mod manual_changes;
+pub(super) mod progress;
 mod retention;
 mod writer;
 
@@ -72,8 +74,11 @@ pub(super) async fn store(
 ) -> Result<Json<Value>, ApiError> {
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let deploy = Deploy::parse(&body).map_err(|it| ApiError::bad_request("bad_json", it))?;
-    let is_new = deploy.id == 0;
+    let (is_new, is_finished) = (deploy.id == 0, deploy.finished);
     let id = writer::store(&api, deploy).await?;
+    if !is_finished {
+        heartbeat::renew(&api, id);
+    }
     if is_new {
         manual_changes::clear(api.supervisor()?).await;
     }

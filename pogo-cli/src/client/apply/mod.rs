@@ -4,6 +4,7 @@ mod budget;
 mod conflicts;
 mod diff;
 mod failed_moves;
+mod heartbeat;
 mod interruption;
 mod journal;
 mod legacy;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Children, DeployArgs,
     failed_moves::home_of,
+    heartbeat::Heartbeat,
     note,
     requests::{Cluster, Report},
 };
@@ -40,6 +41,8 @@ pub(super) struct Record {
     /// Some of the children that an operator has replaced or stopped since, if this is the latest deploy.
     #[serde(default, skip_serializing)]
     pub(super) changed_since: Vec<ChildId>,
+    #[serde(skip)]
+    pub(super) heartbeat: Heartbeat,
     #[serde(skip)]
     has_warned: bool,
 }
@@ -139,6 +142,7 @@ impl Record {
         })?;
         let stored = cluster.client.agent.request::<Stored>(Method::POST, PATH, Some(body.into()));
         self.id = stored.await.map_err(explain_missing_route)?.id;
+        self.heartbeat.set_id(self.id);
         Ok(())
     }
 }

@@ -72,7 +72,9 @@ pub(super) async fn deploy(
         plan,
         rollback: None,
     };
-    let result = until_signal(Box::pin(deploy.run(files, preview))).await;
+    let heartbeat = deploy.record.heartbeat.clone();
+    let work = until_signal(Box::pin(deploy.run(files, preview)));
+    let result = heartbeat.during(cluster.client, work).await;
     let is_rolling_back =
         deploy.rollback.take().map(|it| deploy.plan.record_rollback(it)).is_some();
     if result.is_err() && !deploy.plan.dry_run {

@@ -83,7 +83,11 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
         client.show(&plan, Plan::to_text)?;
         return Ok(Answered::Refused);
     }
-    let result = until_signal(Box::pin(rollback.run_as_command(&args))).await;
+    if !args.dry_run {
+        record.heartbeat.set_id(record.id);
+    }
+    let work = until_signal(Box::pin(rollback.run_as_command(&args)));
+    let result = record.heartbeat.during(client, work).await;
     if result.is_err() && !args.dry_run {
         note(format_args!(
             "the rollback was interrupted after {}: run the same command again, through any agent, to continue",
