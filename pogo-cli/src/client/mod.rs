@@ -25,6 +25,7 @@ pub(crate) mod state;
 pub(crate) mod status;
 mod table;
 mod top;
+pub(crate) mod wait;
 
 use std::{
     io::{self, Write},

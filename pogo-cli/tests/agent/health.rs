@@ -24,6 +24,12 @@ fn wait_for_status(agent: &Agent, code: i32, text: &str) {
     });
 }
 
+fn assert_waits(agent: &Agent, reason: &str) {
+    let output = agent.command(&["wait", "--timeout", "0s"]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
 #[test]
 fn status_fails_while_a_monitored_service_is_down() {
     let (agent, address) = (Agent::alone(), free_address().unwrap());
@@ -51,6 +57,7 @@ fn status_fails_until_a_failed_member_is_forgotten() {
     let (a, mut b) = two_agents();
     b.kill();
     wait_for_status(&a, 1, "1 active, 1 failed");
+    assert_waits(&a, "member b");
     a.done(&["forget", "b"]);
     wait_for_status(&a, 0, "nothing needs attention");
 }
@@ -78,7 +85,7 @@ fn status_fails_for_a_failed_one_off_job_and_for_a_running_child_that_kept_faili
 
 #[cfg(unix)]
 #[test]
-fn service_is_down_until_a_replica_is_ready() {
+fn status_needs_one_ready_replica_and_wait_needs_all() {
     let dir = tempfile::tempdir().unwrap();
     let agent = super::command::agent(dir.path());
     let replica = |id| {
@@ -91,6 +98,11 @@ fn service_is_down_until_a_replica_is_ready() {
     wait_for_status(&agent, 1, "down: no replica is ready");
     std::fs::write(dir.path().join("w0"), "").unwrap();
     wait_for_status(&agent, 0, "1 running, 1 starting");
+    assert_waits(&agent, "w1 is not ready: starting");
+    std::fs::write(dir.path().join("w1"), "").unwrap();
+    agent.done(&["start", "unrelated", "--kind", "unknown"]);
+    agent.done(&["wait", "--timeout", "30s", "--healthy-for", "0s"]);
+    agent.done(&["stop", "unrelated"]);
     agent.done(&["pause", "web"]);
     wait_for_status(&agent, 0, "2 paused");
 }

@@ -175,12 +175,12 @@ impl Tally {
     }
 }
 
-pub(super) fn is_ready(child: &ChildInfo) -> bool {
+pub(in crate::client) fn is_ready(child: &ChildInfo) -> bool {
     is_healthy(child) && !child.outdated
 }
 
 /// Returns whether a child is down and expected to be ready soon. One that restarts after a crash is broken instead.
-pub(super) fn is_disrupted(child: &ChildInfo) -> bool {
+pub(in crate::client) fn is_disrupted(child: &ChildInfo) -> bool {
     let is_changing = matches!(
         child.status,
         Status::Pending { .. } | Status::Starting | Status::Stopping | Status::Moving { .. }

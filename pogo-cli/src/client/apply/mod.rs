@@ -30,6 +30,12 @@ use std::{
 use pogo::{ChildId, ChildInfo, Restart, Status};
 
 pub use self::options::{ApplyArgs, DeployArgs};
+pub(super) use self::{
+    budget::{is_disrupted, is_ready},
+    options::{DEFAULT_TIMEOUT, batch_size},
+    verifier::Verifier,
+    watch::{is_suspended, pause_after, reports},
+};
 use self::{
     conflicts::Conflicts,
     interruption::until_signal,
@@ -37,11 +43,6 @@ use self::{
     record::{Record, Specs},
     requests::{Cluster, Report},
     watch::{Role, Times, Watch},
-};
-pub(super) use self::{
-    options::{DEFAULT_TIMEOUT, batch_size},
-    verifier::Verifier,
-    watch::reports,
 };
 use super::{Answered, Client, ClientError, scheduled_runs};
 use crate::text::{SpecFiles, printable};

@@ -242,7 +242,7 @@ impl Watch {
 }
 
 /// Waits between polls. In a large cluster, polling then takes at most a third of the time.
-pub(super) async fn pause_after(polled: Instant) {
+pub(in crate::client) async fn pause_after(polled: Instant) {
     sleep(2 * polled.elapsed().max(POLL_INTERVAL)).await;
 }
 
@@ -331,7 +331,7 @@ impl Tracker {
     }
 }
 
-pub(super) const fn is_suspended(child: &ChildInfo) -> bool {
+pub(in crate::client) const fn is_suspended(child: &ChildInfo) -> bool {
     matches!(child.status, Status::Idle | Status::Paused)
 }
 

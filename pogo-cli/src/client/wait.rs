@@ -1,0 +1,159 @@
+//! `pogo wait`: waits until the next member of a rolling restart can be stopped.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use clap::Args;
+use hyper::Method;
+use pogo::{ChildInfo, Explanation, Status};
+use pogo_http::status::{ClusterStatus, problem};
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    Answered, Client, ClientError, Target,
+    apply::{is_disrupted, is_ready, is_suspended, note, pause_after},
+    children::path_of,
+    display,
+};
+use crate::text::{REPLICA_OF, duration, printable};
+
+/// The time that the last poll gets, even after the timeout.
+const MIN_POLL_TIME: Duration = Duration::from_secs(5);
+/// The minimum time between two progress messages.
+const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Waits until the next member can safely be stopped
+///
+/// Run it after each member of a rolling restart, against that member. It waits until all members are active, no
+/// child is starting or moving, and no replica group depends on one member because its other replicas are failing or
+/// have yet to move. Other failing children do not count; `pogo status` lists them.
+#[derive(Debug, Args)]
+pub(crate) struct WaitArgs {
+    /// Exit with code 1 after this long
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5m")]
+    timeout: Duration,
+    /// How long the conditions must hold
+    #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "2s")]
+    healthy_for: Duration,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
+    let client = &Client::of(&args.target)?;
+    let deadline = Instant::now() + args.timeout;
+    let (mut settled, mut noted) = (None, Instant::now());
+    loop {
+        let polled = Instant::now();
+        let reason = match timeout_at(deadline.max(polled + MIN_POLL_TIME), obstacle(client)).await
+        {
+            Ok(Err(error)) if is_starting(&error) => Some(error.to_string()),
+            Ok(result) => result?,
+            Err(_) => Some("the agent does not respond".to_owned()),
+        };
+        if let Some(reason) = reason {
+            settled = None;
+            if Instant::now() >= deadline {
+                let (timeout, reason) = (args.timeout, printable(&reason));
+                return Err(ClientError::TooLate(format!(
+                    "it is not safe to stop a member after {timeout:?}: {reason}"
+                )));
+            }
+            if noted.elapsed() >= NOTE_INTERVAL {
+                note(format_args!("waiting: {reason}"));
+                noted = polled;
+            }
+        } else if polled - *settled.get_or_insert(polled) >= args.healthy_for {
+            client.show(&json!({"settled": true}), |_| {
+                "the next member can be stopped\n".to_owned()
+            })?;
+            return Ok(Answered::Done);
+        }
+        pause_after(polled).await;
+    }
+}
+
+fn is_starting(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unreachable { .. } | ClientError::Broken { .. })
+        || matches!(error, ClientError::Refused { code, .. } if code == "not_ready")
+}
+
+/// Returns a reason why no member should be stopped now.
+async fn obstacle(client: &Client) -> Result<Option<String>, ClientError> {
+    client.agent.text("/readyz").await?;
+    let status = client.agent.request(Method::GET, "/v1/status", None).await?;
+    let children: Vec<ChildInfo> = client.agent.request(Method::GET, "/v1/children", None).await?;
+    let exposed = exposed_replicas(&children);
+    let changing = children.iter().find(|it| is_disrupted(it) && problem(it).is_none());
+    let unready = changing.or_else(|| exposed.iter().copied().find(|it| !is_ready(it)));
+    if let Some(reason) = member_obstacle(&status).or_else(|| unready.map(describe)) {
+        return Ok(Some(reason));
+    }
+    for child in exposed {
+        let path = format!("{}/explain", path_of(child.id.as_str())?);
+        let explanation: Explanation = match client.agent.request(Method::GET, &path, None).await {
+            Err(error) if super::children::is_absent(&error) => continue,
+            result => result?,
+        };
+        if let Some(owner) = explanation.owner.filter(|it| Some(it) != child.member.as_ref()) {
+            return Ok(Some(format!("{} has yet to move to {owner}", child.id)));
+        }
+    }
+    Ok(None)
+}
+
+fn describe(child: &ChildInfo) -> String {
+    let unhealthy = child.unhealthy.clone().filter(|_| child.status == Status::Running);
+    let status = unhealthy.unwrap_or_else(|| display::status(&child.status));
+    format!("{} is not ready: {status}", child.id)
+}
+
+fn member_obstacle(status: &ClusterStatus) -> Option<String> {
+    let of_members = status.problems.iter().filter(|it| it.child.is_none());
+    let mut serious =
+        of_members.filter(|it| !matches!(&*it.status, "store-filling" | "reload-failed"));
+    serious.find_map(|it| Some(format!("member {}: {}", it.member.as_ref()?, it.reason))).or_else(
+        || {
+            let changing =
+                ["joining", "draining"].into_iter().find(|it| status.members.contains_key(*it));
+            changing.map(|it| format!("a member is {it}"))
+        },
+    )
+}
+
+/// Returns the replicas of the groups that have ready replicas on fewer than two members.
+fn exposed_replicas(children: &[ChildInfo]) -> Vec<&ChildInfo> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for child in children.iter().filter(|it| !is_suspended(it)) {
+        if let Some(group) = child.labels.get(REPLICA_OF) {
+            groups.entry(group).or_default().push(child);
+        }
+    }
+    groups.retain(|_, replicas| {
+        let members = replicas.iter().filter(|it| is_ready(it)).map(|it| &it.member);
+        replicas.len() > 1 && members.collect::<BTreeSet<_>>().len() < 2
+    });
+    groups.into_values().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failing_replica_matters_only_if_its_group_depends_on_one_member() {
+        let replica = |member, state| {
+            let child = json!({"id": "w", "kind": "idle", "member": member, "restarts": 0, "generation": 1,
+                "status": {"state": state}, "labels": {REPLICA_OF: "w"}});
+            serde_json::from_value(child).unwrap()
+        };
+        for (member, exposed) in [("a", 3), ("b", 0)] {
+            let group =
+                [replica("a", "running"), replica(member, "running"), replica("c", "stuck")];
+            assert_eq!(exposed_replicas(&group).len(), exposed);
+        }
+    }
+}
