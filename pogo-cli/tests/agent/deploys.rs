@@ -335,7 +335,8 @@ fn replica_group_is_managed_by_its_name() {
         agent.command(&["replace", "w-1", "--args", &broken, "--wait"]).status.code(),
         Some(1)
     );
-    assert_eq!(agent.done(&["lookup", "w"]).matches(" of 2)").count(), 3);
+    let table = agent.done(&["lookup", "w"]);
+    assert_eq!([" of 2)", " of 2, replaced)"].map(|it| table.matches(it).count()), [2, 1]);
     cluster.write("record", "");
     assert_eq!(agent.command(&["restart", "w", "--rolling", "1"]).status.code(), Some(1));
     assert_eq!(cluster.record(), "");
