@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The soak stages that check what a release promises: compilers, platforms, API and licences. Sourced by scripts/test.sh.
 
-# The commit of the last release, 0.2.0.
-RELEASED=02b4794e5f69a72110c20120a0f281d06607b0b7
+# The commit of the last release, 0.3.0.
+RELEASED=aadddeea6df02d9ea9894c5f43af1bba7065b34a
 
 # Makes the toolchain that `find_toolchain $@` prints the current one. It gets its own target directory.
 use_toolchain() {
