@@ -55,9 +55,6 @@ spec:
   replicas: 3
   # Start all pods together, including after a full outage. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
-  # Makes an update outlast the 30 s for which cluster DNS may cache the Service's addresses. Otherwise a last pod with
-  # no saved peers could resolve only replaced pods, and form a cluster of its own.
-  minReadySeconds: 15
   # A StatefulSet stops each pod before it starts the replacement. If you use a Deployment with quorum children, set
   # strategy.rollingUpdate to {maxSurge: 0, maxUnavailable: 1}. With more than 2 * size - 1 members, no quorum child
   # can start, so a surge pod blocks the drain of the pod that it replaces.
@@ -106,6 +103,10 @@ spec:
             timeoutSeconds: 5
           readinessProbe:
             httpGet: {path: /readyz, port: http}
+            # Makes an update outlast the 30 s for which cluster DNS may cache the Service's addresses. Otherwise a last
+            # pod with no saved peers could resolve only replaced pods, and form a cluster of its own. minReadySeconds
+            # cannot do this: before Kubernetes 1.34, it is ignored with the Parallel policy.
+            initialDelaySeconds: 15
             periodSeconds: 5
             timeoutSeconds: 2
           # Enough for a few thousand children. Add the resources that your programs need.

@@ -117,6 +117,16 @@ fn readme_example_is_a_doctest_of_the_pogo_crate() {
 }
 
 #[test]
+fn kubernetes_update_outlasts_the_dns_cache_without_min_ready_seconds() {
+    let manifest = page("packaging/kubernetes.yaml");
+    let number =
+        |text, key| between(text, key, ' ').find_map(|it| it.parse::<u32>().ok()).expect(key);
+    let (_, probe) = manifest.split_once("readinessProbe:").expect("a readiness probe");
+    let earlier_pods = number(&manifest, "replicas: ") - 1;
+    assert!(earlier_pods * number(probe, "initialDelaySeconds: ") >= 30);
+}
+
+#[test]
 fn every_file_that_the_pages_name_exists() {
     let mut checked = 0;
     for name in pages() {
