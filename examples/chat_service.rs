@@ -25,7 +25,7 @@ use pogo::{
     schedule::{Schedule, ScheduleState},
 };
 use serde::{Deserialize, Serialize};
-use tokio::{net::TcpListener, signal, sync::oneshot, time::timeout};
+use tokio::{net::TcpListener, sync::oneshot, time::timeout};
 
 /// How long a room lasts without a message.
 const ROOM_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -137,10 +137,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let member =
         Supervisor::builder("chat").backend(backend).kind(Room).kind(Tenant).start().await?;
-    #[cfg(unix)]
-    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
-    #[cfg(windows)]
-    let mut terminate = signal::windows::ctrl_shutdown()?;
+    let shutdown = member.shutdown_requested();
     let app = Router::new()
         .route("/rooms/{name}", get(chat).post(chat).layer(DefaultBodyLimit::max(1024)))
         .route("/tenants/{revision}", put(set_tenants))
@@ -152,11 +149,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
     let server = tokio::spawn(server.into_future());
 
-    tokio::select! {
-        _ = terminate.recv() => {}
-        _ = signal::ctrl_c() => {}
-        () = member.stopped() => {} // An operator has drained this member.
-    }
+    shutdown.await?;
     // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
     drop(accepting);
     drop(timeout(Duration::from_secs(5), server).await);

@@ -7,10 +7,10 @@
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use pogo::prelude::*;
-use tokio::{signal, time};
+use tokio::time;
 
 struct Counter;
 
@@ -48,6 +48,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let member = member.declare("counters", [spec]).start().await?;
     member.wait_running(&visits, Duration::from_secs(30)).await?;
 
+    let mut shutdown = pin!(member.shutdown_requested());
     let mut tick = time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
@@ -55,7 +56,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                 Ok(count) => println!("{count} visits"),
                 Err(error) => println!("{error}"),
             },
-            _ = signal::ctrl_c() => break,
+            requested = &mut shutdown => break requested?,
         }
     }
     member.drain_and_shutdown(member.drain_timeout()).await;

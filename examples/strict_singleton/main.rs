@@ -141,13 +141,13 @@ async fn member(url: &str, name: &str, database: &Path) -> Result<Supervisor, Bo
     Ok(member)
 }
 
-/// Runs one member until Ctrl-C.
+/// Runs one member until it is asked to stop.
 async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dyn Error>> {
     let member = member(url, name, database).await?;
     println!("{name} takes part");
     member.start_child(ChildSpec::new::<Writer>("one", &())?).await?;
-    tokio::signal::ctrl_c().await?;
-    member.shutdown().await;
+    member.shutdown_requested().await?;
+    member.drain_and_shutdown(member.drain_timeout()).await;
     Ok(())
 }
 

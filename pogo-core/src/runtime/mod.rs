@@ -49,6 +49,7 @@ mod run;
 mod run_condition;
 mod runs;
 mod session;
+mod shutdown_request;
 mod signals;
 mod simulated_pause;
 mod snapshot;

@@ -60,6 +60,7 @@ pub enum DrainOutcome {
 /// | Follow a list that changes at run time | [`apply_set`](Self::apply_set) |
 /// | Send a request to a child | [`call`](Self::call) |
 /// | Inspect children | [`lookup`](Self::lookup), [`which_children`](Self::which_children), [`watch`](Self::watch) |
+/// | Wait for SIGTERM, Ctrl-C or an operator's drain | [`shutdown_requested`](Self::shutdown_requested) |
 /// | Leave the cluster | [`drain_and_shutdown`](Self::drain_and_shutdown) |
 ///
 /// # Examples
@@ -403,7 +404,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Moves this member's children elsewhere, leaves the cluster and waits until the supervisor has
-    /// exited. Call it when the process receives SIGTERM.
+    /// exited. Call it after [`shutdown_requested`](Self::shutdown_requested).
     ///
     /// Children that have not moved after `within` are stopped, with their grace period.
     /// [`drain_timeout`](Self::drain_timeout) is a suitable value. If a drain is already in progress,
