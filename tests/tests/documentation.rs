@@ -114,6 +114,8 @@ fn readme_example_is_a_doctest_of_the_pogo_crate() {
     let readme = page("README.md");
     let example = readme.split("```").find(|it| it.starts_with("rust")).expect("a Rust example");
     assert!(page("pogo/README.md").contains(example), "copy the example to pogo/README.md");
+    let (_, code) = example.split_once('\n').expect("several lines");
+    assert!(page("examples/quick_start.rs").ends_with(code), "copy it to examples/quick_start.rs");
 }
 
 #[test]

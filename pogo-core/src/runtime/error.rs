@@ -1,6 +1,6 @@
 //! Errors from starting a supervisor and from waiting for a child.
 
-use std::{io, time::Duration};
+use std::{error::Error as _, fmt, io, time::Duration};
 
 use crate::{
     backend::BackendError,
@@ -11,7 +11,9 @@ use crate::{
 };
 
 /// An error from starting a supervisor. Nothing is left running.
-#[derive(Debug, thiserror::Error)]
+///
+/// `Debug` shows the message and its causes, because that format is printed if `main` returns the error.
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// A member name, scope, cluster name or kind is invalid.
@@ -50,7 +52,8 @@ pub enum StartError {
     Backend(#[from] BackendError),
     /// The backend's claims (locks) are too weak for strict exclusivity.
     #[error(
-        "strict exclusivity needs linearizable claims (locks), which {backend} lacks (claims: {claims})"
+        "strict exclusivity needs linearizable claims (locks), which {backend} lacks (claims: {claims}): {}",
+        claims_remedy(*claims)
     )]
     ClaimsTooWeak {
         /// The backend's name.
@@ -105,6 +108,26 @@ pub enum StartError {
         /// The error of the last attempt, if it finished.
         last: Option<MembershipError>,
     },
+}
+
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = self.to_string();
+        f.write_str(&message)?;
+        std::iter::successors(self.source(), |&cause| cause.source())
+            .map(ToString::to_string)
+            // Some messages include their cause.
+            .filter(|cause| !message.contains(cause))
+            .try_for_each(|cause| write!(f, ": {cause}"))
+    }
+}
+
+const fn claims_remedy(claims: Guarantee) -> &'static str {
+    if matches!(claims, Guarantee::BestEffort) {
+        "use etcd, or set `accept_best_effort_claims`"
+    } else {
+        "use quorum mode, or etcd"
+    }
 }
 
 fn last_text(last: Option<&MembershipError>) -> String {

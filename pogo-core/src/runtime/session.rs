@@ -43,12 +43,18 @@ pub(super) struct Joiner {
 impl Joiner {
     /// Joins for the first time, retrying transient errors until the join timeout.
     pub(super) async fn first(&self) -> Result<Session, StartError> {
-        let mut last = None;
+        let mut last: Option<MembershipError> = None;
         let tries = async {
             let (mut backoff, began) = (Self::backoff(), Instant::now());
             loop {
                 match self.membership.join(self.join.clone()).await {
-                    Err(error) if error.is_retryable() => last = Some(error),
+                    Err(error) if error.is_retryable() => {
+                        if last.is_none() {
+                            let timeout = self.join.within;
+                            tracing::info!(target: LOG, %error, ?timeout, "cannot join yet; retrying");
+                        }
+                        last = Some(error);
+                    }
                     outcome => return outcome,
                 }
                 sleep(backoff.next_delay(self.seed)).await;

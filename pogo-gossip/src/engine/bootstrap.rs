@@ -102,6 +102,8 @@ impl<A: Address> Engine<A> {
                 );
             }
             self.done();
+        } else if has_others || !may_be_alone {
+            self.log_wait_for_seeds();
         }
     }
 

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use pogo_core::time::Timestamp;
 
-use super::{Engine, LinkId, bootstrap::Bootstrap, timers::Timer};
+use super::{Engine, Form, LinkId, bootstrap::Bootstrap, timers::Timer};
 use crate::{message::Message, peer::Address, shared_records::SyncMessage};
 
 /// A separate target, so that applications can show this progress without other gossip logs.
 pub(super) const LOG: &str = "pogo::gossip::join";
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the seeds may be silent before the wait is logged.
+const SILENT_SEEDS: Duration = Duration::from_secs(1);
 
 /// Detection windows that acquiring a name can take: one to probe its holder, and two for
 /// acknowledgements.
@@ -24,11 +26,18 @@ pub(super) struct JoinProgress {
     timeout: Duration,
     pub(super) has_received_data: bool,
     next_log: Timestamp,
+    has_logged_wait: bool,
 }
 
 impl JoinProgress {
     pub(super) fn new(now: Timestamp, timeout: Duration) -> Self {
-        Self { began: now, timeout, has_received_data: false, next_log: now + LOG_INTERVAL }
+        Self {
+            began: now,
+            timeout,
+            has_received_data: false,
+            next_log: now + LOG_INTERVAL,
+            has_logged_wait: false,
+        }
     }
 }
 
@@ -65,6 +74,26 @@ impl<A: Address> Engine<A> {
         if is_awaited && is_transfer(message) {
             self.extend_join();
         }
+    }
+
+    /// Logs once that the join is waiting for a seed, and how to end the wait.
+    pub(super) fn log_wait_for_seeds(&mut self) {
+        if self.now.mono.since(self.join_progress.began) < SILENT_SEEDS
+            || self.alive().next().is_some()
+            || std::mem::replace(&mut self.join_progress.has_logged_wait, true)
+        {
+            return;
+        }
+        let otherwise = match self.config.form {
+            Form::Alone => {
+                format!("this member forms a cluster alone after {:?}", self.join_progress.timeout)
+            }
+            Form::Never => "with `form=never`, this member waits indefinitely".to_owned(),
+        };
+        tracing::info!(
+            target: LOG,
+            "waiting for a seed: start another member that the URL lists, or check its address; {otherwise}"
+        );
     }
 
     /// Restarts the deadline of the current bootstrap phase.

@@ -26,6 +26,8 @@ mod conformance_harness;
 #[cfg(test)]
 mod declared;
 #[cfg(test)]
+mod documented_urls;
+#[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;
