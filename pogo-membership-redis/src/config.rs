@@ -40,6 +40,7 @@ pub struct RedisConfig {
     pub(crate) tls: Option<Reloading<Tls>>,
     pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
+    pub(crate) accepts_best_effort_claims: bool,
     pub(crate) calls: Option<CallsConfig>,
 }
 
@@ -94,6 +95,7 @@ impl RedisConfig {
             tls: None,
             verifies_server: true,
             is_new_store: false,
+            accepts_best_effort_claims: false,
             calls: None,
         })
     }
@@ -191,6 +193,7 @@ impl fmt::Debug for RedisConfig {
             .field("tls", &self.tls.as_ref().map(Reloading::last))
             .field("verifies_server", &self.verifies_server)
             .field("is_new_store", &self.is_new_store)
+            .field("accepts_best_effort_claims", &self.accepts_best_effort_claims)
             .field("calls", &self.calls)
             .finish_non_exhaustive()
     }

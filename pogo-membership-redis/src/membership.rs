@@ -91,6 +91,10 @@ impl Membership for RedisMembership {
         it
     }
 
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.config.accepts_best_effort_claims
+    }
+
     fn is_join_progressing(&self) -> bool {
         self.progress.is_progressing()
     }

@@ -18,6 +18,7 @@ const PASSWORD: &str = "POGO_REDIS_PASSWORD";
 const SENTINEL_PASSWORD: &str = "POGO_REDIS_SENTINEL_PASSWORD";
 /// The default name of the primary that sentinels monitor.
 const MASTER: &str = "mymaster";
+const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false), ("false", false)];
 
 /// Opens Redis URLs:
 ///
@@ -44,6 +45,7 @@ const MASTER: &str = "mymaster";
 /// | `verify=no` | Accepts any server certificate, which is insecure (`rediss`) |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
+/// | `accept_best_effort_claims=yes` | Allows strict children, although a failover of Redis can lose their claims |
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
@@ -262,8 +264,8 @@ fn parse(text: &str) -> Result<Parsed, BackendError> {
     let (name, naming) = url.member()?;
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
-    let verify =
-        url.choice("verify", &[("yes", true), ("true", true), ("no", false), ("false", false)])?;
+    let verify = url.choice("verify", BOOLEANS)?;
+    let accepts_claims = url.choice("accept_best_effort_claims", BOOLEANS)?;
     let calls = CallsUrl::take(&mut url);
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
@@ -283,6 +285,7 @@ fn parse(text: &str) -> Result<Parsed, BackendError> {
         config = config.sentinel_credentials("default", password);
     }
     config = with_tls(config, &scheme, files, verify)?;
+    config.accepts_best_effort_claims = accepts_claims == Some(true);
     if new == Some(true) {
         config = config.new_store();
     }
@@ -340,6 +343,14 @@ mod tests {
         let (config, _) = parsed("redis+sentinel://a");
         assert_eq!(config.servers, Servers::Sentinels { master: "mymaster".to_owned() });
         assert_eq!(parsed("redis://a?ttl=3s").0.ttl, Duration::from_secs(3));
+    }
+
+    #[test]
+    fn best_effort_claims_are_accepted_only_on_request() {
+        let accepts = |url| RedisOnly::open(url).unwrap().membership.accepts_best_effort_claims();
+        assert!(accepts("redis://a?accept_best_effort_claims=yes"));
+        assert!(!accepts("redis://a?accept_best_effort_claims=no"));
+        assert!(!accepts("redis://a"));
     }
 
     #[test]

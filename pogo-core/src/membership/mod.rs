@@ -53,6 +53,12 @@ pub trait Membership: Debug + Send + Sync + 'static {
     /// Returns the backend's guarantees and limits.
     fn capabilities(&self) -> Capabilities;
 
+    /// Returns whether the backend is configured to allow strict children although its claims are only
+    /// [`Guarantee::BestEffort`]. This has the same effect as `Builder::accept_best_effort_claims`.
+    fn accepts_best_effort_claims(&self) -> bool {
+        false
+    }
+
     /// Returns whether `join` is configured to wait indefinitely for other members. If not, the
     /// supervisor abandons a join shortly after [`Join::within`].
     fn waits_for_others(&self) -> bool {

@@ -241,6 +241,8 @@ impl<B: Backends> Builder<B> {
 
     /// Allows strict children on a backend whose claims (lease-backed locks) are exclusive only as
     /// long as the store loses no acknowledged write.
+    ///
+    /// `accept_best_effort_claims=yes` in a Redis URL has the same effect.
     pub const fn accept_best_effort_claims(mut self) -> Self {
         self.config.accept_best_effort_claims = true;
         self
@@ -403,6 +405,7 @@ impl<B: Backends> Builder<B> {
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
         let backend = self.open()?;
+        self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
         self.check_exclusivity(&*backend.membership, &sets)?;
         self.config.request_timeout = self
             .request_timeout

@@ -124,7 +124,7 @@ impl fmt::Debug for StartError {
 
 const fn claims_remedy(claims: Guarantee) -> &'static str {
     if matches!(claims, Guarantee::BestEffort) {
-        "use etcd, or set `accept_best_effort_claims`"
+        "use etcd, or add `accept_best_effort_claims=yes` to the Redis URL"
     } else {
         "use quorum mode, or etcd"
     }
