@@ -1,13 +1,15 @@
 //! A counter that runs on one member and is incremented by all of them. Run these in two terminals:
 //!
 //! ```text
-//! cargo run -p pogo-examples --example counter -- one
-//! cargo run -p pogo-examples --example counter -- two
+//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7946?name=a'
+//! cargo run -p pogo-examples --example counter -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
 //! ```
+//!
+//! `docs/backends/choosing.md` has the URLs for the other backends, and explains the second argument.
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 
-use std::{pin::pin, time::Duration};
+use std::{env, pin::pin, time::Duration};
 
 use pogo::prelude::*;
 use tokio::time;
@@ -21,6 +23,7 @@ impl Child for Counter {
 
     async fn run(&self, (): (), cx: ChildContext<u64>) -> Exit {
         let mut count = cx.inherited()?.unwrap_or(0);
+        println!("counting on {} from {count}", cx.member());
         cx.ready();
         // The loop ends once the child has been asked to stop and has finished its mailbox.
         while let Some((add, reply)) = cx.next_request::<Self>().await {
@@ -38,25 +41,30 @@ impl Callable for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let name = std::env::args().nth(1).unwrap_or_else(|| "one".to_owned());
-    // Both addresses are seeds, so either member can start or restart first.
-    let port = if name == "one" { 7946 } else { 7947 };
-    let backend = format!("gossip://127.0.0.1:{port}?seeds=127.0.0.1:7946,127.0.0.1:7947");
+    const USAGE: &str = "usage: counter BACKEND_URL [quorum|strict]";
+    tracing_subscriber::fmt().init();
+    let url = env::args().nth(1).ok_or(USAGE)?;
+    let mode = match env::args().nth(2).as_deref() {
+        None => Exclusivity::Available,
+        Some("quorum") => Exclusivity::Quorum { size: 2.try_into()? }, // of three members
+        Some("strict") => Exclusivity::Strict,
+        Some(_) => return Err(USAGE.into()),
+    };
     let spec = ChildSpec::new::<Counter>("visits", &())?;
     let visits = spec.id.clone();
-    let member = Supervisor::builder("counters").backend(backend).name(name).kind(Counter);
+    let member = Supervisor::builder("counters").backend(url).exclusivity(mode).kind(Counter);
     let member = member.declare("counters", [spec]).start().await?;
-    member.wait_running(&visits, Duration::from_secs(30)).await?;
+    println!("joined as {}", member.me().await?.id.name);
 
     let mut shutdown = pin!(member.shutdown_requested());
-    let mut tick = time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
-            _ = tick.tick() => match member.call::<Counter>(&visits, &1).await {
+            biased;
+            requested = &mut shutdown => break requested?,
+            () = time::sleep(Duration::from_secs(1)) => match member.call::<Counter>(&visits, &1).await {
                 Ok(count) => println!("{count} visits"),
                 Err(error) => println!("{error}"),
             },
-            requested = &mut shutdown => break requested?,
         }
     }
     member.drain_and_shutdown(member.drain_timeout()).await;

@@ -4,6 +4,7 @@
 #![doc = "[kit]: child::ChildKinds"]
 #![doc = "[library]: Supervisor"]
 #![doc = "[promises]: Exclusivity"]
+#![doc = "[urls]: backend::AllBackends"]
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 //!
