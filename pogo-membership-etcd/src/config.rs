@@ -152,6 +152,9 @@ impl EtcdConfig {
     ///
     /// Compaction affects every program that uses the server. A join or another program's read that takes longer than
     /// `retention` fails, so choose several minutes.
+    ///
+    /// If authentication is enabled, etcd 3.4.42, 3.5.28, 3.6.9 and later require the root role for this. A member
+    /// without that role logs one warning.
     #[must_use]
     pub const fn compact(mut self, retention: Duration) -> Self {
         self.compact_after = Some(retention);

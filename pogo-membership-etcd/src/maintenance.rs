@@ -7,7 +7,13 @@ use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, Txn
 use pogo_core::{membership::Storage, store::lock, time::WallTime};
 use tokio::time::{Instant, sleep};
 
-use crate::{LOG, connect::Connection, error::Failure, records::MAX_BATCH, session::Shared};
+use crate::{
+    LOG,
+    connect::Connection,
+    error::{Failure, Intent},
+    records::MAX_BATCH,
+    session::Shared,
+};
 
 /// The longest interval between two rounds. It is one lease period otherwise.
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
@@ -16,6 +22,9 @@ const NAME_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// Names are checked every this many rounds. By then, the members that knew of lost data have reported it, and no longer
 /// need their keys unchanged.
 const NAME_ROUNDS: u32 = 8;
+/// The cause and remedy of a denied compaction.
+const NEEDS_ROOT: &str = "this etcd lets only users with the root role compact: start the servers with \
+     `--auto-compaction-mode=periodic --auto-compaction-retention=10m`, and remove `compact` from the URL";
 
 /// Returns whether a member's incarnation key may have expired, so that its absence is no sign of data loss.
 pub(crate) fn may_have_expired(last_contact: WallTime, now: WallTime) -> bool {
@@ -73,17 +82,37 @@ async fn measure(shared: &Shared, connection: &Connection) -> bool {
 struct History {
     /// Some revisions, each with a time at which it existed.
     revisions: VecDeque<(Instant, i64)>,
+    /// The last revision that needs no further request.
     compacted: i64,
+    /// Whether the server denied the last compaction.
+    is_denied: bool,
+}
+
+impl History {
+    /// Records the result of a compaction up to `revision`, and returns the warning to log.
+    fn record(&mut self, revision: i64, result: Result<(), Failure>) -> Option<String> {
+        let is_denied = match result {
+            // Another member, or the server itself, has compacted further.
+            Ok(()) | Err(Failure::Compacted) => false,
+            // The next sample tries again, in case the user has been granted the role.
+            Err(Failure::Denied(_)) => true,
+            Err(why) => return Some(why.into_error(Intent::Read, 0).to_string()),
+        };
+        self.compacted = revision;
+        let was_denied = std::mem::replace(&mut self.is_denied, is_denied);
+        (is_denied && !was_denied).then(|| NEEDS_ROOT.to_owned())
+    }
 }
 
 /// Discards the history that is older than the configured retention. Returns whether it sent a request.
 async fn compact(
     shared: &Shared,
     connection: &Connection,
-    History { revisions, compacted }: &mut History,
+    history: &mut History,
     current: i64,
 ) -> bool {
     let Some(retention) = shared.config.compact_after else { return false };
+    let revisions = &mut history.revisions;
     // A few samples per retention suffice, and each causes one compaction.
     if current > 0
         && revisions.back().is_none_or(|(at, it)| *it < current && at.elapsed() >= retention / 4)
@@ -95,14 +124,13 @@ async fn compact(
     let Some(&(_, revision)) = due.checked_sub(1).and_then(|it| revisions.get(it)) else {
         return false;
     };
-    if revision == *compacted {
+    if revision == history.compacted {
         return false;
     }
     revisions.drain(..due - 1);
-    match connection.with_timeout(connection.kv.clone().compact(revision, None)).await {
-        // Another member, or the server itself, has compacted further.
-        Ok(_) | Err(Failure::Compacted) => *compacted = revision,
-        Err(why) => tracing::warn!(target: LOG, ?why, "cannot compact the store"),
+    let result = connection.with_timeout(connection.kv.clone().compact(revision, None)).await;
+    if let Some(why) = history.record(revision, result.map(drop)) {
+        tracing::warn!(target: LOG, "cannot compact the store: {why}");
     }
     true
 }
@@ -149,4 +177,20 @@ async fn list_keys(connection: &Connection, prefix: String) -> Result<Vec<KeyVal
         .get(prefix, Some(GetOptions::new().with_prefix().with_keys_only()))
         .await?
         .take_kvs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denied_compaction_is_reported_once_until_one_succeeds() {
+        let (mut history, denied) = (History::default(), || Err(Failure::Denied(String::new())));
+        assert_eq!(history.record(1, denied()).as_deref(), Some(NEEDS_ROOT));
+        assert!(history.record(2, Err(Failure::TimedOut(MAX_INTERVAL))).is_some());
+        assert_eq!(history.compacted, 1, "only the timeout is retried");
+        assert_eq!(history.record(2, denied()), None);
+        assert_eq!(history.record(3, Ok(())), None);
+        assert_eq!(history.record(4, denied()).as_deref(), Some(NEEDS_ROOT));
+    }
 }
