@@ -466,35 +466,39 @@ fn finish(end: End) -> Departure {
         }
         End::Stopped => Departure::Left,
         End::Drained { report, forgotten } => {
-            if let Some(first) = report.children.left_behind.first() {
-                tracing::warn!(
-                    target: log::TARGET,
-                    children = report.children.left_behind.len(),
-                    %first,
-                    "children were left behind: they had not moved or finished by the drain timeout"
-                );
-            }
-            if let Some(first) = report.not_ready.first() {
-                tracing::warn!(
-                    target: log::TARGET,
-                    children = report.not_ready.len(),
-                    %first,
-                    "children have moved, but were not ready by the drain timeout"
-                );
-            }
-            if let Some((first, reason)) = report.overridden.first() {
-                tracing::warn!(
-                    target: log::TARGET,
-                    children = report.overridden.len(),
-                    %first,
-                    %reason,
-                    "children were stopped at the drain timeout although their move was waiting"
-                );
-            }
+            warn_if_incomplete(&report);
             // The supervisor has already logged any lost specs.
             let is_clean = report.is_complete() && forgotten == 0;
             if is_clean { Departure::Left } else { Departure::LeftChildrenBehind }
         }
+    }
+}
+
+fn warn_if_incomplete(report: &pogo::DrainReport) {
+    if let Some(first) = report.children.left_behind.first() {
+        tracing::warn!(
+            target: log::TARGET,
+            children = report.children.left_behind.len(),
+            %first,
+            "children were left behind: they had not moved or finished by the drain timeout"
+        );
+    }
+    if let Some(first) = report.not_ready.first() {
+        tracing::warn!(
+            target: log::TARGET,
+            children = report.not_ready.len(),
+            %first,
+            "children have moved, but were not ready by the drain timeout"
+        );
+    }
+    if let Some((first, reason)) = report.overridden.first() {
+        tracing::warn!(
+            target: log::TARGET,
+            children = report.overridden.len(),
+            %first,
+            %reason,
+            "children were stopped at the drain timeout although their move was waiting"
+        );
     }
 }
 

@@ -61,7 +61,7 @@ async fn explain(client: &Client, id: &str, deadline: Instant) -> Result<Explain
             Ok(Ok(all)) => lines = all,
             Ok(Err(ClientError::Refused { code, .. })) if code == "no_logs" => {}
             Ok(Err(_)) | Err(_) => {
-                note(format_args!("cannot read how the processes of {id} ended: see `pogo logs`"))
+                note(format_args!("cannot read how the processes of {id} ended: see `pogo logs`"));
             }
         }
     }

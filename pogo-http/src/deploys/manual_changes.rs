@@ -51,12 +51,12 @@ pub(super) async fn find(
     deploys: &[Deploy],
 ) -> Result<BTreeSet<ChildId>, ApiError> {
     let marker = supervisor.deploy_record(MARKER_SLOT).await?.and_then(|it| it.value);
-    let marked = marker.and_then(|it| std::str::from_utf8(&it).ok()?.parse().ok());
+    let first = marker.and_then(|it| std::str::from_utf8(&it).ok()?.parse().ok());
     let specs = supervisor.specs().await?;
     // The latest deploy has deleted those of these changes that were out of date by then.
     let changes: BTreeMap<_, _> =
         deploys.iter().filter(|it| it.finished).flat_map(|it| &it.changes).collect();
     let replaced =
         specs.iter().filter(|spec| changes.get(&spec.id).is_some_and(|it| it.is_replaced_by(spec)));
-    Ok(replaced.map(|spec| spec.id.clone()).chain(marked).collect())
+    Ok(replaced.map(|spec| spec.id.clone()).chain(first).collect())
 }

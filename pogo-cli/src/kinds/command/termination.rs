@@ -87,7 +87,7 @@ impl Drop for ReportedProcess<'_> {
         let warn = |why: &str| self.capture.warn(&format!("killed with SIGKILL{cause}: {why}"));
         match self.stage {
             Stage::Exited { is_success } if cleanup.had_leftovers => {
-                self.report_leftovers(is_success)
+                self.report_leftovers(is_success);
             }
             _ if cleanup.was_fenced => warn("it was still running at the lease or quorum deadline"),
             Stage::Exited { .. } => {}

@@ -271,7 +271,7 @@ impl TestNode {
                     self.shutdown = Some(shutdown);
                 }
                 Output::Kept { number, refusal, .. } => {
-                    self.checkpoint_results.push((number, refusal))
+                    self.checkpoint_results.push((number, refusal));
                 }
                 Output::CheckpointUnknown { number, .. } => self.unknown.push(number),
                 Output::StateLost { child, .. } => self.without_state.push(child),
