@@ -204,9 +204,10 @@ stage_stores() {
     build_programs
     # Not nextest: with a process for each test, the conformance cases could not share a server container.
     local run=(timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}")
-    # These tests run alone, because leases expire if they compete for CPU time. The first has 50 members on one thread.
-    local alone=(many_members_that_join_at_once) filter
-    if is_soak; then alone+=(garbage_collection:: jobs_due_together with_large_states); fi
+    # These tests run alone, because leases and time limits expire if they compete for CPU time.
+    # The first has 50 members on one thread.
+    local alone=(many_members_that_join_at_once with_large_states blocks_the_server) filter
+    if is_soak; then alone+=(garbage_collection:: jobs_due_together); fi
     {
         "${run[@]}" "${alone[@]/#/--skip=}" || status=$?
         for filter in "${alone[@]}"; do "${run[@]}" "$filter" || status=$?; done
