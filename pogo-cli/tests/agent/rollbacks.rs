@@ -374,6 +374,8 @@ fn bare_rollback_deletes_nothing_after_a_manual_change() {
         cluster.expect(0, &idle("backup", 1, 1), &[]);
         change();
         let before = cluster.specs();
+        let preview = expect(agent, 0, "rollback --dry-run");
+        assert!(preview.contains("backup-0 would be stopped"), "{preview}");
         let text = expect(agent, 1, "rollback");
         assert!(
             text.contains("backup-0 would be stopped") && text.contains("--stop-created"),

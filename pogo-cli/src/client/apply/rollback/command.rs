@@ -142,6 +142,10 @@ impl Rollback<'_> {
             "a rollback cannot undo what was replaced or stopped after that deploy: {}",
             names(&record.changed_since)
         ));
+        if args.dry_run {
+            note("without --dry-run, this rollback needs --stop-created");
+            return Ok(false);
+        }
         note(format_args!(
             "nothing was changed, because undoing the deploy would delete {}, including state and history; \
              to do that, run `pogo rollback --stop-created`",
