@@ -26,6 +26,7 @@ use super::{
     auth::Access,
     display::{self, rfc3339},
     error::ApiError,
+    services::REPLICA_OF,
     status::{problem, unhealthy},
     stream::{Encoder, SEPARATOR, json, respond},
 };
@@ -162,7 +163,7 @@ impl BatchEncoder {
         let is_problem = problem.is_some();
         let status = if is_problem && unhealthy(child).is_some() { UNHEALTHY } else { status };
         let note = problem.unwrap_or_else(|| display::note(child));
-        let group = child.labels.get("pogo.replica-of").cloned();
+        let group = child.labels.get(REPLICA_OF).cloned();
         Row { id, kind, member, status, restarts, note, is_problem, group }
     }
 

@@ -10,14 +10,13 @@ use pogo_core::{
     runtime::{Stopped, Supervisor},
 };
 use serde::Serialize;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{
     Interface,
     deploys::progress::{Progress, SpecAge},
     error::ApiError,
-    status::Problem,
+    status::{Problem, is_healthy},
 };
 
 /// The label that names a replica's group.
@@ -64,17 +63,8 @@ fn down(children: &[ChildInfo]) -> impl Iterator<Item = &str> {
         let is_off = matches!(child.status, Status::Paused | Status::Idle)
             || (child.status == Status::Stopping && !child.outdated);
         if let Some(group) = child.labels.get(REPLICA_OF).filter(|_| !is_off) {
-            *groups.entry(group).or_default() |= is_ready(child);
+            *groups.entry(group).or_default() |= is_healthy(child);
         }
     }
     groups.into_iter().filter_map(|(group, is_up)| (!is_up).then_some(group))
-}
-
-/// The health of a monitor or schedule describes its target or last run, not its readiness.
-fn is_ready(child: &ChildInfo) -> bool {
-    let status = || child.finding.as_ref()?.decode::<Value>().ok();
-    child.status == Status::Running
-        && (child.unhealthy.is_none()
-            || child.kind.as_str() == "service_monitor"
-            || status().is_some_and(|it| it.get("schedule").is_some()))
 }

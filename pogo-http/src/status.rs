@@ -222,6 +222,17 @@ pub fn unhealthy(child: &ChildInfo) -> Option<String> {
     }
 }
 
+/// Returns whether a child is running and able to do its work, as deploys and the status of services require. The health
+/// of a monitor or schedule describes its target or last run, so it does not count.
+#[doc(hidden)]
+pub fn is_healthy(child: &ChildInfo) -> bool {
+    let status = || child.finding.as_ref()?.decode::<Value>().ok();
+    child.status == Status::Running
+        && (child.unhealthy.is_none()
+            || child.kind.as_str() == "service_monitor"
+            || status().is_some_and(|it| it.get("schedule").is_some_and(|it| !it.is_null())))
+}
+
 /// Returns why a child needs attention. Returns `None` if it is healthy, paused, idle, or in a
 /// routine start, stop or move.
 pub fn problem(child: &ChildInfo) -> Option<String> {
@@ -389,6 +400,19 @@ mod tests {
         assert_eq!(first, ["degraded", "probation", "failed", "unhealthy", "pending"]);
         assert_eq!((status.healthy, status.problems.len(), status.omitted), (false, 103, 51));
         assert_eq!(json!(status.children), json!({"pending": 150, "unhealthy": 1}));
+    }
+
+    #[test]
+    fn reported_problem_is_ignored_only_for_monitors_and_schedules() {
+        for (mut fields, expected) in [
+            (json!({}), false),
+            (json!({"finding": {"schedule": null}}), false),
+            (json!({"finding": {"schedule": "@daily"}}), true),
+            (json!({"kind": "service_monitor"}), true),
+        ] {
+            fields["unhealthy"] = json!("timeout");
+            assert_eq!(is_healthy(&child(&fields)), expected, "{fields}");
+        }
     }
 
     #[test]

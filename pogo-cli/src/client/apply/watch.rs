@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use humantime::format_duration;
 use pogo::{Child, ChildId, ChildInfo, ChildSpec, Ending, MemberName, Restart, Status};
+pub(super) use pogo_http::status::is_healthy;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -14,10 +15,7 @@ use super::{
 };
 use crate::{
     client::{ClientError, children, display, members::POLL_INTERVAL},
-    kinds::{
-        command::{Command, Program},
-        service_monitor::ServiceMonitor,
-    },
+    kinds::command::{Command, Program},
 };
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -333,15 +331,6 @@ impl Tracker {
 
 pub(in crate::client) const fn is_suspended(child: &ChildInfo) -> bool {
     matches!(child.status, Status::Idle | Status::Paused)
-}
-
-/// Returns whether a child runs and works. The health that a monitor or schedule reports is ignored,
-/// because it describes another service or an earlier run.
-pub(super) fn is_healthy(child: &ChildInfo) -> bool {
-    child.status == Status::Running
-        && (child.unhealthy.is_none()
-            || child.kind.as_str() == ServiceMonitor::KIND
-            || reports(child, "schedule"))
 }
 
 /// Returns whether the child's application-defined status has `field`.
