@@ -90,7 +90,16 @@ impl Signal {
     }
 }
 
+/// The first request id that encodes [`Message::in_memory`]. Reads never use these ids.
+pub(crate) const IN_MEMORY: u64 = 1 << 62;
+
 impl<A> Message<A> {
+    /// Returns the notice that precedes a [`Message::PutAck`] if the sender's disk is failing. It is encoded like a
+    /// [`Signal`], so 0.3.0 and earlier ignore it.
+    pub(crate) const fn in_memory(batch: u64) -> Self {
+        Self::Answered(IN_MEMORY | (batch % IN_MEMORY))
+    }
+
     /// Returns whether this message carries `signal`.
     pub const fn is_signal(&self, signal: Signal) -> bool {
         matches!(self, Self::Answered(id) if *id == signal.id())

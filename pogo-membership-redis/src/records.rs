@@ -39,7 +39,9 @@ pub(crate) fn record(key: &Key, value: &[u8]) -> Option<(i64, Record)> {
 
 /// Returns whether a record stops or completes a child, or deletes data. A full server accepts these.
 pub(crate) fn is_removal(record: &Record) -> bool {
-    record.value.is_none() || record.stamp.stage == Stage::Done
+    record.value.is_none()
+        || record.stamp.stage == Stage::Done
+        || pogo_core::node::is_completion(record)
 }
 
 fn stored_record(key: &Key, value: Option<&[u8]>) -> StoredRecord {

@@ -110,6 +110,8 @@ pub enum Observation {
         /// The version of the spec, if the child may have ended and is started again.
         revived: Option<Version>,
     },
+    /// A list is about to prune a child, which keeps its state for a rollback.
+    Pruning(ChildId),
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

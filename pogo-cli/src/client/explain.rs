@@ -98,6 +98,7 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
     let delay = explanation.stop_delay.filter(|it| *it != pogo::StopDelay::Busy);
     section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
+    section("alarm", explanation.alarm_at_ms.map(due_time).into_iter().collect());
     let unstable = explanation.on_probation.iter().map(ToString::to_string);
     section("members on probation after repeated crashes", unstable.collect());
     let forgotten = explanation.forgotten.iter().map(ToString::to_string);
@@ -114,4 +115,11 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     let ends = process_ends.iter().map(|it| format!("{} on {}: {}", it.at, it.member, it.text));
     section("how recent processes ended (from `pogo logs`)", ends.collect());
     text
+}
+
+fn due_time(millis: u64) -> String {
+    /// The end of the year 9999. A later time cannot be formatted.
+    const LATEST: u64 = 253_402_300_799_999;
+    let time = std::time::UNIX_EPOCH + Duration::from_millis(millis.min(LATEST));
+    format!("due at {}", humantime::format_rfc3339_seconds(time))
 }

@@ -59,6 +59,8 @@ features! {
     SafeStops => "safe-stops",
     /// Children can set a durable alarm, which wakes them if they are idle.
     Alarms => "alarms",
+    /// Alarms and completions are entries in a child's history, so an outdated instance cannot replace or end newer state.
+    FencedCompletion => "fenced-completion",
 }
 
 impl std::fmt::Display for Feature {

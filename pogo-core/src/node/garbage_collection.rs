@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     Feature, MembershipRequest, Node,
-    child::{Alarm, Child},
+    child::{AlarmCopy, Child, state},
     history::Delivery,
     outbox::{Lookup, Open},
     register::Desired,
@@ -132,7 +132,7 @@ impl Node {
             if !is_stopped {
                 self.pin_if_declared(&id);
             }
-            if may_collect && is_responsible && age >= retention {
+            if may_collect && is_responsible && age >= retention && self.finalize_completion(&id) {
                 self.list_garbage(&id, &mut batch);
             }
             if batch.len() >= BATCH {
@@ -187,6 +187,18 @@ impl Node {
             record.stamp.version = record.stamp.version.pinned();
             self.outbox.put_in_background(spec_key(id), record);
         }
+    }
+
+    /// Ends the life of a completed child, whose other branches have had the retention to arrive (R9). Returns whether its
+    /// records can be collected.
+    fn finalize_completion(&mut self, id: &ChildId) -> bool {
+        if self.children.get(id).and_then(Child::desired).and_then(Desired::completion).is_none() {
+            return true;
+        }
+        // The other side of a partition may still use the child.
+        let lost = self.losses.names(self.now.mono).filter(|it| self.members.by_name(it).is_none());
+        let lost: BTreeSet<_> = lost.filter(|it| !self.members.forgotten().contains(*it)).collect();
+        lost.len() < self.members.iter().count() && !self.with_child(id, state::delete_completed)
     }
 
     /// Appends the records of an ended child.
@@ -284,6 +296,6 @@ fn stamps(child: &Child) -> [Option<Stamp>; 4] {
         child.detail().state.stamp(),
         child.detail().crashes.stamp(),
         child.desired().map(Desired::stamp),
-        child.alarm().map(Alarm::stamp),
+        child.alarm_copy().map(AlarmCopy::stamp),
     ]
 }

@@ -190,6 +190,26 @@ pub enum Input {
         /// The number of that output.
         number: u64,
     },
+    /// Like [`Input::ChildKeeps`], but the same write changes the alarm.
+    ChildKeepsWithAlarm {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The checkpoint's sequence number within the run.
+        number: u64,
+        /// The state, which replaces the previous checkpoint.
+        state: Bytes,
+        /// The change, which replaces the previous alarm.
+        change: AlarmChange,
+    },
+    /// A run is about to fail while it handles its alarm. The alarm is retried with its own backoff.
+    ChildFailedAlarm {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.

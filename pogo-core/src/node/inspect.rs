@@ -363,6 +363,9 @@ pub struct Explanation {
     /// Why the child has not been stopped yet, if it has to move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_delay: Option<StopDelay>,
+    /// The due time of the child's alarm, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alarm_at_ms: Option<u64>,
     /// The members that are cordoned for a while because they crashed repeatedly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_probation: Vec<MemberName>,

@@ -88,18 +88,19 @@ pub use self::{
     requests::Inspect,
     signals::Signal,
 };
+#[cfg(feature = "runtime")]
+pub(crate) use self::{
+    child::state::ALARM_OVERDUE,
+    cluster::http_text,
+    wire::{alarm_key, fuzz as record_fuzz},
+};
 #[doc(hidden)]
 pub use self::{
     cluster::AllowList as Only,
-    history::after_state_merge,
+    history::{after_state_merge, is_commit, is_completion},
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored},
     wire::{Declaration, StateSummary, is_state_key},
-};
-#[cfg(feature = "runtime")]
-pub(crate) use self::{
-    cluster::http_text,
-    wire::{alarm_key, fuzz as record_fuzz},
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
@@ -120,7 +121,7 @@ pub struct Node {
     failures: MemberFailures,
     children: Children,
     forks: ForkTable,
-    /// The alarms that are not due yet (R35).
+    /// When each alarm next becomes due, is retried or becomes overdue (R35).
     alarms: BTreeSet<(WallTime, ChildId)>,
     moves: Moves,
     disruptions: Disruptions,
@@ -246,7 +247,14 @@ impl Node {
                 self.with_child(&child, |view| run::on_health(view, run, unhealthy));
             }
             Input::ChildKeeps { child, run, number, state } => {
-                self.with_child(&child, |view| state::on_checkpoint(view, run, number, state));
+                self.with_child(&child, |view| {
+                    state::on_checkpoint(view, run, number, state, None);
+                });
+            }
+            Input::ChildKeepsWithAlarm { child, run, number, state, change } => {
+                self.with_child(&child, |view| {
+                    state::on_checkpoint(view, run, number, state, Some(change));
+                });
             }
             Input::ChildUsesState { child, run, usage } => {
                 self.with_child(&child, |view| state::on_usage(view, run, usage));
@@ -285,6 +293,9 @@ impl Node {
             }
             Input::ChildHandledAlarm { child, run, number } => {
                 self.with_child(&child, |view| state::on_alarm_handled(view, run, number));
+            }
+            Input::ChildFailedAlarm { child, run } => {
+                self.with_child(&child, |view| run::on_alarm_failed(view, run));
             }
             Input::AllowLists(lists) => self.on_allow_lists(lists),
             Input::Contact(contact) => self.on_contact(contact),

@@ -126,7 +126,7 @@ pub enum Output {
         child: ChildId,
         /// The id of the run.
         run: RunId,
-        /// The sequence number of the latest change.
+        /// The sequence number of the latest [`super::Input::ChildSetsAlarm`], or 0 after any other change.
         number: u64,
         /// The error, if the change was not stored.
         refusal: Option<String>,

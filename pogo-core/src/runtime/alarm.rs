@@ -1,22 +1,25 @@
 //! A child's durable alarm (R35).
 
-#![expect(
-    clippy::disallowed_types,
-    reason = "the public API takes and returns times, but reads no clock"
-)]
+#![expect(clippy::disallowed_types, reason = "the public API takes and returns times")]
 
 use std::{
     collections::BTreeMap,
+    fmt,
+    sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::oneshot;
 
 use super::{
-    ChildContext, Stopped,
+    CheckpointError, ChildContext, Stopped,
     run::{Notice, Run},
 };
-use crate::{node::AlarmChange, time::WallTime};
+use crate::{
+    node::AlarmChange,
+    time::{Clock, WallTime},
+};
 
 /// The latest due time, at the end of the year 9999. Every platform can represent it.
 const LATEST_MILLIS: u64 = 253_402_300_799_999;
@@ -33,11 +36,30 @@ pub struct AlarmError {
 pub(super) struct AlarmState {
     /// The number and time of a due alarm that the child has not received.
     due: Option<(u64, WallTime)>,
-    /// The number of the alarm that the child is handling.
-    handling: Option<u64>,
+    /// The number of the alarm that the child has received, until its removal or replacement has a result.
+    received: Option<u64>,
+    /// Whether the child has not waited in `alarm` since that last returned.
+    is_in_handler: bool,
     /// The sequence number of the latest change.
     last: u64,
     changes: BTreeMap<u64, oneshot::Sender<Option<String>>>,
+}
+
+/// The clock of a manually driven member.
+#[derive(Clone)]
+pub(super) struct MemberClock(pub(super) Arc<dyn Clock>);
+
+impl fmt::Debug for MemberClock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MemberClock").finish_non_exhaustive()
+    }
+}
+
+impl AlarmState {
+    /// Returns whether the child has received an alarm, and has not finished handling it.
+    pub(super) const fn is_unhandled(&self) -> bool {
+        self.is_in_handler && self.received.is_some()
+    }
 }
 
 impl Run {
@@ -49,10 +71,23 @@ impl Run {
     pub(super) fn alarm_stored(&self, number: u64, refusal: Option<&str>) {
         let mut control = self.control();
         let alarm = &mut control.rare().alarm;
-        alarm.due = None;
+        (alarm.due, alarm.received) = (None, None);
+        self.mailbox.on_alarm_changed();
         while let Some(change) = alarm.changes.first_entry().filter(|it| *it.key() <= number) {
             // The child may have stopped waiting.
             drop(change.remove().send(refusal.map(str::to_owned)));
+        }
+    }
+
+    /// Ends the handler of the previous alarm, if there is one.
+    fn end_alarm_handler(&self) {
+        let mut control = self.control();
+        let alarm = &mut control.rare().alarm;
+        if std::mem::take(&mut alarm.is_in_handler) {
+            if let Some(number) = alarm.received {
+                self.notify(Notice::AlarmHandled(self.start.run, number));
+            }
+            self.mailbox.end_alarm();
         }
     }
 
@@ -80,6 +115,13 @@ impl Run {
 }
 
 impl<S> ChildContext<S> {
+    /// Returns the time on the wall clock that alarms use. In a simulated cluster, that is the virtual time.
+    #[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
+    pub fn now(&self) -> SystemTime {
+        let clock = self.run.supervisor.as_ref().and_then(|it| it.inner.clock.as_ref());
+        clock.map_or_else(SystemTime::now, |it| system_time(it.0.now().wall))
+    }
+
     /// Sets the child's alarm to `delay` from now, and replaces any earlier alarm. Resolves once the alarm is as
     /// durable as a checkpoint, and waits while the backend is unavailable.
     ///
@@ -87,8 +129,8 @@ impl<S> ChildContext<S> {
     /// child. It survives moves, crashes, restarts of all members and snapshots. A paused child receives it when it
     /// is resumed. It ends when the child is terminated or finishes.
     ///
-    /// Each change is sent to all members. To extend a deadline on every request, store the deadline in the child's
-    /// state, and set the next alarm when the current one is due.
+    /// Each change writes the child's stored state again. To change both, use
+    /// [`checkpoint_with_alarm`](Self::checkpoint_with_alarm), which needs one write and is atomic.
     ///
     /// # Errors
     /// Returns [`AlarmError`] if the backend rejects the write, if this instance has been superseded, or while any
@@ -109,9 +151,7 @@ impl<S> ChildContext<S> {
     /// # Cancel safety
     /// If the future is dropped, the alarm may or may not be changed.
     pub async fn set_alarm_at(&self, time: SystemTime) -> Result<(), AlarmError> {
-        let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        let millis = u64::try_from(nanos.div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        self.run.change_alarm(AlarmChange::At(WallTime::from_millis(millis))).await
+        self.run.change_alarm(change_to(Some(time))).await
     }
 
     /// Removes the child's alarm, if it has one.
@@ -127,6 +167,8 @@ impl<S> ChildContext<S> {
 
     /// Returns the due time of the child's alarm, or `None` if it has none. An earlier run may have set it.
     ///
+    /// An alarm that [`alarm`](Self::alarm) has returned to this run does not count. One that is due or waits for a retry does.
+    ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.
     ///
@@ -134,17 +176,24 @@ impl<S> ChildContext<S> {
     /// This method is cancel safe.
     pub async fn alarm_time(&self) -> Result<Option<SystemTime>, Stopped> {
         let id = self.id().clone();
-        Ok(self.supervisor()?.read(move |node| node.alarm(&id)).await?.map(system_time))
+        // The first value covers a change whose result arrives during the read, and the second a delivery.
+        let received = || self.run.control().rare().alarm.received;
+        let before = received();
+        let alarm = self.supervisor()?.read(move |node| node.numbered_alarm(&id)).await?;
+        let unreceived = alarm.filter(|(number, _)| ![before, received()].contains(&Some(*number)));
+        Ok(unreceived.map(|(_, at)| system_time(at)))
     }
 
     /// Waits until the child's [alarm](Self::set_alarm) is due on this member's clock, and returns its due time.
     ///
     /// The alarm counts as handled when the child waits in this method again, or sets or cancels its alarm. If the run
     /// ends before that, the next run receives the same alarm. Delivery is therefore at least once: make the handler
-    /// idempotent, and store its effects before you wait again. After a failover on gossip or libp2p, the child can
-    /// also receive an alarm that was replaced just before the failure.
+    /// idempotent, and store its effects before you wait again. An instance that is cut off from the cluster can
+    /// also receive an alarm that its successor has replaced.
     ///
-    /// A child does not become idle while its alarm is due and not handled.
+    /// A move or drain waits up to 60 s for the handler, and this method does not return once the run has been asked to
+    /// stop. If the run fails in the handler, the next run serves requests, and receives the alarm after a backoff of 1 s
+    /// to 60 s. An alarm that is overdue by 60 s makes the child unhealthy.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -184,18 +233,45 @@ impl<S> ChildContext<S> {
     /// }
     /// ```
     pub async fn alarm(&self) -> SystemTime {
-        let handled = self.run.control().rare().alarm.handling.take();
-        if let Some(number) = handled {
-            self.run.notify(Notice::AlarmHandled(self.run.start.run, number));
-        }
+        self.run.end_alarm_handler();
         let due = self.run.until(|control| {
             let alarm = &mut control.rare().alarm;
-            let (number, at) = alarm.due.take()?;
-            alarm.handling = Some(number);
+            let (number, at) = alarm.due.take_if(|_| self.run.mailbox.begin_alarm())?;
+            (alarm.received, alarm.is_in_handler) = (Some(number), true);
             Some(at)
         });
         system_time(due.await)
     }
+}
+
+impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
+    /// Stores a [checkpoint](Self::checkpoint) and replaces the [alarm](Self::set_alarm) in one atomic write. `None`
+    /// removes the alarm.
+    ///
+    /// # Errors
+    /// Returns [`CheckpointError::Unknown`] if both may have been stored. After any other error, both are unchanged.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, either both are stored or neither is.
+    pub async fn checkpoint_with_alarm(
+        &self,
+        state: &S,
+        alarm: Option<SystemTime>,
+    ) -> Result<(), CheckpointError> {
+        let change = change_to(alarm);
+        let Some(state) = self.encode_checkpoint(state)? else {
+            let result = self.run.change_alarm(change).await;
+            return result.map_err(|AlarmError { reason }| CheckpointError::Unknown { reason });
+        };
+        self.run.checkpoint(state, Some(change)).result().await
+    }
+}
+
+fn change_to(time: Option<SystemTime>) -> AlarmChange {
+    let Some(time) = time else { return AlarmChange::Cancel };
+    let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    let millis = u64::try_from(nanos.div_ceil(1_000_000)).unwrap_or(u64::MAX);
+    AlarmChange::At(WallTime::from_millis(millis))
 }
 
 fn system_time(time: WallTime) -> SystemTime {

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
+    alarm::MemberClock,
     calls::{Asker, ClusterView, Listener, PendingStream},
     child::{Child, Exit},
     context::ChildContext,
@@ -124,12 +125,15 @@ impl ChildRunner {
 
     /// Gives the children a [`Supervisor`](super::Supervisor) handle, which they also need to become idle. The caller
     /// serves the handle through the returned driver. `connect` opens a stream to another member.
+    ///
+    /// Call [`with_leases`](Self::with_leases) first, so that [`ChildContext::now`] reads that clock.
     #[must_use]
     pub fn with_supervisor(
         mut self,
         connect: impl Fn(&MemberName) -> PendingStream + Send + 'static,
     ) -> (Self, ManualDriver) {
-        let driver = ManualDriver::new(&self.runs, Box::new(connect));
+        let clock = self.leases.as_ref().map(|it| MemberClock(Arc::clone(&it.clock)));
+        let driver = ManualDriver::new(&self.runs, Box::new(connect), clock);
         self.runs = self.runs.with_supervisor(driver.supervisor());
         (self, driver)
     }

@@ -280,6 +280,9 @@ impl<S> ChildContext<S> {
     /// of the run's result and the restart setting.
     ///
     /// The child's state and alarm are deleted. A later call through [`Supervisor::on_demand`] creates a new child.
+    ///
+    /// A run ends only the state that it has seen. If another instance has stored a checkpoint or an alarm, for example
+    /// during a partition, the child continues from that.
     pub fn finished(&self) {
         self.run.control().finished = true;
     }
@@ -483,9 +486,12 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// If the future is dropped, the checkpoint may or may not be stored.
     #[doc(alias("keep", "persist", "save"))]
     pub async fn checkpoint(&self, state: &S) -> Result<(), CheckpointError> {
-        let Some(state) = encode(state)? else { return Ok(()) };
-        self.check_size(&state)?;
-        self.run.checkpoint(state).result().await
+        let Some(state) = self.encode_checkpoint(state)? else { return Ok(()) };
+        self.run.checkpoint(state, None).result().await
+    }
+
+    pub(super) fn encode_checkpoint(&self, state: &S) -> Result<Option<Bytes>, HandOverError> {
+        encode(state)?.map(|it| self.check_size(&it).map(|()| it)).transpose()
     }
 
     /// The name of [`checkpoint`](Self::checkpoint) in 0.2.0.

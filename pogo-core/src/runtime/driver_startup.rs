@@ -119,6 +119,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         ready,
         kinds: plan.kinds,
         router: Arc::clone(&router),
+        clock: None,
         drain_timeout: capabilities.drain_timeout,
         declared: plan.sets,
         shuts_down_on_drop: false,

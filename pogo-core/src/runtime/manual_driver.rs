@@ -14,6 +14,7 @@ use tokio::{
 };
 
 use super::{
+    alarm::MemberClock,
     calls::{Asker, PendingStream, Router},
     driver::{Command, reply_after, with_drain_report},
     events::Observers,
@@ -57,7 +58,7 @@ pub struct ManualDriver {
 }
 
 impl ManualDriver {
-    pub(super) fn new(runs: &Runs, connect: Connect) -> Self {
+    pub(super) fn new(runs: &Runs, connect: Connect, clock: Option<MemberClock>) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
         let (ready, is_ready) = watch::channel(false);
         let runtime = runs.runtime().clone();
@@ -67,6 +68,7 @@ impl ManualDriver {
             ready: is_ready,
             kinds: runs.kinds().clone(),
             router: Arc::new(router),
+            clock,
             drain_timeout: DRAIN_TIMEOUT,
             declared: Vec::new(),
             shuts_down_on_drop: false,

@@ -58,8 +58,8 @@ pub(super) enum Notice {
     Status(RunId, AppStatus),
     /// The child reported why it is unhealthy, or `None` if it is healthy.
     Health(RunId, Option<String>),
-    /// The child requested a checkpoint, with a sequence number.
-    Checkpoint(RunId, u64, Bytes),
+    /// The child requested a checkpoint, with a sequence number and perhaps a change to its alarm.
+    Checkpoint(RunId, u64, Bytes, Option<AlarmChange>),
     /// How the child uses its state.
     UsesState(RunId, StateUsage),
     /// The child requested a busy guard, with a sequence number.
@@ -76,6 +76,8 @@ pub(super) enum Notice {
     AlarmChange(RunId, u64, AlarmChange),
     /// The child has handled the alarm with this number.
     AlarmHandled(RunId, u64),
+    /// The run has failed while it handled its alarm.
+    AlarmFailed(RunId),
     /// The run has failed, but had served requests.
     Served(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
@@ -369,11 +371,15 @@ impl Run {
     }
 
     /// Requests a checkpoint.
-    pub(super) fn checkpoint(&self, state: Bytes) -> checkpoints::Request<'_> {
+    pub(super) fn checkpoint(
+        &self,
+        state: Bytes,
+        alarm: Option<AlarmChange>,
+    ) -> checkpoints::Request<'_> {
         let mut control = self.control();
         let number = control.states().checkpoints.begin();
         // Send while holding the lock, so that sequence numbers arrive in order.
-        self.notify(Notice::Checkpoint(self.start.run, number, state));
+        self.notify(Notice::Checkpoint(self.start.run, number, state, alarm));
         checkpoints::Request { run: self, number }
     }
 
@@ -510,6 +516,9 @@ impl Drop for ExitNotice {
             control.task = None;
             if let Some(usage) = control.usage_at_exit(&self.reason) {
                 self.run.report_usage(usage);
+            }
+            if has_failed && control.has_rare() && control.rare().alarm.is_unhandled() {
+                self.run.notify(Notice::AlarmFailed(self.run.start.run));
             }
             (
                 Explanations::take(&mut control, panic),

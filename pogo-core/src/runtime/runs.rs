@@ -258,7 +258,8 @@ impl Runs {
     /// Lets a run read requests again.
     pub(super) fn resume_requests(&self, id: RunId) {
         if let Some(live) = self.live.get(&id) {
-            live.run.mailbox.resume();
+            // The update also wakes a child that waits for its alarm.
+            live.run.update(|_| live.run.mailbox.resume());
         }
     }
 
@@ -288,7 +289,10 @@ impl Runs {
             Notice::Health(run, unhealthy) => {
                 Input::ChildHealth { child: child_of(run)?, run, unhealthy }
             }
-            Notice::Checkpoint(run, number, state) => {
+            Notice::Checkpoint(run, number, state, Some(change)) => {
+                Input::ChildKeepsWithAlarm { child: child_of(run)?, run, number, state, change }
+            }
+            Notice::Checkpoint(run, number, state, None) => {
                 Input::ChildKeeps { child: child_of(run)?, run, number, state }
             }
             Notice::UsesState(run, usage) => {
@@ -309,6 +313,7 @@ impl Runs {
             Notice::AlarmHandled(run, number) => {
                 Input::ChildHandledAlarm { child: child_of(run)?, run, number }
             }
+            Notice::AlarmFailed(run) => Input::ChildFailedAlarm { child: child_of(run)?, run },
             Notice::Served(run) => Input::ChildServed { child: child_of(run)?, run },
             Notice::Checked(spec, result) => Input::ChildChecked { spec, result },
             // A driver handles these itself, with a rate limit.

@@ -5,8 +5,8 @@ use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    builder::Builder, calls::Router, declared::DeclaredSet, driver::Command, error::Stopped,
-    events::Events, kind::Kinds, metrics::Metrics,
+    alarm::MemberClock, builder::Builder, calls::Router, declared::DeclaredSet, driver::Command,
+    error::Stopped, events::Events, kind::Kinds, metrics::Metrics,
 };
 use crate::{
     LOG,
@@ -88,6 +88,8 @@ pub(super) struct Inner {
     pub(super) ready: watch::Receiver<bool>,
     pub(super) kinds: Kinds,
     pub(super) router: Arc<Router>,
+    /// The clock of a manually driven member, or `None` for the system's.
+    pub(super) clock: Option<MemberClock>,
     pub(super) drain_timeout: Duration,
     pub(super) declared: Vec<Arc<DeclaredSet>>,
     /// True for the application's handles, and false for those of children.

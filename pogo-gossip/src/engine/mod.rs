@@ -90,6 +90,8 @@ pub struct Engine<A = SocketAddr> {
     join_progress: JoinProgress,
     /// Whether shared records were loaded from disk.
     is_restored: bool,
+    /// Whether this peer has a data directory that it cannot write to.
+    is_disk_failing: bool,
     view: View<A>,
     sessions: Sessions,
     writes: Writes,
@@ -130,6 +132,7 @@ impl<A: Address> Engine<A> {
             bootstrap: Bootstrap::default(),
             join_progress: JoinProgress::new(now.mono, Duration::ZERO),
             is_restored: false,
+            is_disk_failing: false,
             view: View::new(me),
             sessions: Sessions::default(),
             writes: Writes::default(),

@@ -21,6 +21,11 @@ impl<A: Address> Engine<A> {
         self.shared.note_changes(on);
     }
 
+    /// Records whether the disk is failing. This peer then does not count as a durable replica of a checkpoint.
+    pub(crate) const fn set_disk_failing(&mut self, is_failing: bool) {
+        self.is_disk_failing = is_failing;
+    }
+
     /// Returns the changes since the last call. They cover every write acknowledged by outputs so
     /// far.
     pub fn take_changes(&mut self) -> Vec<Change> {

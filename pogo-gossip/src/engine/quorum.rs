@@ -26,7 +26,13 @@ impl<A: Address> Engine<A> {
 
     /// Returns whether this peer and `peers` together host a quorum, or none is needed.
     pub(super) fn has_quorum(&self, quorum: Option<&Quorum>, peers: &BTreeSet<PeerId>) -> bool {
-        quorum.is_none_or(|it| self.members_on(&it.scope, peers) >= it.size)
+        let counts = |peer| peer == self.config.me || peers.contains(&peer);
+        quorum.is_none_or(|it| self.is_quorum(it, counts))
+    }
+
+    /// Returns whether the peers that `counts` selects host a quorum.
+    pub(super) fn is_quorum(&self, quorum: &Quorum, counts: impl Fn(PeerId) -> bool) -> bool {
+        self.view.joined_hosts(&quorum.scope).filter(|it| counts(*it)).count() >= quorum.size
     }
 
     fn members_on(&self, scope: &Scope, peers: &BTreeSet<PeerId>) -> usize {

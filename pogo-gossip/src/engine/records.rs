@@ -17,7 +17,7 @@ use super::{
     writes::is_outranked,
 };
 use crate::{
-    message::Message,
+    message::{IN_MEMORY, Message},
     owned_records::{Applied, Delta, Progress},
     peer::{Address, Life, PeerId},
     shared_records::{Merged, ScopedKey, Step, SyncMessage, is_valid, record_bytes},
@@ -51,6 +51,9 @@ impl<A: Address> Engine<A> {
             Message::Put { batch, records, more } => {
                 self.merge_and_forward(link, records);
                 if !more {
+                    if self.is_disk_failing {
+                        self.send(link, Message::in_memory(batch));
+                    }
                     self.send(link, Message::PutAck(batch));
                 }
             }
@@ -59,6 +62,9 @@ impl<A: Address> Engine<A> {
             Message::Get { question, keys } => self.on_get(link, question, keys),
             Message::Answered(END_OF_ROUND) => self.request_shared_records(link),
             Message::Answered(CREDIT) => self.on_credit(peer, link),
+            Message::Answered(id) if (IN_MEMORY..END_OF_ROUND).contains(&id) => {
+                self.on_put_in_memory(peer, id - IN_MEMORY);
+            }
             Message::Answered(question) => self.on_read_response(peer, question),
             Message::Ask(round) => self.on_ask(peer, link, round),
             Message::Counted(round) => self.on_counted(peer, round),

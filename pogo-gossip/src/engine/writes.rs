@@ -8,6 +8,9 @@
 //!
 //! A write to a quorum also needs that many members, even if fewer are alive (R9).
 //!
+//! A peer whose disk is failing does not count for a checkpoint or an alarm. If too few other peers
+//! have such a record, its outcome is ambiguous, so that the member repeats the write.
+//!
 //! The at-most-once start marker of a temporary child waits a full detection window for all peers.
 //! A peer that lacks the marker would start the child again if the writer died (R5).
 
@@ -22,7 +25,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::{BootId, Scope},
     membership::{Event, MembershipError, Put, PutOutcome},
-    node::Answer,
+    node::{Answer, is_commit},
     record::{Record, Stage},
     time::Timestamp,
 };
@@ -68,6 +71,8 @@ struct Write {
     missing: BTreeSet<PeerId>,
     /// Live peers that have acknowledged the write.
     acked: BTreeSet<PeerId>,
+    /// Peers that have the write only in memory, because their disk is failing.
+    in_memory: BTreeSet<PeerId>,
     quorum: Option<Quorum>,
 }
 
@@ -100,8 +105,13 @@ impl Payload {
         matches!(self, Self::Shared { records, .. } if records.iter().any(is_spent))
     }
 
+    fn has_commit(&self) -> bool {
+        let matches = |(key, record): &(ScopedKey, Record)| is_commit(&key.key, record);
+        matches!(self, Self::Shared { records, .. } if records.iter().any(matches))
+    }
+
     /// Builds the response. The outcomes are moved out, so only the first call returns them.
-    fn answer(&mut self, shared: &SharedStore) -> Answer {
+    fn answer(&mut self, shared: &SharedStore, lacks_disks: bool) -> Answer {
         match self {
             Self::Owned(_) => Answer::Done,
             Self::Shared { records, outcomes } => {
@@ -110,6 +120,8 @@ impl Payload {
                     let current = shared.get(key).filter(|it| is_outranked(record, it));
                     if let Some(current) = current {
                         *outcome = PutOutcome::Stale { current: Some(current.clone()) };
+                    } else if lacks_disks && is_commit(&key.key, record) {
+                        *outcome = PutOutcome::Ambiguous;
                     }
                 }
                 Answer::Put(mem::take(outcomes))
@@ -283,7 +295,9 @@ impl<A: Address> Engine<A> {
         let began = self.now.mono;
         let for_all = began
             + if payload.has_start_marker() { self.config.timing.detection } else { WAIT_FOR_ALL };
-        let write = Write { waiter, payload, progressed: began, for_all, missing, acked, quorum };
+        let (progressed, in_memory) = (began, BTreeSet::new());
+        let write =
+            Write { waiter, payload, progressed, for_all, missing, acked, in_memory, quorum };
         if write.missing.is_empty() && self.has_quorum(write.quorum.as_ref(), &write.acked) {
             self.finish(write);
             return None;
@@ -305,9 +319,29 @@ impl<A: Address> Engine<A> {
         self.alive().filter(expected_responders).collect()
     }
 
+    /// Returns whether the write has a checkpoint or an alarm that too few working disks hold.
+    fn lacks_disks(&self, write: &Write) -> bool {
+        if write.in_memory.is_empty() && !self.is_disk_failing {
+            return false;
+        }
+        let mut disks = &write.acked - &write.in_memory;
+        disks.extend((!self.is_disk_failing).then_some(self.config.me));
+        let is_quorum = |it| self.is_quorum(it, |peer| disks.contains(&peer));
+        let is_durable = write.quorum.as_ref().map_or(!disks.is_empty(), is_quorum);
+        !is_durable && write.payload.has_commit()
+    }
+
     fn finish(&mut self, mut write: Write) {
-        let answer = write.payload.answer(&self.shared);
+        let lacks_disks = self.lacks_disks(&write);
+        let answer = write.payload.answer(&self.shared, lacks_disks);
         self.answer(write.waiter, answer);
+    }
+
+    /// Records that the acknowledgement of a batch, which follows, does not cover the peer's disk.
+    pub(super) fn on_put_in_memory(&mut self, peer: PeerId, batch: u64) {
+        if let Some(write) = self.writes.open.get_mut(&batch) {
+            write.in_memory.insert(peer);
+        }
     }
 
     /// Handles a peer's acknowledgement of a batch of shared records.
@@ -392,10 +426,11 @@ impl<A: Address> Engine<A> {
         let timeout = self.config.timing.detection * 2;
         let has_quorum = self.has_quorum(write.quorum.as_ref(), &write.acked);
         let is_everywhere = has_quorum && write.missing.is_empty();
-        let is_replicated = has_quorum && write.is_replicated(&self.view);
+        let lacks_disks = self.lacks_disks(write);
+        let is_replicated = has_quorum && write.is_replicated(&self.view) && !lacks_disks;
         let is_accepted = is_everywhere || (self.now.mono >= write.for_all && is_replicated);
         if is_accepted {
-            self.accept(id);
+            self.accept(id, lacks_disks);
         }
         // Keep tracking an accepted shared write, because slow links may still be delivering it.
         let timeout = match is_accepted {
@@ -457,11 +492,11 @@ impl<A: Address> Engine<A> {
     }
 
     /// Reports success to the waiter. A shared write may still be in flight to some peers.
-    fn accept(&mut self, id: u64) {
+    fn accept(&mut self, id: u64, lacks_disks: bool) {
         let Some(write) = self.writes.open.get_mut(&id) else { return };
         let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
         write.quorum = None;
-        let answer = write.payload.answer(&self.shared);
+        let answer = write.payload.answer(&self.shared, lacks_disks);
         self.answer(waiter, answer);
     }
 

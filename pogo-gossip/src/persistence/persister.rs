@@ -3,7 +3,8 @@
 //! This applies to responses to local sessions and to acknowledgements sent to peers. All other
 //! outputs go out immediately, so network and disk I/O overlap. If the disk fails or stalls for
 //! longer than peers would wait, acknowledgements stop waiting for it and health is reported as
-//! degraded. The log is rewritten in full when the disk recovers.
+//! degraded. The engine then needs other members' disks for a checkpoint. The log is rewritten in
+//! full when the disk recovers.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +15,12 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{id::ClusterName, membership::Health, node::Answer, time::Timestamp};
+use pogo_core::{
+    id::ClusterName,
+    membership::{Health, PutOutcome},
+    node::Answer,
+    time::Timestamp,
+};
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{
@@ -225,6 +231,7 @@ impl<A: Address> Persister<A> {
                 self.copying = None;
                 self.release(durable, turn);
                 if self.failure.take().is_some() {
+                    engine.set_disk_failing(false);
                     tracing::info!(
                         target: LOG,
                         directory = %self.directory.display(),
@@ -269,7 +276,10 @@ impl<A: Address> Persister<A> {
         self.waits_since = None;
         engine.note_changes(false);
         self.gathered.clear();
-        turn.outputs.extend(mem::take(&mut self.held).into_values().flatten());
+        engine.set_disk_failing(true);
+        for output in mem::take(&mut self.held).into_values().flatten() {
+            release_without_disk(output, &mut turn.outputs);
+        }
         if let Some(failure) = &mut self.failure {
             failure.retry_at = retry_at;
             return;
@@ -343,4 +353,17 @@ impl<A: Address> Persister<A> {
         // A hung disk must not block shutdown.
         drop(timeout(within, ended).await);
     }
+}
+
+/// Releases an acknowledgement whose records did not reach the disk. The engine has counted on that disk, so a session
+/// must repeat its write.
+fn release_without_disk<A>(mut output: Output<A>, outputs: &mut Vec<Output<A>>) {
+    if let Output::Send { link, message: Message::PutAck(batch) } = output {
+        outputs.push(Output::Send { link, message: Message::in_memory(batch) });
+    } else if let Output::Answer { answer: Answer::Put(outcomes), .. } = &mut output {
+        for outcome in outcomes.iter_mut().filter(|it| **it == PutOutcome::Applied) {
+            *outcome = PutOutcome::Ambiguous;
+        }
+    }
+    outputs.push(output);
 }

@@ -55,7 +55,7 @@ pub(super) struct DuplicatesEnd {
 
     /// The members whose latest attempt to join was rejected.
     refused: BTreeSet<MemberName>,
-    /// For each child, the processes on which it has called `keep`. A checkpoint supersedes the
+    /// For each child, the processes on which it has called `keep` or changed its alarm. That supersedes the
     /// instances of other processes even if its writer has ended (R9).
     checkpoint_writers: BTreeMap<ChildId, BTreeSet<BootId>>,
 }
@@ -284,6 +284,8 @@ impl Law for DuplicatesEnd {
                 .entry(checkpoint.child.clone())
                 .or_default()
                 .insert(checkpoint.boot);
+        } else if let Observation::AlarmRequested { child, boot, .. } = observation {
+            self.checkpoint_writers.entry(child.clone()).or_default().insert(*boot);
         }
         Ok(())
     }

@@ -6,7 +6,8 @@
 //! checkpoints (S22).
 //!
 //! An instance that was terminated or lost its lease or quorum hands nothing over. If it never
-//! became ready, the state that it inherited stays available.
+//! became ready, the state that it inherited stays available. The exception is a child that a list
+//! prunes, because a rollback deletes no state (R34).
 //!
 //! A restart in place, a duplicate start or a start on a slow member may be in flight during a
 //! handover. It needs only the states that its member must know. A restart in place also ignores
@@ -61,6 +62,8 @@ struct StateHistory {
     given: Vec<(Instance, u64)>,
     /// Whether the child calls `keep`. Its state then stays available after use.
     has_checkpoints: bool,
+    /// Whether a list has pruned the child.
+    is_pruned: bool,
 }
 
 impl StateHistory {
@@ -195,13 +198,15 @@ impl HandedOver {
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
         // If the child uses checkpoints, a new instance may inherit that state too, but need not.
         let kept_back = (is_absorbed && !history.has_checkpoints)
-            || matches!(told, "ownership lost" | "terminated");
+            || told == "ownership lost"
+            || (told == "terminated" && !history.is_pruned);
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
         // The member may already know that the child is stopped, and then writes no state.
         // A state that is too large exists only in its member's memory (R30).
         let is_unstored = ended.plan.huge;
         let is_lost = is_absorbed
+            || told == "terminated"
             || history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
         history.states.push(State { number, at: now, by, began, used: None, is_lost, is_unstored });
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
@@ -254,6 +259,9 @@ impl Law for HandedOver {
         observation: &Observation,
         _: &Picture,
     ) -> Result<(), Violation> {
+        if let Observation::Pruning(child) = observation {
+            self.histories.entry(child.clone()).or_default().is_pruned = true;
+        }
         // A revived child continues from its saved state, which S29 checks.
         if let Observation::Restoring { child, revived: Some(_), .. } = observation {
             let history = self.histories.entry(child.clone()).or_default();

@@ -78,7 +78,7 @@ use crate::{
     observed_state::Instance,
     plan::{BackendKind, Op, Options, Plan},
     trace_event::Fact,
-    world::{Action, Executor, ExecutorFactory, World},
+    world::{Action, EPOCH_MILLIS, Executor, ExecutorFactory, World},
 };
 
 /// The interval between convergence checks.
@@ -110,7 +110,8 @@ impl Clock for VirtualClock {
     fn now(&self) -> Now {
         let elapsed = self.0.elapsed();
         let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-        Now { mono: Timestamp::from_start(elapsed), wall: WallTime::from_millis(millis) }
+        let wall = WallTime::from_millis(millis.saturating_add_signed(EPOCH_MILLIS));
+        Now { mono: Timestamp::from_start(elapsed), wall }
     }
 }
 

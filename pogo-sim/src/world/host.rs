@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The true wall time at the start of a run; any moment would do.
-const EPOCH_MILLIS: i64 = 1_700_000_000_000;
+pub(crate) const EPOCH_MILLIS: i64 = 1_700_000_000_000;
 
 const MILLION: u128 = 1_000_000;
 

@@ -246,6 +246,9 @@ impl World {
     fn write_children(&mut self, host: &MemberName, apply: Apply) {
         let declaration = Arc::clone(&apply.list.declaration);
         let request = if apply.has_written_specs {
+            for child in &apply.list.others {
+                self.observe(&Observation::Pruning(child.clone()));
+            }
             ListRequest::Prune(declaration, apply.list.others.clone())
         } else {
             ListRequest::Declare(declaration, apply.list.specs.clone())

@@ -51,6 +51,8 @@ use pogo_core::{
     time::{Now, Timestamp},
 };
 
+#[cfg(feature = "kit")]
+pub(crate) use self::host::EPOCH_MILLIS;
 use self::{
     backend::Backend,
     clients::Clients,

@@ -206,7 +206,7 @@ impl World {
             Input::ChildHealth { .. } => "health",
             Input::ChildIdle { .. } => "idle",
             Input::ChildChecked { .. } => "checked",
-            _ => return,
+            _ => "child",
         };
         self.handle(host, label, input);
     }

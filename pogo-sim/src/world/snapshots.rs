@@ -8,7 +8,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Expect, Put, PutOutcome},
     node::{Answer, MembershipRequest, RestorePlan, SavedChild, Stored},
-    record::{Key, Record, Stamp},
+    record::{Record, Stamp},
 };
 
 use super::{
@@ -27,8 +27,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct Snapshot {
     manifest: Option<Record>,
-    /// Each child and its alarm.
-    children: Vec<(ChildId, Box<SavedChild>, Option<Record>)>,
+    children: Vec<(ChildId, Box<SavedChild>)>,
 }
 
 /// What the operator does with the next response.
@@ -37,7 +36,7 @@ pub(super) enum Step {
     /// Stores the records that were read as the snapshot.
     Save(Vec<ChildId>),
     /// Plans the restore of one child from its stored records.
-    Plan { child: ChildId, saved: Box<SavedChild>, alarm: Option<Record>, revive: bool },
+    Plan { child: ChildId, saved: Box<SavedChild>, revive: bool },
     /// Sends the next write.
     Write(Writes),
 }
@@ -65,8 +64,7 @@ impl World {
         let Some(host) = self.synced_from(via) else { return };
         let is_known = |child: &&ChildId| self.record_at(&host, child).is_some();
         let children: Vec<_> = self.oracle.children().filter(is_known).cloned().collect();
-        let records =
-            children.iter().flat_map(|it| SavedChild::keys(it).into_iter().chain([alarm_key(it)]));
+        let records = children.iter().flat_map(SavedChild::keys);
         let keys = [manifest::key()].into_iter().chain(records).collect();
         self.send_direct(
             &host,
@@ -82,12 +80,12 @@ impl World {
             let put = Put { key: manifest::key(), record, expect: Expect::Newer };
             self.write_next(&host, Writes { puts: vec![put], revival: None });
         }
-        for (child, saved, alarm) in children {
+        for (child, saved) in children {
             let read = MembershipRequest::Get(SavedChild::keys(&child).into());
             self.send_direct(
                 &host,
                 read,
-                Continuation::Snapshot(Step::Plan { child, saved, alarm, revive }),
+                Continuation::Snapshot(Step::Plan { child, saved, revive }),
             );
         }
     }
@@ -109,9 +107,9 @@ impl World {
             (Step::Save(children), Answer::Got(records)) => {
                 self.snapshot = snapshot_of(children, records);
             }
-            (Step::Plan { child, saved, alarm, revive }, Answer::Got(records)) => {
+            (Step::Plan { child, saved, revive }, Answer::Got(records)) => {
                 let stored = stored(&mut records.into_iter());
-                self.plan_restore(host, &child, (&saved, alarm), &stored, revive);
+                self.plan_restore(host, &child, &saved, &stored, revive);
             }
             (Step::Write(writes), Answer::Put(outcomes))
                 if outcomes.iter().all(|it| *it == PutOutcome::Applied) =>
@@ -130,20 +128,14 @@ impl World {
         &mut self,
         host: &MemberName,
         child: &ChildId,
-        (saved, alarm): (&SavedChild, Option<Record>),
+        saved: &SavedChild,
         stored: &Stored,
         revive: bool,
     ) {
         let Some((_, up)) = self.process(host) else { return };
         let (is_held, now) = (up.node.inspect().is_held(child), up.clock.read(self.now).wall);
-        let RestorePlan { fork, state, spec, is_skipped } =
-            saved.plan(stored, is_held, revive, now);
-        let alarm = alarm.filter(|_| !is_skipped).map(|record| Put {
-            key: alarm_key(child),
-            record,
-            expect: Expect::Newer,
-        });
-        for put in fork.into_iter().chain(alarm) {
+        let RestorePlan { fork, state, spec, .. } = saved.plan(stored, is_held, revive, now);
+        if let Some(put) = fork {
             self.write_next(host, Writes { puts: vec![put], revival: None });
         }
         let stamp = spec.as_ref().map(|it| it.record.stamp);
@@ -218,10 +210,6 @@ impl World {
     }
 }
 
-fn alarm_key(child: &ChildId) -> Key {
-    Key::new(format!("alarm/{child}"))
-}
-
 /// Takes the records at [`SavedChild::keys`].
 fn stored(records: &mut impl Iterator<Item = Option<Record>>) -> Stored {
     Stored { state: records.next().flatten(), spec: records.next().flatten() }
@@ -231,12 +219,7 @@ fn snapshot_of(children: Vec<ChildId>, records: Vec<Option<Record>>) -> Snapshot
     let mut records = records.into_iter();
     let manifest = records.next().flatten();
     let children = children.into_iter().filter_map(|child| {
-        let (stored, alarm) = (stored(&mut records), records.next().flatten());
-        Some((
-            child.clone(),
-            Box::new(SavedChild::new(child, stored)?),
-            alarm.filter(|it| it.value.is_some()),
-        ))
+        Some((child.clone(), Box::new(SavedChild::new(child, stored(&mut records))?)))
     });
     Snapshot { manifest, children: children.collect() }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::ChildId,
+    id::{ChildId, MemberName},
     node::{Listing, Status},
     runtime::{Callable, Child, ChildContext, ChildKinds, Exit},
     spec::ChildSpec,
@@ -13,6 +13,8 @@ use pogo_sim::{kit::SimCluster, plan::BackendKind};
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(60 * 60);
 const ID: &str = "session/a";
+/// A session with this value expires before it becomes idle.
+const BRIEF: &str = "brief";
 
 /// Stores a string, goes idle after a minute, and deletes itself three hours after the last write.
 struct Session;
@@ -37,7 +39,7 @@ impl Child for Session {
                     let Some((write, reply)) = next else { return Ok(cx.hand_over(&value)?) };
                     if let Some(written) = write {
                         value = written;
-                        cx.set_alarm(HOUR * 3).await?;
+                        cx.set_alarm(if value == BRIEF { MINUTE * 3 / 4 } else { HOUR * 3 }).await?;
                         cx.checkpoint(&value).await?;
                     }
                     reply.send(value.clone());
@@ -111,6 +113,84 @@ fn session_goes_idle_survives_a_crash_and_expires_by_its_alarm() {
     assert_eq!(status(&mut cluster, via.as_str()), None);
     assert_eq!(visit(&mut cluster, via.as_str(), None), "");
     cluster.settle().unwrap();
+}
+
+/// Lets the first holder of a session miss a write and reach the old alarm.
+fn outlive_holder(backend: BackendKind, fault: impl Fn(&mut SimCluster, &str, &[&str])) {
+    let mut cluster = cluster(backend);
+    visit(&mut cluster, "m0", Some(BRIEF));
+    let (holder, members) = (cluster.holders(ID).unwrap().remove(0), cluster.members());
+    let others: Vec<_> =
+        members.iter().filter(|it| **it != holder).map(MemberName::as_str).collect();
+    fault(&mut cluster, holder.as_str(), &others);
+    cluster.run_for(MINUTE / 2).unwrap();
+    visit(&mut cluster, others[0], Some("latest"));
+    cluster.run_for(MINUTE / 2).unwrap();
+    cluster.heal();
+    cluster.run_for(MINUTE / 2).unwrap();
+    cluster.settle().unwrap();
+    assert_eq!(visit(&mut cluster, others[0], None), "latest", "{backend:?}");
+}
+
+#[test]
+fn outdated_alarm_does_not_delete_a_live_session() {
+    for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
+        outlive_holder(backend, |cluster, holder, others| {
+            cluster.cut(&[others, &[holder]]).unwrap();
+        });
+        outlive_holder(backend, |cluster, holder, _| cluster.pause(holder, MINUTE).unwrap());
+    }
+}
+
+/// Takes longer for its alarm than its grace period lasts, and counts the handlers that have ended.
+struct SlowMailer;
+
+impl Child for SlowMailer {
+    const KIND: &'static str = "mailer";
+    type Args = ();
+    type State = u64;
+
+    async fn run(&self, (): (), cx: ChildContext<u64>) -> Exit {
+        let mut sent = cx.inherited()?.unwrap_or(0);
+        cx.ready();
+        loop {
+            tokio::select! {
+                biased;
+                _ = cx.alarm() => {
+                    assert_eq!(cx.alarm_time().await?, None);
+                    tokio::time::sleep(MINUTE / 3).await;
+                    sent += 1;
+                }
+                next = cx.next_request::<Self>() => {
+                    let Some(((), reply)) = next else { return Ok(cx.hand_over(&sent)?) };
+                    cx.set_alarm(Duration::ZERO).await?;
+                    reply.send(sent);
+                }
+            }
+        }
+    }
+}
+
+impl Callable for SlowMailer {
+    type Request = ();
+    type Reply = u64;
+}
+
+#[test]
+fn drain_waits_for_an_alarm_handler() {
+    let mut cluster =
+        SimCluster::over(BackendKind::Store, 3, 5, || ChildKinds::default().kind(SlowMailer))
+            .unwrap();
+    cluster.start_child(ChildSpec::new::<SlowMailer>("a", &()).unwrap()).unwrap();
+    cluster.settle().unwrap();
+    assert_eq!(cluster.call::<SlowMailer>("m0", "mailer/a", &()).unwrap(), 0);
+    cluster.run_for(MINUTE / 6).unwrap();
+    let holder = cluster.holders("mailer/a").unwrap().remove(0);
+    cluster.drain(holder.as_str(), MINUTE).unwrap();
+    cluster.run_for(MINUTE / 5).unwrap();
+    let successor = cluster.holders("mailer/a").unwrap().remove(0);
+    assert_ne!(successor, holder);
+    assert_eq!(cluster.call::<SlowMailer>(successor.as_str(), "mailer/a", &()).unwrap(), 1);
 }
 
 #[test]

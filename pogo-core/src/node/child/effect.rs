@@ -36,8 +36,7 @@ pub(in crate::node) enum Effect {
         from: Option<WallTime>,
         to: Option<WallTime>,
     },
-    /// The alarm is not due, so it must be in that queue.
-    AlarmWaits(WallTime),
+
     /// The local instance was created or removed.
     InstanceChanged,
     /// Publish the report of the local instance.

@@ -71,6 +71,12 @@ impl MemberFacts<'_> {
         self.session.capabilities.as_ref()?.quorum_records.then_some(size)
     }
 
+    /// Returns whether the backend orders all writes of a record, even during a partition.
+    pub(super) fn has_central_store(&self) -> bool {
+        self.session.has_compare_and_set()
+            && self.session.capabilities.as_ref().is_some_and(|it| !it.quorum_records)
+    }
+
     /// Returns an error message if `state` is too large to store.
     pub(super) fn size_error(&self, state: &[u8]) -> Option<String> {
         let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);

@@ -31,7 +31,7 @@ pub(super) use self::{
     run::{
         AfterExport, Check, DropReason, Evidence, FailureHistory, Local, Needs, Phase, StopCause,
     },
-    state::{Alarm, Forks},
+    state::{AlarmCopy, Forks},
     stop::Move,
     view::{ChildView, Generators},
 };

@@ -30,7 +30,7 @@ fn stop_if_fenced(view: &mut ChildView<'_>, fenced: Option<Fenced>) {
     if view.child.local().is_some_and(Local::is_active) {
         run::request_stop(view, StopCause::Superseded { by });
     }
-    state::refuse_queued_checkpoint(view);
+    state::refuse_queued_commit(view);
 }
 
 pub(in crate::node) fn on_state_read(view: &mut ChildView<'_>, read: u64, found: Option<Record>) {
@@ -51,7 +51,7 @@ pub(in crate::node) fn on_written(view: &mut ChildView<'_>, write: ChildWrite, r
         ChildWrite::Completion => run::on_completion_stored(view),
         ChildWrite::Repair => state::on_repaired(view),
         ChildWrite::Crashes => run::on_crashes_stored(view),
-        ChildWrite::Alarm => state::on_alarm_written(view, record.stamp, None),
+        ChildWrite::AlarmCopy => state::on_copy_written(view, record.stamp, None),
         ChildWrite::Fork | ChildWrite::Background => {}
     }
 }
@@ -73,7 +73,7 @@ pub(in crate::node) fn on_conflict(
         ChildWrite::StartMarker => run::on_marker_conflict(view, put.record.stamp.version),
         ChildWrite::Repair => state::on_repair_conflict(view, put, found),
         ChildWrite::Crashes => state::store_crashes(view),
-        ChildWrite::Alarm => state::on_alarm_conflict(view, put.record.stamp),
+        ChildWrite::AlarmCopy => state::on_copy_conflict(view, put.record.stamp),
         ChildWrite::Fork | ChildWrite::Background => {}
     }
 }
@@ -89,7 +89,7 @@ pub(in crate::node) fn on_refused(
         let export = state::on_refused(view, sequence, &error.to_string());
         continue_export(view, export);
     } else {
-        state::on_alarm_written(view, stamp, Some(error.to_string()));
+        state::on_copy_written(view, stamp, Some(&error.to_string()));
     }
 }
 

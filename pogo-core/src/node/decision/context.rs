@@ -1,6 +1,6 @@
 //! The read-only context in which a child's next step is planned.
 
-use std::time::Duration;
+use std::{num::NonZeroU32, time::Duration};
 
 use super::{
     lease_validity::Validity,
@@ -166,16 +166,19 @@ impl PlanContext<'_> {
     /// Returns how long to wait for members that may still be running a quorum child.
     pub(super) fn wait_for_losses(&self, spec: &ChildSpec) -> Wait {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
-        // The cluster has its maximum size and every member responds, so the view is current.
-        // Joining members do not count, because their children are not known yet.
+        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
+        self.losses.wait(size, shutdown, self.validity.liveness.window, self.are_all_here(size))
+    }
+
+    /// Returns whether the cluster has the maximum size for this quorum and every member responds, so that the view is
+    /// current. Joining members do not count, because their children are not known yet.
+    pub(super) fn are_all_here(&self, size: NonZeroU32) -> bool {
         let all = size.saturating_add(size.get() - 1);
-        let all_are_here = self.members.have_agreed()
+        self.members.have_agreed()
             && self.members.active().filter(|it| self.members.is_voter(it.info.id.boot)).count()
                 >= all.get() as usize
             && self.validity.liveness.until(Requirement::Quorum { size: all }, self.members)
-                > self.now;
-        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait(size, shutdown, self.validity.liveness.window, all_are_here)
+                > self.now
     }
 }
 

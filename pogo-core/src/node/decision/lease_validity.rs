@@ -43,6 +43,10 @@ impl Validity {
         !self.quorums.is_empty()
     }
 
+    pub(super) fn quorum_sizes(&self) -> impl Iterator<Item = NonZeroU32> {
+        self.quorums.keys().copied()
+    }
+
     /// Returns the number of times this member has gained a quorum.
     pub(in crate::node) const fn returns(&self) -> u64 {
         self.returns
@@ -175,6 +179,7 @@ impl Node {
         let now = self.now.mono;
         self.timers.disarm(&Timer::Validity);
         self.check_quorums();
+        self.note_if_complete();
         let until: Vec<_> = self
             .validity
             .runs

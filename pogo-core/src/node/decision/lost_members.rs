@@ -21,8 +21,10 @@ const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(in crate::node) struct LostMembers {
     lost: BTreeMap<BootId, Loss>,
     /// Entry `n` is the time since which `n + 1` members have listed no member that is unknown
-    /// here.
-    known: Vec<Timestamp>,
+    /// here. It is `None` if the cluster has been complete since then, so that there was no unknown member.
+    known: Vec<Option<Timestamp>>,
+    /// The members that have left gracefully, and that a view still lists. They have stopped their children.
+    left: Vec<BootId>,
     /// Whether a member was lost before this member learned its identity.
     has_unknown_loss: bool,
     pub(in crate::node) voters: Voters,
@@ -107,18 +109,29 @@ impl LostMembers {
         all_are_here: bool,
     ) -> Wait {
         let wait = self.wait_for_lost(size, shutdown, window);
-        // If the cluster has its maximum size, there can be no unknown member, unless it was replaced.
-        let is_complete = all_are_here && !self.has_unknown_loss && !self.voters.is_any_missing;
-        if is_complete || is_mutated("lost members are not waited for") {
+        if (all_are_here && self.knows_every_voter())
+            || is_mutated("lost members are not waited for")
+        {
             return wait;
         }
         let known = self.known.get(self.voters.needed_for_takeover(size) - 1);
-        match (wait, known.map(|since| *since + stopped_within(shutdown, window))) {
+        match (wait, known.map(|it| it.map(|since| since + stopped_within(shutdown, window)))) {
             (blocked @ Wait::Blocked(_), _) => blocked,
             (_, None) => Wait::Blocked(PendingReason::NoQuorum { size }),
-            (Wait::None, Some(until)) => Wait::Until(until),
-            (Wait::Until(lost), Some(until)) => Wait::Until(lost.max(until)),
+            (wait, Some(None)) => wait,
+            (Wait::None, Some(Some(until))) => Wait::Until(until),
+            (Wait::Until(lost), Some(Some(until))) => Wait::Until(lost.max(until)),
         }
+    }
+
+    /// Returns whether a cluster of the maximum size can have no unknown member. It can if a member was replaced.
+    const fn knows_every_voter(&self) -> bool {
+        !self.has_unknown_loss && !self.voters.is_any_missing
+    }
+
+    /// Records a graceful leave. A view that still lists the member does not restart the wait for unknown ones.
+    pub(in crate::node) fn note_leave(&mut self, boot: BootId) {
+        self.left.push(boot);
     }
 
     /// Iterates over the names of the lost members. A name may repeat or be in use again.
@@ -139,12 +152,18 @@ fn stopped_within(shutdown: Shutdown, window: Duration) -> Duration {
     within.saturating_add(within / 100)
 }
 
-/// Updates `since` to one entry per agreeing member. New entries get the time `now`.
-fn count(since: &mut Vec<Timestamp>, agree: usize, now: Timestamp) {
-    since.resize(agree, now);
-}
-
 impl Node {
+    /// Ends the wait for unknown members if the cluster is complete, so that it does not resume after a graceful leave.
+    pub(in crate::node) fn note_if_complete(&mut self) {
+        if self.losses.known.iter().any(Option::is_some)
+            && self.losses.knows_every_voter()
+            && self.validity.quorum_sizes().all(|size| self.context().are_all_here(size))
+        {
+            self.losses.known.fill(None);
+            self.children.unblock();
+        }
+    }
+
     /// Records that a member is gone. It counts as lost unless it left gracefully.
     pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
         if reason == DownReason::Left {
@@ -179,7 +198,7 @@ impl Node {
     /// Recounts how many members agree on each loss, after a view has changed.
     pub(in crate::node) fn recount_losses(&mut self) {
         if !self.validity.uses_quorum() {
-            return;
+            return self.losses.left.clear();
         }
         let now = self.now.mono;
         let (me, members) = (self.boot, &self.members);
@@ -191,11 +210,14 @@ impl Node {
         let before = self.losses.clone_counts();
         for (boot, loss) in &mut self.losses.lost {
             let lacking = views().filter(|view| !view.names(*boot)).count();
-            count(&mut loss.lacked, lacking + 1, now);
+            loss.lacked.resize(lacking + 1, now);
         }
-        let live = members.boots();
-        let knowing = |view: &&ViewRecord| view.is_within(&live);
-        count(&mut self.losses.known, views().filter(knowing).count() + 1, now);
+        self.losses.left.retain(|boot| views().any(|view| view.names(*boot)));
+        let mut known = members.boots();
+        known.extend(&self.losses.left);
+        known.sort_unstable();
+        let knowing = |view: &&ViewRecord| view.is_within(&known);
+        self.losses.known.resize(views().filter(knowing).count() + 1, Some(now));
         if before != self.losses.clone_counts() {
             self.children.unblock();
         }

@@ -26,10 +26,10 @@ impl Node {
             self.update_group(&id);
             self.track_arrival(&id);
             self.departure.track_successor(&id, &self.children);
-            if self.children.get(&id).is_some_and(|child| child.alarm().is_some()) {
+            if self.children.get(&id).is_some_and(Child::has_alarm_or_completion) {
                 let may_start =
                     self.departure.leaving() == Leaving::No && self.takeover_gate().is_none();
-                self.with_child(&id, |view| state::serve_alarm(view, may_start));
+                self.with_child(&id, |view| state::reconcile(view, may_start));
             }
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.context());

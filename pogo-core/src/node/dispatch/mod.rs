@@ -73,7 +73,7 @@ impl Node {
             Effect::Blocked => self.children.block(id),
             Effect::Deadline { from, to } => self.timers.shift(Timer::Child(id.clone()), from, to),
             Effect::AlarmMoved { from, to } => self.move_alarm(id, from, to),
-            Effect::AlarmWaits(at) => drop(self.alarms.insert((at, id.clone()))),
+
             Effect::InstanceChanged => self.children.index_local(id),
             Effect::ReportChanged => self.publisher.report_changed(id),
             Effect::Write(write) => {

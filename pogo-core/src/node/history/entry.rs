@@ -1,7 +1,7 @@
 //! The stored form of an entry, and its stamp.
 //!
-//! An entry is a state record of 0.2.0 with its content and history appended, so older releases can still read it. Its
-//! stamp has these parts:
+//! An entry is a state record of 0.2.0 with two trailers, so older releases can still read it. The first has its content
+//! and history. The second, which 0.3.0 ignores, has its alarm and marks a completion. The stamp has these parts:
 //!
 //! | Field | Value |
 //! |---|---|
@@ -12,7 +12,7 @@
 //! record whose stamp is higher. The tombstone that deletes a life has the end of that life in its `author`.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Branch, History, Life, SpecPosition,
@@ -20,8 +20,9 @@ use super::{
 };
 use crate::{
     id::{BootId, Kind},
-    node::wire::{RecordError, StateRecord, StateSummary},
-    record::{Record, Stage, Stamp, Version},
+    node::wire::{RecordError, StateRecord, StateSummary, is_state_key},
+    record::{Key, Record, Stage, Stamp, Version},
+    time::WallTime,
 };
 
 /// The upper 32 bits of a deletion's author. They exceed those of every entry, and are below the tag of an update.
@@ -43,6 +44,23 @@ pub(in crate::node) enum Content {
     Missing,
 }
 
+/// A child's alarm as of one entry (R35).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(in crate::node) struct Alarm {
+    /// The due time, or `None` if no alarm is set.
+    pub(in crate::node) at: Option<WallTime>,
+    /// The hybrid clock time of the latest change, or 0 if there was none. It identifies the alarm.
+    pub(in crate::node) changed: u64,
+}
+
+/// The second trailer of a record.
+#[derive(Serialize, Deserialize)]
+struct Extension {
+    alarm: Alarm,
+    /// The position of a completion. The first trailer has [`History::for_older_releases`] instead.
+    completion: Option<Position>,
+}
+
 /// One write of a child's state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Entry {
@@ -51,6 +69,8 @@ pub(in crate::node) struct Entry {
     pub(in crate::node) kind: Kind,
     pub(in crate::node) content: Content,
     pub(in crate::node) history: History,
+    /// `None` if the writer did not know the alarm, as in 0.3.0. The record `alarm/<id>` then decides.
+    pub(in crate::node) alarm: Option<Alarm>,
     /// The stored bytes. Only members that may need the state keep them.
     pub(super) value: Option<Bytes>,
 }
@@ -62,11 +82,12 @@ impl Entry {
         content: Content,
         history: History,
         state: Bytes,
+        alarm: Option<Alarm>,
         hlc: u64,
     ) -> Result<Self, RecordError> {
         let author = author_of(&history);
         let version = Version::of(hlc, author, None);
-        let mut entry = Self { version, kind, content, history, value: None };
+        let mut entry = Self { version, kind, content, history, alarm, value: None };
         entry.set_value(entry.encode(state, None)?);
         Ok(entry)
     }
@@ -76,11 +97,17 @@ impl Entry {
         version: Version,
         value: &Bytes,
     ) -> Result<(Self, Option<BootId>), RecordError> {
-        let (record, trailer) = StateRecord::unpack_with_trailer(value)?;
-        let (content, history) = trailer.unwrap_or_else(|| legacy_history(&record, version));
+        let (record, mut rest) = StateRecord::split(value)?;
+        let (content, mut history) =
+            take_trailer(&mut rest)?.unwrap_or_else(|| legacy_history(&record, version));
+        let extension: Option<Extension> = take_trailer(&mut rest)?;
+        if let Some(position) = extension.as_ref().and_then(|it| it.completion) {
+            (history.position, history.is_completion) = (position, true);
+        }
+        let alarm = extension.map(|it| it.alarm);
         let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
         let value = Some(value.clone());
-        Ok((Self { version, kind: record.kind, content, history, value }, recipient))
+        Ok((Self { version, kind: record.kind, content, history, alarm, value }, recipient))
     }
 
     /// Decodes a summary into an entry without a value.
@@ -105,7 +132,11 @@ impl Entry {
         state: Bytes,
         recipient: Option<BootId>,
     ) -> Result<Bytes, RecordError> {
-        self.state_record(state, recipient).pack_with_trailer(&(self.content, &self.history))
+        let record = self.state_record(state, recipient);
+        let first = (self.content, self.history.for_older_releases());
+        let Some(alarm) = self.alarm else { return record.pack_with_trailer(&first) };
+        let completion = self.history.is_completion.then_some(self.history.position);
+        record.pack_with_trailer(&(first, Extension { alarm, completion }))
     }
 
     /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
@@ -131,6 +162,16 @@ impl Entry {
 
     pub(in crate::node) const fn has_state(&self) -> bool {
         matches!(self.content, Content::Checkpoint | Content::Handover)
+    }
+
+    /// Returns whether a run in this history has set or removed the alarm. A completion removes it.
+    pub(in crate::node) fn has_alarm_change(&self) -> bool {
+        self.alarm.is_some_and(|it| it.changed > 0)
+    }
+
+    /// Returns whether a start would lose something without this entry.
+    pub(in crate::node) fn is_significant(&self) -> bool {
+        self.has_state() || self.has_alarm_change()
     }
 
     /// Returns the application's state, if the entry has one and its bytes were kept.
@@ -160,6 +201,30 @@ impl Entry {
     pub(super) const fn offset(&self) -> u64 {
         self.version.hlc.saturating_sub(self.history.position.checkpoints)
     }
+}
+
+/// Returns whether `record` is the entry with which a run completes its child and deletes its state.
+pub fn is_completion(record: &Record) -> bool {
+    Entry::read(record).is_some_and(|it| it.history.is_completion)
+}
+
+/// Returns whether a record is a checkpoint or an alarm change. These must survive a stop of all members, unlike a handover.
+pub fn is_commit(key: &Key, record: &Record) -> bool {
+    let is_durable = |it: Entry| {
+        it.content == Content::Checkpoint || (it.has_alarm_change() && !it.history.is_completion)
+    };
+    is_state_key(key) && Entry::read(record).is_some_and(is_durable)
+}
+
+/// Decodes the next trailer, if there is one.
+fn take_trailer<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<Option<T>, RecordError> {
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let (trailer, after) =
+        postcard::take_from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))?;
+    *rest = after;
+    Ok(Some(trailer))
 }
 
 /// Returns the version of the tombstone that deletes a record from before `life`, given that record's clock value. The

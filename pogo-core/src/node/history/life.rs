@@ -2,6 +2,8 @@
 //!
 //! A start does not identify a life. Two isolated members can both create a child, and their states then belong to the
 //! same life. A life is therefore identified by the stop that precedes it.
+//!
+//! If records can diverge, the completion of a child with state does not end its life. Its entry replaces only its ancestors.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +39,11 @@ impl Life {
     /// Returns whether the spec version at `position` belongs to an earlier life.
     pub(in crate::node) fn has_outlived(self, position: SpecPosition) -> bool {
         Some(position) <= self.after
+    }
+
+    /// Returns this life after a stop of its spec version.
+    pub(in crate::node) const fn ended(self) -> Self {
+        Self { after: Some(self.at), ..self }
     }
 
     /// Returns whether `other` is an earlier life.

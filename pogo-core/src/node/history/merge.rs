@@ -30,7 +30,7 @@ pub fn after_state_merge(
         old.raise_above(Some(stored.stamp.version));
         return Some((key.clone(), old.to_record()?));
     }
-    new.filter(|it| is_fork(&old, it, false))?;
+    new.filter(|it| is_fork(&old, it))?;
     let SharedKey::State(id) = SharedKey::parse(key).ok()? else { return None };
     Some((fork_key(&id, old.history.branch), Delivery::UNREPORTED.record(&old, None, now)?))
 }

@@ -1,10 +1,12 @@
 //! The history of a child's state, which decides which of two states is kept (R9).
 //!
-//! Every checkpoint and handover is an [`Entry`] that names its [`Life`] and its ancestry. The rules are:
+//! Every checkpoint, handover, alarm change and completion is an [`Entry`] that names its [`Life`] and its ancestry. Each
+//! entry has the child's whole state and its alarm. The rules are:
 //!
 //! 1. An entry of an ended life is never used.
 //! 2. A descendant replaces its ancestor.
-//! 3. Otherwise the history has forked. The entry with more acknowledged checkpoints wins, and the other is retained.
+//! 3. A completion loses to an entry that it has not seen, unless a quorum orders them.
+//! 4. Otherwise the history has forked. The entry with more acknowledged checkpoints wins, and the other is retained.
 //!
 //! An entry's stamp is derived from its position in the history, so a backend that keeps the highest stamp applies the
 //! same order. If the two orders differ, for example after a store has lost data, a member or replica that has the winning
@@ -36,9 +38,8 @@ mod restore;
 mod tests;
 mod writer;
 
-pub use self::merge::after_state_merge;
 pub(super) use self::{
-    entry::{Content, Entry},
+    entry::{Alarm, Content, Entry},
     fork::Delivery,
     life::{Life, SpecPosition},
     operator::decide,
@@ -46,4 +47,8 @@ pub(super) use self::{
     replica::{Inheritance, Observer, Replica},
     restore::{Restore, restore, restore_new},
     writer::{Author, Draft, Step, Writer},
+};
+pub use self::{
+    entry::{is_commit, is_completion},
+    merge::after_state_merge,
 };

@@ -40,5 +40,5 @@ pub(in crate::node) fn decide(
         }
         None => (Content::Empty, History::root(life, position, branch), Bytes::new()),
     };
-    Entry::new(kind, content, history, state, hlc).ok()?.to_record()
+    Entry::new(kind, content, history, state, chosen.and_then(|it| it.alarm), hlc).ok()?.to_record()
 }

@@ -1,6 +1,6 @@
 //! The ancestry of an entry, and the order of two entries.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -56,7 +56,7 @@ pub(super) struct Position {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum Origin {
     Ordinary,
-    /// A checkpoint that only a quorum can acknowledge. If it loses to another entry, it was never acknowledged.
+    /// An entry that only a quorum can acknowledge.
     Quorum,
     /// A record of 0.2.0 or earlier, which has a sequence number but no ancestry.
     Legacy,
@@ -73,18 +73,30 @@ pub(in crate::node) struct History {
     pub(super) ancestors: Vec<(Branch, u64)>,
     /// The sequence number of the last legacy ancestor, or 0.
     pub(super) last_legacy: u64,
+    /// Whether the entry completes the child. It is stored in the entry's second trailer.
+    #[serde(skip)]
+    pub(in crate::node) is_completion: bool,
 }
 
 impl History {
     /// Returns a history without ancestors.
     pub(super) const fn root(life: Life, position: Position, branch: Branch) -> Self {
         let origin = Origin::Ordinary;
-        Self { life, position, branch, origin, ancestors: Vec::new(), last_legacy: 0 }
+        Self {
+            life,
+            position,
+            branch,
+            origin,
+            ancestors: Vec::new(),
+            last_legacy: 0,
+            is_completion: false,
+        }
     }
 
     /// Returns the history of an entry that directly follows this one.
     pub(super) fn descendant(&self, life: Life, position: Position, branch: Branch) -> Self {
         let mut next = Self { life, position, branch, origin: Origin::Ordinary, ..self.clone() };
+        next.is_completion = false;
         next.life.after = life.after.max(self.life.after);
         if self.is_legacy() {
             next.last_legacy = self.position.sequence;
@@ -145,6 +157,9 @@ impl History {
         if self.contains(other) || other.contains(self) {
             return !other.contains(self);
         }
+        if self.yields_to(other) || other.yields_to(self) {
+            return other.is_completion;
+        }
         if self.is_legacy() || other.is_legacy() {
             let rank = |it: &Self| {
                 let Position { decisions, checkpoints, sequence, .. } = it.position;
@@ -153,6 +168,41 @@ impl History {
             return rank(self) > rank(other);
         }
         (self.position, self.branch) > (other.position, other.branch)
+    }
+
+    /// Returns whether this is a completion that no quorum has ordered after the entries of other instances.
+    fn is_unordered_completion(&self) -> bool {
+        self.is_completion && self.origin != Origin::Quorum
+    }
+
+    /// Returns whether this is a completion that loses to the concurrent entry `other`, however short that branch is.
+    fn yields_to(&self, other: &Self) -> bool {
+        // An entry up to this number may be an ancestor on a forgotten branch. The marker of a missing checkpoint has 0.
+        let oldest = self.ancestors.first().filter(|_| self.ancestors.len() >= REMEMBERED_BRANCHES);
+        self.is_unordered_completion()
+            && !other.is_completion
+            && other.position.sequence > oldest.map_or(0, |it| it.1)
+            && other.position.decisions >= self.position.decisions
+    }
+
+    /// Returns this history as 0.3.0 must see it. That release knows no completions, so one that yields gets the lowest
+    /// rank. Old and new replicas would otherwise each keep writing back their own winner.
+    pub(super) fn for_older_releases(&self) -> Cow<'_, Self> {
+        if !self.is_unordered_completion() {
+            return Cow::Borrowed(self);
+        }
+        let checkpoints = self.position.checkpoints.min(1);
+        Cow::Owned(Self {
+            position: Position { checkpoints, term: 0, ..self.position },
+            ..self.clone()
+        })
+    }
+
+    /// Returns whether this entry continues a branch that `completion` has not seen, and wins against it.
+    pub(in crate::node) fn survives(&self, completion: &Self) -> bool {
+        !self.is_completion
+            && !self.contains(completion)
+            && self.replaces(&Self { is_completion: true, ..completion.clone() })
     }
 
     /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{
     Branch, Content, Entry, History, Life,
     entry::{deleted_until, deletion_of, live},
-    order::{Origin, Position},
+    order::Position,
 };
 use crate::{
     id::{Kind, StateSequence},
@@ -44,8 +44,7 @@ pub(in crate::node) struct Replica {
     stamp: Option<Stamp>,
     /// The stored entry, or the copy that must replace the stored record.
     head: Option<Entry>,
-    /// Whether `head` is an entry of this member that the backend has acknowledged.
-    is_acknowledged: bool,
+
     /// A checkpoint that the backend has lost, and of which this member has no copy.
     lost: Option<Box<Entry>>,
     /// The highest sequence number that was announced, and the highest that a run no longer waits for.
@@ -69,6 +68,11 @@ impl Replica {
     /// Returns the newest entry, unless it belongs to a life before `life`.
     pub(in crate::node) fn head(&self, life: Life) -> Option<&Entry> {
         self.head.as_ref().filter(|it| !life.excludes(it.history.life))
+    }
+
+    /// Returns whether the stored record is the tombstone that a completion of exactly this spec version has left.
+    pub(in crate::node) fn is_completed(&self, life: Life) -> bool {
+        self.stamp.and_then(|it| deleted_until(it.version)) == Some(life.at)
     }
 
     /// Returns whether the backend may have state of any life for the child.
@@ -121,15 +125,9 @@ impl Replica {
     pub(in crate::node) fn observe_own(
         &mut self,
         entry: Entry,
-        is_acknowledged: bool,
         observer: Observer,
     ) -> Option<Entry> {
-        let (history, keeps_value) = (entry.history.clone(), true);
-        let loser = self.contest(entry, Observer { keeps_value, ..observer }, false);
-        if self.head.as_ref().is_some_and(|it| it.history == history) {
-            self.is_acknowledged |= is_acknowledged;
-        }
-        loser
+        self.contest(entry, Observer { keeps_value: true, ..observer }, false)
     }
 
     /// Makes the better of `entry` and the head the new head. `is_stored` means that the backend has `entry`.
@@ -161,11 +159,11 @@ impl Replica {
             self.waived = self.waived.max(loser.history.position.sequence);
         }
         if !entry_wins && (may_write_back || !is_stored) {
-            let loser = Some(entry).filter(|it| !is_stale && is_fork(it, &head, false));
+            let loser = Some(entry).filter(|it| !is_stale && is_fork(it, &head));
             self.head = Some(head);
             return loser;
         }
-        let is_fork = entry_wins && is_fork(&head, &entry, self.is_acknowledged);
+        let is_fork = entry_wins && is_fork(&head, &entry);
         if !entry_wins && head.content == Content::Checkpoint {
             self.lost = Some(Box::new(Entry { value: None, ..head.clone() }));
         }
@@ -182,7 +180,7 @@ impl Replica {
         };
         self.lost.take_if(|lost| !is_older(lost));
         entry.value.take_if(|_| !(observer.keeps_value && is_current));
-        (self.head, self.is_acknowledged, self.failovers) = (Some(entry), false, 0);
+        (self.head, self.failovers) = (Some(entry), 0);
     }
 
     /// Forgets the stored stamp, because the backend may have gone back to an older record.
@@ -193,7 +191,7 @@ impl Replica {
     /// Records that the backend has no record, although the child has not ended.
     pub(in crate::node) fn observe_absence(&mut self) {
         self.stamp = None;
-        let head = self.head.take_if(|it| it.value.is_none() || !it.has_state());
+        let head = self.head.take_if(|it| !(it.is_complete() && it.is_significant()));
         let is_lost = |it: &Entry| matches!(it.content, Content::Checkpoint | Content::Missing);
         self.lost = head.filter(is_lost).map(Box::new).or_else(|| self.lost.take());
     }
@@ -221,7 +219,7 @@ impl Replica {
     /// `has_ended`, that includes the record of an older release.
     pub(in crate::node) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
         let is_over = |it: &&Entry| {
-            it.has_state()
+            it.is_significant()
                 && (life.excludes(it.history.life) || (has_ended && it.history.is_legacy()))
         };
         let ended = self.head.as_ref().filter(is_over).map(|it| it.version.hlc);
@@ -281,10 +279,10 @@ impl Replica {
         self.lost.as_deref().filter(|it| !life.excludes(it.history.life))
     }
 
-    /// Returns the sequence number of the newest state that a start should inherit, even if it has not been found.
+    /// Returns the sequence number of the newest entry that a start should inherit, even if it has not been found.
     pub(in crate::node) fn available(&self, life: Life) -> Option<StateSequence> {
-        let head = self.head(life);
-        self.awaited().or_else(|| Some(head.filter(|it| it.has_state())?.history.sequence()))
+        let head = self.head(life).filter(|it| it.is_significant() && !it.history.is_completion);
+        self.awaited().or_else(|| Some(head?.history.sequence()))
     }
 
     /// Returns whether a start must read the record, because this member lacks its value.
@@ -311,16 +309,14 @@ fn outlasts(head: &Entry, Observer { life, is_live, .. }: Observer) -> bool {
 }
 
 /// Returns whether `loser` has state that must be retained when `winner` replaces it.
-pub(super) fn is_fork(loser: &Entry, winner: &Entry, is_acknowledged: bool) -> bool {
-    loser.has_state()
-        && loser.value.is_some()
-        && (loser.history.origin != Origin::Quorum || is_acknowledged)
-        && winner.history.has_diverged_from(&loser.history)
+pub(super) fn is_fork(loser: &Entry, winner: &Entry) -> bool {
+    loser.has_state() && loser.value.is_some() && winner.history.has_diverged_from(&loser.history)
 }
 
 /// Returns the entry that tells every member, including later ones, that the checkpoint `lost` existed.
 fn missing_marker(lost: &Entry) -> Option<Entry> {
     let life = lost.history.life;
     let history = History::root(life, Position::default(), Branch(0));
-    Entry::new(lost.kind.clone(), Content::Missing, history, Bytes::new(), life.first_clock()).ok()
+    Entry::new(lost.kind.clone(), Content::Missing, history, Bytes::new(), None, life.first_clock())
+        .ok()
 }

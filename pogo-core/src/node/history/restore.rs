@@ -26,9 +26,9 @@ pub(in crate::node) fn restore(saved: &Record, stored: Option<&Record>, life: Li
             barrier = Some(deletion_of(current.version.hlc, life));
         }
         Some(current) if entry.history.replaces(&current.history) => {
-            loser = Some(current).filter(|it| is_fork(it, &entry, true));
+            loser = Some(current).filter(|it| is_fork(it, &entry));
         }
-        Some(current) if is_fork(&entry, &current, true) => return Restore::Retain(entry),
+        Some(current) if is_fork(&entry, &current) => return Restore::Retain(entry),
         Some(_) => return Restore::Unchanged,
         // An older release has consumed the handover, or a later one has written a record that this one cannot read.
         None if barrier > Some(entry.version) => return Restore::Unchanged,

@@ -11,11 +11,13 @@
 //! * An instance writes the count `k + 1` only after it has stored the count `k` on a quorum.
 //! * Its read includes a member of every quorum, so no earlier entry has a count above `n + 1`.
 //! * It therefore writes its first checkpoint with the counts `n`, `n + 1` and `n + 2`, and acknowledges only the last.
+//!
+//! An instance whose first write is an alarm change or a completion does the same. Apart from that, these do not count.
 
 use bytes::Bytes;
 
 use super::{
-    Branch, Content, Entry, History, Life, Replica, SpecPosition,
+    Alarm, Branch, Content, Entry, History, Life, Replica, SpecPosition,
     entry::deleted_until,
     order::{Origin, Position},
 };
@@ -41,12 +43,21 @@ pub(in crate::node) struct Author {
 pub(in crate::node) enum Step {
     /// A checkpoint that the run waits for.
     Checkpoint,
-    /// The same, if only a quorum can acknowledge it.
-    QuorumCheckpoint,
+    /// A change of the alarm, which repeats the stored state.
+    Alarm(Content),
+    /// The completion of the child, which has no state and no alarm.
+    Completion,
     /// The final state of the instance, or its lack of state.
     Final(Content),
     /// The final state of a losing instance, which is stored as a fork.
     Fork(Content),
+}
+
+impl Step {
+    /// Returns whether the entry counts as stored only if every successor will find it.
+    pub(in crate::node) const fn is_acknowledged(self) -> bool {
+        matches!(self, Self::Checkpoint | Self::Alarm(_) | Self::Completion)
+    }
 }
 
 /// An entry that is about to be written.
@@ -56,7 +67,10 @@ pub(in crate::node) struct Draft {
     /// The life of the instance's spec version.
     pub(in crate::node) life: Life,
     pub(in crate::node) step: Step,
+    /// Whether only a quorum can acknowledge the entry.
+    pub(in crate::node) needs_quorum: bool,
     pub(in crate::node) state: Bytes,
+    pub(in crate::node) alarm: Alarm,
 }
 
 /// One instance's position in its child's history.
@@ -88,21 +102,29 @@ impl Writer {
         self.tip.as_ref().is_some_and(|it| it.history.contains(&entry.history))
     }
 
-    /// Returns whether the backend has acknowledged a checkpoint of this instance.
-    pub(in crate::node) const fn has_checkpointed(&self) -> bool {
+    /// Returns the alarm of the last entry that the instance issued or inherited.
+    pub(in crate::node) fn alarm(&self) -> Option<Alarm> {
+        self.tip.as_ref()?.alarm
+    }
+
+    /// Returns whether the backend has acknowledged a checkpoint or an alarm change of this instance.
+    pub(in crate::node) const fn has_committed(&self) -> bool {
         self.acknowledged.is_some()
     }
 
-    /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint that it does not
-    /// know, of an operator's decision, and of any entry of a later life.
+    /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint or alarm that
+    /// it does not know, of a completion, of an operator's decision, and of any entry of a later life.
     pub(in crate::node) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {
-        !self.knows(head) && (head.content == Content::Checkpoint || self.is_overruled(head, life))
+        let is_committed = head.content == Content::Checkpoint || head.has_alarm_change();
+        !self.knows(head) && (is_committed || self.is_overruled(head, life))
     }
 
     /// Returns whether `head` makes this instance outdated even if the child allows concurrent writers.
     pub(in crate::node) fn is_overruled(&self, head: &Entry, life: Life) -> bool {
         let decisions = self.tip.as_ref().map_or(0, |it| it.history.position.decisions);
-        head.history.position.decisions > decisions || head.history.life.excludes(life)
+        head.history.position.decisions > decisions
+            || head.history.is_completion
+            || head.history.life.excludes(life)
     }
 
     /// Issues the instance's next entry, with a stamp above `stored`.
@@ -115,30 +137,33 @@ impl Writer {
         author: Author,
         stored: Option<Stamp>,
     ) -> Result<Entry, RecordError> {
-        let Draft { kind, mut life, step, state } = draft;
+        let Draft { kind, mut life, step, needs_quorum, state, alarm } = draft;
         // If the spec's tombstone has been collected, only the state's shows that an earlier life has ended.
         let tombstone = stored.map(|it| it.version).filter(|it| it.is_of_tombstone());
         let end = tombstone.map(|it| deleted_until(it).unwrap_or_else(|| SpecPosition::of(it)));
         life.after = life.after.max(end.filter(|it| *it < life.at));
         let content = match step {
-            Step::Checkpoint | Step::QuorumCheckpoint => Content::Checkpoint,
-            Step::Final(content) | Step::Fork(content) => content,
+            Step::Checkpoint => Content::Checkpoint,
+            Step::Completion => Content::Empty,
+            Step::Alarm(content) | Step::Final(content) | Step::Fork(content) => content,
         };
         let is_rival = |it: &&Entry| !self.knows(it) && !matches!(step, Step::Fork(_));
         let rival = replica.head(life).filter(is_rival).map(|it| it.history.position);
-        let mut position = self.next_position(step, content, rival.unwrap_or_default());
+        let mut position =
+            self.next_position(step, needs_quorum, content, rival.unwrap_or_default());
         position.sequence = position.sequence.max(replica.highest).saturating_add(1);
         let branch = self.branch.unwrap_or_else(|| self.choose_branch(replica, author, life));
         let mut history = match &self.tip {
             Some(tip) => tip.history.descendant(life, position, branch),
             None => History::root(life, position, branch),
         };
-        if step == Step::QuorumCheckpoint {
+        history.is_completion = step == Step::Completion;
+        if needs_quorum {
             history.origin = Origin::Quorum;
         }
         let offset = self.tip.as_ref().map_or(0, Entry::offset).max(history.life.first_clock());
         let hlc = offset.saturating_add(position.checkpoints);
-        let mut entry = Entry::new(kind, content, history, state, hlc)?;
+        let mut entry = Entry::new(kind, content, history, state, Some(alarm), hlc)?;
         if author.has_older_member {
             entry.version =
                 Version { hlc: hlc.max(author.launched), author: author.boot, ..entry.version };
@@ -151,19 +176,26 @@ impl Writer {
     }
 
     /// Returns a position that is at least as high as the tip and `rival` in every field.
-    fn next_position(&self, step: Step, content: Content, rival: Position) -> Position {
+    fn next_position(
+        &self,
+        step: Step,
+        needs_quorum: bool,
+        content: Content,
+        rival: Position,
+    ) -> Position {
         let tip = self.tip.as_ref().map(|it| it.history.position).unwrap_or_default();
         let after = |count: u64| count.saturating_add(1);
-        let checkpoints = match step {
-            Step::Checkpoint => {
+        let checkpoints =
+            if needs_quorum && (step == Step::Checkpoint || !self.outranks_predecessors()) {
+                self.acknowledged.map_or(self.inherited, after)
+            } else if step == Step::Checkpoint {
                 after(self.acknowledged.unwrap_or(self.inherited).max(rival.checkpoints))
-            }
-            Step::QuorumCheckpoint => self.acknowledged.map_or(self.inherited, after),
-            Step::Final(_) | Step::Fork(_) => 0,
-        };
+            } else {
+                0
+            };
         let least = u64::from(content == Content::Checkpoint);
         // Consuming a handover must not outrank what a duplicate hands over next.
-        let term = if content == Content::Empty { 0 } else { self.term };
+        let term = if step == Step::Final(Content::Empty) { 0 } else { self.term };
         Position {
             decisions: tip.decisions.max(rival.decisions),
             checkpoints: checkpoints.max(least).max(tip.checkpoints).max(rival.checkpoints),
@@ -181,11 +213,16 @@ impl Writer {
         replica.own.filter(is_continued).map_or_else(fresh, |(branch, _)| branch)
     }
 
-    /// Records that the backend has acknowledged the checkpoint `entry`. Returns whether that completes the checkpoint.
+    /// Records that the backend has acknowledged `entry`. Returns whether that completes its write.
     /// If not, the same state must be appended again.
     pub(in crate::node) fn acknowledge(&mut self, entry: &Entry) -> bool {
         let count = entry.history.position.checkpoints;
         self.acknowledged = self.acknowledged.max(Some(count));
-        entry.history.origin != Origin::Quorum || count >= self.inherited.saturating_add(2)
+        entry.history.origin != Origin::Quorum || self.outranks_predecessors()
+    }
+
+    /// Returns whether an acknowledged entry outranks whatever earlier instances have left on a minority.
+    fn outranks_predecessors(&self) -> bool {
+        self.acknowledged >= Some(self.inherited.saturating_add(2))
     }
 }

@@ -85,7 +85,7 @@ pub(in crate::node) enum ChildWrite {
     StartMarker,
     /// The marker that a child has completed (R4).
     Completion,
-    /// A checkpoint or the final state of the local instance, which `quorum` members must acknowledge (R9).
+    /// An entry of the local instance, which `quorum` members must acknowledge (R9).
     State { sequence: StateSequence, quorum: Option<NonZeroU32> },
     /// A superseded instance's state, for the surviving instance (R8).
     Fork,
@@ -93,8 +93,8 @@ pub(in crate::node) enum ChildWrite {
     Repair,
     /// The member crashes attributed to a starting child (R11).
     Crashes,
-    /// A run's change to its alarm (R35).
-    Alarm,
+    /// The copy of a changed alarm, while a member of 0.3.0 depends on it (R35).
+    AlarmCopy,
     /// A write whose result the child does not need. It is queued as [`Purpose::Fact`].
     Background,
 }

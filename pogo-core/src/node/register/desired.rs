@@ -10,7 +10,7 @@ use super::version::Form;
 use crate::{
     id::{BootId, Generation, MemberName, SetName},
     node::{
-        history::SpecPosition,
+        history::{History, Life, SpecPosition},
         wire::{Activation, Declaration, Encoding, SpecRecord},
     },
     record::{Record, Stage, Stamp, Version},
@@ -134,9 +134,23 @@ impl Desired {
         Some(self.whole().filter(|it| it.stage != Stage::Done)?.value.as_ref()?.0.activation)
     }
 
+    /// Returns the child's current life. A list that prunes a child does not end its life (R34).
+    pub(in crate::node) fn life(&self) -> Life {
+        if self.is_pruned() {
+            return Life::default();
+        }
+        let life = Life { after: self.previous_end(), at: SpecPosition::of(self.version) };
+        if self.spec().is_some() || self.completion().is_some() { life } else { life.ended() }
+    }
+
     /// Returns the stop or completion that ended the child's previous life, if the record names one (R9).
     pub(in crate::node) fn previous_end(&self) -> Option<SpecPosition> {
         self.whole()?.value.as_ref()?.0.last_end()
+    }
+
+    /// Returns the entry that has completed the child, unless the completion is unconditional (R9).
+    pub(in crate::node) fn completion(&self) -> Option<&Arc<History>> {
+        self.whole().filter(|it| it.stage == Stage::Done)?.value.as_ref()?.0.completion.as_ref()
     }
 
     /// Returns the list that declared the child, even if the child has completed.
@@ -181,7 +195,16 @@ impl Desired {
         let (declaration, failure) = (old.declaration.clone(), old.failure.clone());
         // An older release omits the end of the previous life.
         let previous_end = old.previous_end.max(new.previous_end);
-        old == SpecRecord { over, activation, declaration, failure, previous_end, ..new }
+        let completion = old.completion.clone();
+        old == SpecRecord {
+            over,
+            activation,
+            declaration,
+            failure,
+            previous_end,
+            completion,
+            ..new
+        }
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{desired::Desired, version::Form};
 use crate::{
     id::{ChildId, SetName},
-    node::wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
+    node::{
+        history::SpecPosition,
+        wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
+    },
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
 };
@@ -18,6 +21,8 @@ pub(in crate::node) struct Context<'a> {
     pub(in crate::node) id: &'a ChildId,
     /// Whether the backend orders concurrent writes itself, with compare-and-set.
     pub(in crate::node) is_ordered: bool,
+    /// Whether the child has a state record, which may be a tombstone.
+    pub(in crate::node) has_history: bool,
     /// The newest known manifest of each set.
     pub(in crate::node) sets: &'a BTreeMap<SetName, (Manifest, Record)>,
 }
@@ -33,12 +38,39 @@ pub(in crate::node) fn merge(
         Some(known) => context.reinstate(known, incoming),
         None => context.prune_again(known, incoming),
     };
-    of_list.filter(|it| it.stamp > incoming.stamp()).or_else(|| {
+    let repair = of_list.filter(|it| it.stamp > incoming.stamp()).or_else(|| {
         let known = known.filter(|it| it.spec().is_some())?;
         let rebased = if context.is_ordered { None } else { rebase_update(known, incoming) };
         // Even with compare-and-set, records diverge after data loss or in a partition of `memory://`.
         rebased.or_else(|| combine_pause(known, incoming))
-    })
+    });
+    repair.or_else(|| restore_end(known.filter(|_| context.has_history)?, incoming))
+}
+
+/// Returns `value` with the end of a life, if that is later than the one which it names. Every repair keeps the latest
+/// end, because deleted state could otherwise return (R9).
+fn with_end(mut value: SpecRecord, end: Option<SpecPosition>) -> SpecRecord {
+    if end > value.last_end() {
+        // The announced state may have been deleted.
+        (value.previous_end, value.activation.state) = (end, None);
+    }
+    value
+}
+
+/// Adds a known stop or completion to a later start whose writer has missed it.
+fn restore_end(known: &Desired, incoming: &Desired) -> Option<Record> {
+    let (end, life) = (known.life().after, incoming.life());
+    // A snapshot revives a child directly above its stop, together with its state.
+    let is_revived = known.version.hlc.checked_add(1) == Some(incoming.version.hlc);
+    let is_missed = life.after < end && end < Some(life.at) && !is_revived;
+    let value = is_missed.then(|| incoming.value())??;
+    // An older release drops the field from a record that it has seen. A temporary child could run twice.
+    if value.over == Some(known.version) || value.spec.restart == Restart::Temporary {
+        return None;
+    }
+    let bytes = with_end(value, end).write(Encoding::Short).ok()?;
+    let stamp = Stamp { version: incoming.version.successor(&bytes)?, ..incoming.stamp() };
+    Some(Record { stamp, value: Some(bytes) })
 }
 
 /// Returns the known update above the incoming record, if the update was written later (R2).
@@ -56,6 +88,12 @@ fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
     }
     let mut record = known.to_record()?;
     record.stamp.version = known.version.rebased(incoming.version);
+    if incoming.previous_end() > known.previous_end() {
+        let bytes =
+            with_end(known.value()?, incoming.previous_end()).write(Encoding::Short).ok()?;
+        record.stamp.version = record.stamp.version.successor(&bytes)?;
+        record.value = Some(bytes);
+    }
     Some(record)
 }
 
@@ -80,7 +118,7 @@ fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
         return None;
     }
     let value = SpecRecord { activation, over: Some(version), ..base };
-    let bytes = value.write(Encoding::Short).ok()?;
+    let bytes = with_end(value, incoming.previous_end()).write(Encoding::Short).ok()?;
     let stamp = Stamp { version: version.successor(&bytes)?, stage: Stage::Live };
     Some(Record { stamp, value: Some(bytes) })
 }
@@ -159,7 +197,7 @@ fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> 
         value.activation =
             value.activation.with_later_pause(incoming.activation().unwrap_or_default());
     }
-    let bytes = value.write(Encoding::Short).ok()?;
+    let bytes = with_end(value, incoming.previous_end()).write(Encoding::Short).ok()?;
     let stamp = Stamp { version: incoming.version.copy_above(&bytes)?, stage: known.stamp().stage };
     Some(Record { stamp, value: Some(bytes) })
 }

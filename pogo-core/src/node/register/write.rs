@@ -6,7 +6,7 @@ use super::desired::Desired;
 use crate::{
     id::{BootId, MemberName, StateSequence},
     node::{
-        history::SpecPosition,
+        history::{History, SpecPosition},
         wire::{Activation, Declaration, Encoding, RecordError, SpecRecord, Suspension},
     },
     record::{Record, Stage, Stamp, Version},
@@ -140,6 +140,7 @@ fn value_of(
         declaration: None,
         failure: None,
         previous_end: writer.previous_end,
+        completion: None,
         spec: Arc::clone(spec),
     };
     if let Some(current) = head.filter(|_| known.is_some_and(|it| it.spec().is_some())) {
@@ -214,17 +215,31 @@ fn succeeding(known: &Desired, activation: Activation, boot: BootId, time: u64) 
     Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) })
 }
 
-/// Returns the record that marks a child as finished, with the member and the error that ended it (R4). An error
-/// changes the value, so it needs a successor version.
+/// Returns the record that marks a child as finished, with the member and the error that ended it (R4). An error or
+/// a `completion` entry changes the value, so it needs a successor version.
 pub(in crate::node) fn finished(
     known: &Desired,
     failure: Option<Arc<(MemberName, String)>>,
+    completion: Option<Arc<History>>,
 ) -> Option<Record> {
-    let with_failure = known.value().filter(|it| it.failure != failure).and_then(|value| {
-        let bytes = SpecRecord { failure, ..value }.write(Encoding::Short).ok()?;
+    let value = known.value().filter(|it| it.failure != failure || it.completion != completion);
+    let changed = value.and_then(|value| {
+        let bytes = SpecRecord { failure, completion, ..value }.write(Encoding::Short).ok()?;
         Some((known.version.successor(&bytes)?, Some(bytes)))
     });
-    let (version, value) =
-        with_failure.or_else(|| Some((known.version, known.to_record()?.value)))?;
+    let (version, value) = changed.or_else(|| Some((known.version, known.to_record()?.value)))?;
     Some(Record { stamp: Stamp { version, stage: Stage::Done }, value })
+}
+
+/// Returns the record that undoes the completion `known`, because another branch of the child's history survives (R9).
+pub(in crate::node) fn revived(known: &Desired) -> Option<Record> {
+    let mut value =
+        SpecRecord { over: Some(known.version), failure: None, completion: None, ..known.value()? };
+    // The announced state belongs to the completed branch.
+    value.activation.state = None;
+    // As a restart, the record is never mistaken for a copy of the completed one.
+    value.restarts_asked = value.restarts_asked.saturating_add(1);
+    let bytes = value.write(Encoding::Short).ok()?;
+    let version = known.version.successor(&bytes).or_else(|| known.version.copy_above(&bytes))?;
+    Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) })
 }

@@ -16,7 +16,13 @@ use crate::{
 impl Inspect<'_> {
     /// Returns the due time of a child's alarm, if it has one.
     pub fn alarm(self, id: &ChildId) -> Option<WallTime> {
-        self.node().children.get(id)?.alarm_time()
+        self.numbered_alarm(id).map(|(_, at)| at)
+    }
+
+    /// Also returns the number that [`Output::AlarmDue`](crate::node::Output::AlarmDue) has for the alarm.
+    pub(crate) fn numbered_alarm(self, id: &ChildId) -> Option<(u64, WallTime)> {
+        let alarm = self.node().children.get(id)?.latest_alarm();
+        Some((alarm.changed, alarm.at?))
     }
 
     /// Returns the write that lets the local instance of a child start empty, if it waits for a missing checkpoint.
@@ -52,7 +58,8 @@ impl Inspect<'_> {
 
     /// Returns whether the local run of a child, which has no request and no busy guard, may go idle now (R32).
     pub fn may_go_idle(&self, id: &ChildId) -> bool {
-        let child = self.node().children.get(id);
+        let child =
+            self.node().children.get(id).filter(|it| !it.is_alarm_due(self.node().now.wall));
         child.is_some_and(|it| stop::may_go_idle(&self.node().member_facts(), it))
     }
 }

@@ -9,6 +9,7 @@ use crate::{
     },
     placement::{ChildKey, owner, ranked},
     spec::{ChildSpec, Exclusivity},
+    time::WallTime,
 };
 
 impl Inspect<'_> {
@@ -89,6 +90,7 @@ impl Node {
             excluded: excluded.collect(),
             rejected: self.rejecting_members(child),
             busy_on: busy.and_then(|(holder, _)| self.members.name(holder)).cloned(),
+            alarm_at_ms: child.latest_alarm().at.map(WallTime::as_millis),
             stop_delay: delayed.map(|(_, delay)| delay),
             reports,
             history: child

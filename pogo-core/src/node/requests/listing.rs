@@ -298,7 +298,9 @@ impl Node {
                 .is_some_and(|(it, (_, version))| it.version < version),
             labels: spec.labels.clone(),
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
-            unhealthy: report.and_then(|it| it.more.as_ref()?.unhealthy.clone()),
+            unhealthy: report
+                .and_then(|it| it.more.as_ref()?.unhealthy.clone())
+                .or_else(|| child.alarm_problem()),
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
                 .and_then(|it| it.failure().cloned()),

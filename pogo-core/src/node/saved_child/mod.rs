@@ -64,8 +64,10 @@ fn life_of(spec: &Record) -> Life {
 
 /// Returns whether a start would inherit the record `state`, or learn from it that its checkpoint is missing.
 fn affects_starts(state: &Record, spec: &Record) -> bool {
-    Entry::read(state)
-        .is_some_and(|it| it.content != Content::Empty && !life_of(spec).excludes(it.history.life))
+    Entry::read(state).is_some_and(|it| {
+        (it.is_significant() || it.content == Content::Missing)
+            && !life_of(spec).excludes(it.history.life)
+    })
 }
 
 /// Returns the JSON in a state record, if it has any.

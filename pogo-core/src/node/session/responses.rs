@@ -21,10 +21,10 @@ impl Node {
         let Some(open) = self.outbox.close(request) else { return };
         // Reset the backoff after any success. A member may publish only reports for days, and old
         // failures must not accumulate.
-        if self.outbox.is_idle()
-            && !self.publisher.has_failed()
-            && !matches!(answer, Answer::Failed(_))
-        {
+        let has_failed = matches!(answer, Answer::Failed(_))
+            || matches!(&answer, Answer::Put(it) if it.contains(&PutOutcome::Ambiguous));
+        let is_put = matches!(open, Open::Put(_));
+        if !has_failed && (is_put || (self.outbox.is_idle() && !self.publisher.has_failed())) {
             self.outbox.backoff.reset();
         }
         match (open, answer) {
@@ -38,7 +38,6 @@ impl Node {
             }
             (Open::Leave, _) => self.on_left(),
             (Open::Put(batch), Answer::Put(outcomes)) => {
-                self.outbox.backoff.reset();
                 for (write, outcome) in batch.into_iter().zip(outcomes) {
                     self.on_put_outcome(write, outcome);
                 }
@@ -216,7 +215,7 @@ impl Node {
                 self.reply_about_member(request, Err(RequestError::Refused(error.clone())));
             }
             Purpose::Child(id, ChildWrite::Fork) => self.report_state_lost(&id, error.to_string()),
-            Purpose::Child(id, write @ (ChildWrite::State { .. } | ChildWrite::Alarm)) => {
+            Purpose::Child(id, write @ (ChildWrite::State { .. } | ChildWrite::AlarmCopy)) => {
                 self.with_child(&id, |view| responses::on_refused(view, write, stamp, error));
             }
             Purpose::Child(..) | Purpose::Fact | Purpose::WriteBack => {

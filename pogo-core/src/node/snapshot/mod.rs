@@ -101,9 +101,9 @@ impl Inspect<'_> {
         (!fits).then(|| self.node().unplaceable_reason(spec))
     }
 
-    /// Returns the records of the alarms that have not been handled.
+    /// Returns the records of the alarms that 0.3.0 has changed last. The other alarms are part of their child's state.
     pub(crate) fn alarm_records(self) -> BTreeMap<ChildId, Record> {
-        let children = self.node().children.iter().filter(|(_, it)| it.alarm_time().is_some());
-        children.filter_map(|(id, it)| Some((id.clone(), it.alarm()?.to_record()?))).collect()
+        let children = self.node().children.iter();
+        children.filter_map(|(id, it)| Some((id.clone(), it.alarm_outside_history()?))).collect()
     }
 }

@@ -1,7 +1,10 @@
 //! Alarms (R35).
 
 use super::{state_loss::roll_back, *};
-use crate::node::wire::alarm_key;
+use crate::node::{
+    history::SpecPosition,
+    wire::{AlarmRecord, alarm_key, to_json},
+};
 
 /// The due time of the alarms here, a minute after a test node has started.
 const DUE: u64 = 1_060_000;
@@ -29,6 +32,30 @@ fn reach(solo: &mut TestNode, millis: u64) {
 
 fn handle(solo: &mut TestNode, (run, number): (RunId, u64)) {
     solo.input(Input::ChildHandledAlarm { child: id("x"), run, number });
+}
+
+/// Returns the tombstone that 0.3.0 writes when its run has handled the stored alarm.
+fn handled_by_0_3_0(solo: &TestNode) -> Record {
+    let mut stamp = solo.store[&alarm_key(&id("x"))].stamp;
+    stamp.version =
+        Version::of(stamp.version.hlc, BootId::from_random(stamp.version.author.bits() + 1), None);
+    Record { stamp, value: None }
+}
+
+/// Delivers an alarm record above the stored one. Without `author`, it is a copy.
+fn overwrite_record(solo: &mut TestNode, at: u64, author: Option<u128>) {
+    let (key, node) = (alarm_key(&id("x")), solo.node.inspect());
+    let spec = SpecPosition::of(node.record(&id("x")).unwrap().0.version);
+    let alarm = AlarmRecord {
+        at: WallTime::from_millis(at),
+        kind: node.spec(&id("x")).unwrap().kind.clone(),
+        spec,
+    };
+    let mut record = Record { value: Some(to_json(&alarm).unwrap()), ..solo.store[&key].clone() };
+    record.stamp.version.hlc += 10;
+    record.stamp.version.author = author.map_or(record.stamp.version.author, BootId::from_random);
+    solo.store.insert(key.clone(), record.clone());
+    solo.event(membership::Event::Shared(vec![(key, record)]));
 }
 
 fn due_time(solo: &TestNode) -> Option<u64> {
@@ -112,7 +139,7 @@ fn stale_acknowledgement_does_not_remove_a_newer_alarm() {
     let mut solo = armed();
     reach(&mut solo, DUE);
     let first = solo.alarms[0];
-    let tombstone = solo.node.children.get(&id("x")).unwrap().alarm().unwrap().handled();
+    let tombstone = handled_by_0_3_0(&solo);
     set(&mut solo, "x", DUE + 1_000);
     reach(&mut solo, DUE + 1_000);
     assert_eq!(solo.alarms.len(), 2);
@@ -171,6 +198,61 @@ fn alarm_is_collected_only_with_its_child() {
     solo.terminate("stopped");
     solo.exit("stopped", ExitReason::Normal);
     (0..10).for_each(|_| solo.advance(Duration::from_secs(60)));
-    assert_eq!(solo.store.keys().map(Key::as_str).collect::<Vec<_>>(), ["alarm/x", "spec/x"]);
+    assert_eq!(
+        solo.store.keys().map(Key::as_str).collect::<Vec<_>>(),
+        ["alarm/x", "spec/x", "state/x"]
+    );
     assert_eq!(solo.node.children.len(), 1);
+}
+
+#[test]
+fn stale_copy_is_ignored_and_repaired() {
+    let mut solo = armed();
+    let copy = solo.store[&alarm_key(&id("x"))].value.clone();
+    overwrite_record(&mut solo, DUE * 2, None);
+    assert_eq!((due_time(&solo), &solo.store[&alarm_key(&id("x"))].value), (Some(DUE), &copy));
+}
+
+#[test]
+fn later_change_by_0_3_0_decides_even_after_that_member_has_left() {
+    let mut solo = armed();
+    overwrite_record(&mut solo, DUE * 2, Some(77));
+    assert_eq!(due_time(&solo), Some(DUE * 2));
+    set(&mut solo, "x", DUE);
+    assert_eq!(due_time(&solo), Some(DUE));
+    solo.event(membership::Event::Shared(vec![(alarm_key(&id("x")), handled_by_0_3_0(&solo))]));
+    assert_eq!(due_time(&solo), None);
+}
+
+#[test]
+fn failed_handler_has_its_own_backoff_while_the_child_runs() {
+    let (mut solo, mut now) = (armed(), DUE);
+    reach(&mut solo, now);
+    for (failures, delay) in (1..).zip([1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000]) {
+        solo.input(Input::ChildFailedAlarm { child: id("x"), run: solo.run_of("x") });
+        solo.exit("x", ExitReason::Failed("no mail server".to_owned()));
+        solo.advance(Config::default().restart.first_delay * 2);
+        solo.ready("x");
+        reach(&mut solo, now + delay - 100);
+        assert_eq!(
+            (solo.started.len(), solo.alarms.len(), due_time(&solo)),
+            (failures + 1, failures, Some(DUE))
+        );
+        now += delay + 100;
+        reach(&mut solo, now);
+    }
+}
+
+#[test]
+fn overdue_alarm_makes_a_child_unhealthy_unless_it_is_paused() {
+    let mut solo = armed();
+    let is_unhealthy =
+        |solo: &TestNode| solo.node.inspect().child(&id("x")).unwrap().unhealthy.is_some();
+    reach(&mut solo, DUE + 59_000);
+    assert!(!is_unhealthy(&solo));
+    reach(&mut solo, DUE + 60_000);
+    assert!(is_unhealthy(&solo));
+    solo.request(Request::Pause(id("x")));
+    assert!(!is_unhealthy(&solo));
+    assert_eq!(solo.node.inspect().explain(&id("x")).unwrap().alarm_at_ms, Some(DUE));
 }

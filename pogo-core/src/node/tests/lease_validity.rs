@@ -307,12 +307,11 @@ fn takeover_wait_restarts_if_a_peer_sees_the_failed_member_again() {
 fn child_of_a_member_that_left_is_started_at_once() {
     let child = TestNode::child_of_then_a("e");
     let mut solo = TestNode::five(&child);
+    solo.hear_for(WINDOW / 4, &["b", "c", "d", "e"]);
     solo.down("e", DownReason::Left);
     for name in ["b", "c", "d"] {
         solo.agree(name);
     }
-    // Only four members remain, so the node waits in case an unknown fifth exists.
-    solo.hear_for(WINDOW * 2, &["b", "c", "d"]);
     assert_eq!(solo.started.len(), 1);
 }
 

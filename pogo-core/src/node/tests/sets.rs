@@ -350,3 +350,15 @@ fn child_that_a_declared_list_removes_retains_its_state_until_it_is_terminated()
     apply(&mut solo, 5, Some(&spec("x")));
     assert_eq!(solo.started[2].inherited, None);
 }
+
+#[test]
+fn rollback_finds_the_state_that_a_pruned_child_has_handed_over() {
+    let mut solo = replica(0);
+    apply(&mut solo, 1, Some(&spec("x")));
+    solo.ready("x");
+    solo.request(Request::List(ListRequest::Prune(list(2), vec![id("x")])));
+    solo.stopped.clear();
+    solo.leaves("x", b"41");
+    apply(&mut solo, 3, Some(&spec("x")));
+    assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"41"[..]));
+}

@@ -15,6 +15,8 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
+        // The member may be about to drain.
+        self.note_if_complete();
         // A snapshot lists a name's new process before it reveals that the old one is gone. Remove
         // the old one now, or both would own the same children (R13). If the clock went backwards,
         // the new process may have the lower incarnation.
@@ -120,6 +122,9 @@ impl Node {
             return;
         }
         let Some(member) = self.members.remove(boot) else { return };
+        if reason == DownReason::Left {
+            self.losses.note_leave(boot);
+        }
         self.note_loss();
         self.delay_filling();
         self.disruptions.barrier.forget(boot);

@@ -71,21 +71,20 @@ impl Node {
         }
         self.track_prior_grace(id, value.as_ref());
         let desired = Desired::new(record, value, self.now.mono);
-        let known = self.children.get(id).and_then(Child::desired);
-        let is_ordered = self.session.has_compare_and_set();
-        let context = register::Context { id, is_ordered, sets: &self.sets };
+        let child = self.children.get(id);
+        let (known, context) = (child.and_then(Child::desired), self.merge_context(id, child));
         if let Some(winner) = register::merge(known, &desired, context) {
             self.outbox.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }
         let twin = known
             .filter(|it| it.has_same_value(&desired) || it.differs_only_in_labels(&desired))
-            .map(Desired::stamp);
+            .map(|it| (it.stamp(), it.completion().cloned()));
         self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
-        if let Some(twin) = twin {
-            self.with_child(id, |view| run::adopt_desired_version(view, twin));
+        if let Some((twin, completion)) = twin {
+            self.with_child(id, |view| run::adopt_desired_version(view, twin, completion));
         } else {
             let rejection = self.rejections.get(id).copied();
             self.with_child(id, |view| run::reconsider_rejection(view, rejection));
@@ -93,18 +92,33 @@ impl Node {
         Ok(())
     }
 
+    fn merge_context<'a>(
+        &'a self,
+        id: &'a ChildId,
+        child: Option<&Child>,
+    ) -> register::Context<'a> {
+        let has_history = child.is_some_and(|it| it.detail().state.stamp().is_some());
+        register::Context {
+            id,
+            is_ordered: self.session.has_compare_and_set(),
+            has_history,
+            sets: &self.sets,
+        }
+    }
+
     /// Merges this member's write `own` with a concurrent record that has replaced it before the acknowledgement.
     /// No other member may ever have known both (R2, R32).
     pub(in crate::node) fn merge_overtaken(&mut self, id: &ChildId, own: &Record) {
-        let current = self.children.get(id).and_then(Child::desired);
-        let is_ordered = self.session.has_compare_and_set();
-        let Some(current) = current.filter(|it| !is_ordered && it.version > own.stamp.version)
+        let child = self.children.get(id);
+        let (current, context) = (child.and_then(Child::desired), self.merge_context(id, child));
+        let Some(current) =
+            current.filter(|it| !context.is_ordered && it.version > own.stamp.version)
         else {
             return;
         };
         let value = own.value.as_ref().and_then(|bytes| SpecRecord::read(bytes).ok());
         let own = Desired::new(own.clone(), value, self.now.mono);
-        let context = register::Context { id, is_ordered, sets: &self.sets };
+
         if let Some(winner) = register::merge(Some(&own), current, context) {
             self.outbox.put_in_background(spec_key(id), winner.clone());
             self.merge_shared(&spec_key(id), winner);
@@ -214,7 +228,7 @@ impl Node {
                 self.children.clear_detail(&id, |detail| detail.crashes = Crashes::NONE);
             }
             Ok(SharedKey::Alarm(id)) => {
-                self.with_child(&id, |view| state::replace_alarm(view, None));
+                self.with_child(&id, |view| state::replace_alarm_copy(view, None));
             }
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
@@ -243,7 +257,7 @@ impl Node {
                 // Even if the store has the record, a restored backup may have an older version.
                 self.restore_spec(&id);
             }
-            self.with_child(&id, |view| state::sweep_alarm(view, gone));
+            self.with_child(&id, |view| state::sweep_alarm_copy(view, gone));
             if gone.shared(&crashes_key(&id)) {
                 self.drop_shared(&crashes_key(&id));
             }

@@ -7,7 +7,7 @@ use crate::{
     node::{
         Event, Node, StateSummary,
         child::{
-            Alarm, Child, responses,
+            AlarmCopy, Child, responses,
             state::{self, FORKED, Received},
         },
         history::{Branch, Delivery, Entry},
@@ -39,10 +39,15 @@ impl Node {
     }
 
     pub(super) fn merge_alarm(&mut self, id: &ChildId, record: &Record) -> Result<(), RecordError> {
-        if self.children.get(id).and_then(Child::alarm).is_none_or(|it| it.stamp() < record.stamp) {
-            let alarm = Alarm::decode(record)?;
+        if self
+            .children
+            .get(id)
+            .and_then(Child::alarm_copy)
+            .is_none_or(|it| it.stamp() < record.stamp)
+        {
+            let alarm = AlarmCopy::decode(record)?;
             self.children.entry(id);
-            self.with_child(id, |view| state::replace_alarm(view, Some(alarm)));
+            self.with_child(id, |view| state::replace_alarm_copy(view, Some(alarm)));
         }
         Ok(())
     }

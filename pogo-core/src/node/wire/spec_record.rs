@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Activation, Declaration, RecordError, from_json, to_json};
 use crate::{
     id::{Generation, MemberName},
-    node::history::SpecPosition,
+    node::history::{History, SpecPosition},
     placement::rules::SoftRules,
     record::Version,
     spec::{ChildSpec, may_be_misread},
@@ -82,6 +82,9 @@ pub(in crate::node) struct SpecRecord {
     /// The stop or completion that ended the child's previous life (R9). Releases before 0.3.0 ignore this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) previous_end: Option<SpecPosition>,
+    /// The entry that has completed the child, if a concurrent branch may survive it (R9). 0.3.0 ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) completion: Option<Arc<History>>,
     /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -99,6 +102,7 @@ impl SpecRecord {
             declaration: None,
             failure: None,
             previous_end: None,
+            completion: None,
             spec,
         }
     }
@@ -114,12 +118,14 @@ impl SpecRecord {
             ref declaration,
             ref failure,
             previous_end,
+            ref completion,
             spec: _,
         } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
             && activation.is_none()
             && declaration.is_none()
             && failure.is_none()
+            && completion.is_none()
             && previous_end.is_none()
     }
 
@@ -151,6 +157,7 @@ impl SpecRecord {
             ref declaration,
             ref failure,
             previous_end,
+            ref completion,
             ref spec,
         } = *self;
         let mut spec = Cow::Borrowed(&**spec);
@@ -166,6 +173,7 @@ impl SpecRecord {
                 declaration: declaration.clone(),
                 failure: failure.clone(),
                 previous_end,
+                completion: completion.clone(),
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -222,6 +230,8 @@ struct Short<S> {
     failure: Option<Arc<(MemberName, String)>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous_end: Option<SpecPosition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    completion: Option<Arc<History>>,
     spec: S,
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -239,6 +249,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             declaration,
             failure,
             previous_end,
+            completion,
             mut spec,
             balancing,
         } = value;
@@ -252,6 +263,7 @@ impl From<Short<ChildSpec>> for SpecRecord {
             declaration,
             failure,
             previous_end,
+            completion,
             spec: spec.into(),
         }
     }
@@ -325,6 +337,7 @@ mod tests {
                 declaration: over.map(|_| Arc::default()),
                 failure: over.map(|_| Arc::new(("a".parse().unwrap(), "oops".to_owned()))),
                 previous_end: over.map(SpecPosition::of),
+                completion: None,
                 activation: Activation {
                     state: over.map(|_| crate::id::StateSequence::new(3)),
                     ..Activation::NONE
@@ -405,6 +418,7 @@ mod tests {
                 declaration: None,
                 failure: None,
                 previous_end: None,
+                completion: None,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

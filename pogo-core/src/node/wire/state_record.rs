@@ -1,7 +1,7 @@
 //! The value of `state/<id>`.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 
 use super::{PACKED_VERSION, RecordError, take_packed};
 use crate::id::{BootId, Kind, StateSequence};
@@ -58,16 +58,8 @@ impl StateRecord {
         Self::split(bytes).map(|(record, _)| record)
     }
 
-    /// Decodes the record and its trailer, if it has one. Ignores what later releases append to the trailer.
-    pub(in crate::node) fn unpack_with_trailer<T: DeserializeOwned>(
-        bytes: &Bytes,
-    ) -> Result<(Self, Option<T>), RecordError> {
-        let (record, trailer) = Self::split(bytes)?;
-        let trailer = (!trailer.is_empty()).then(|| postcard::from_bytes(trailer)).transpose();
-        Ok((record, trailer.map_err(|e| RecordError::Bytes(e.to_string()))?))
-    }
-
-    fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
+    /// Decodes the record, and returns the trailer that later releases have appended.
+    pub(in crate::node) fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
         let (Borrowed { kind, lineage, absorb_by, state }, rest) = take_packed(bytes)?;
         let (is_checkpoint, trailer) = rest.split_first().unwrap_or((&0, &[]));
         let state = bytes.slice_ref(state);

@@ -6,6 +6,8 @@
 //!    later request.
 //! 2. Then the run reads no more, and finishes the rest. This part ends early if a queued request has used half of the
 //!    time that it had left. The run's grace period then applies, as for any other stop.
+//!
+//! The handler of an alarm counts as a request of the first part (R35).
 
 use std::collections::VecDeque;
 
@@ -15,7 +17,16 @@ use tokio::time::Instant;
 pub(super) struct InProgress {
     /// The sequence number of each request, and its deadline if its caller is waiting. Sorted by number.
     read: VecDeque<(u64, Option<Instant>)>,
+    alarm: Option<AlarmHandler>,
     wait: Option<Wait>,
+}
+
+#[derive(Debug)]
+struct AlarmHandler {
+    /// When a stop no longer waits for the handler.
+    until: Instant,
+    /// Whether the handler has set or cancelled the alarm. It then ends when the run looks for a request.
+    has_changed_alarm: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +75,25 @@ impl InProgress {
         self.position(request).and_then(|at| self.read.remove(at));
     }
 
+    pub(super) const fn begin_alarm(&mut self, until: Instant) {
+        self.alarm = Some(AlarmHandler { until, has_changed_alarm: false });
+    }
+
+    pub(super) const fn on_alarm_changed(&mut self) {
+        if let Some(handler) = &mut self.alarm {
+            handler.has_changed_alarm = true;
+        }
+    }
+
+    pub(super) const fn end_alarm(&mut self) {
+        self.alarm = None;
+    }
+
+    /// Records that the run looks for a request. Returns whether that ends the handler of an alarm.
+    pub(super) fn on_read(&mut self) -> bool {
+        self.alarm.take_if(|it| it.has_changed_alarm).is_some()
+    }
+
     fn position(&self, request: u64) -> Option<usize> {
         self.read.binary_search_by_key(&request, |(number, _)| *number).ok()
     }
@@ -103,10 +133,11 @@ impl InProgress {
         Some(if until <= now { Progress::Over } else { Progress::Until(until) })
     }
 
-    /// Returns until when a caller waits for a request up to the sequence number `last`.
+    /// Returns until when a caller waits for a request up to the sequence number `last`, or a stop for the alarm.
     fn awaited_until(&self, last: u64, now: Instant) -> Option<Instant> {
         let requests = self.read.iter().take_while(|(request, _)| *request <= last);
-        requests.filter_map(|(_, deadline)| *deadline).max().filter(|it| *it > now)
+        let alarm = self.alarm.as_ref().map(|it| it.until);
+        requests.filter_map(|(_, deadline)| *deadline).chain(alarm).max().filter(|it| *it > now)
     }
 }
 

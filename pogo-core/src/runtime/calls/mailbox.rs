@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     id::FencingToken,
-    node::StopReason,
+    node::{ALARM_OVERDUE, StopReason},
     runtime::{
         problem_log::Topic,
         run::{Notice, Run, shorten},
@@ -271,6 +271,28 @@ impl Mailbox {
         });
     }
 
+    /// Counts the handler of an alarm as a request in progress. Returns `false` if the run is about to stop.
+    pub(in crate::runtime) fn begin_alarm(&self) -> bool {
+        let mut queue = self.lock();
+        let may_begin = !queue.is_closed
+            && queue.stopping.is_none()
+            && queue.in_progress.allows_read(Instant::now);
+        if may_begin {
+            queue.in_progress.begin_alarm(Instant::now() + ALARM_OVERDUE);
+        }
+        may_begin
+    }
+
+    pub(in crate::runtime) fn on_alarm_changed(&self) {
+        self.lock().in_progress.on_alarm_changed();
+    }
+
+    pub(in crate::runtime) fn end_alarm(&self) {
+        let mut queue = self.lock();
+        queue.in_progress.end_alarm();
+        self.unlock(queue);
+    }
+
     fn progress(&self, number: u64) -> Option<Progress> {
         let Queue { waiting, in_progress, .. } = &mut *self.lock();
         in_progress.poll(number, Instant::now(), waiting.iter().map(|(_, it)| it.deadline))
@@ -323,6 +345,9 @@ impl Mailbox {
 
     fn take(&self, run: &Arc<Run>) -> Option<(Ticket, Envelope)> {
         let mut queue = self.lock();
+        if queue.in_progress.on_read() {
+            self.progressed.notify_waiters();
+        }
         let (may_read, unfinished) =
             (queue.in_progress.allows_read(Instant::now), queue.in_progress.len());
         let next = if may_read { queue.waiting.pop_front() } else { None };

@@ -1,10 +1,10 @@
 //! Tests restoring persisted records, for various downtimes and restart orders.
 
-use std::time::Duration;
+use std::{num::NonZeroU32, time::Duration};
 
 use pogo_core::{
     membership::{Event, PutOutcome},
-    node::Answer,
+    node::{Answer, MembershipRequest},
     record::{Key, Record, Stage, Stamp, Version},
 };
 
@@ -211,4 +211,31 @@ fn joiner_with_a_slow_clock_can_recreate_a_record_deleted_long_ago() {
     net.ask(2, put("spec/x", record(then + 6_001, "again")));
     net.run(SECOND * 5);
     assert_eq!([0, 1, 2].map(|host| has(&net, host, "spec/x")), [Some(true); 3]);
+}
+
+/// Returns the outcome of a write by host 0 of `hosts`, of which the first `failing` have a failing disk.
+fn outcome(key: &str, (hosts, failing): (usize, usize), quorum: u32) -> PutOutcome {
+    // A checkpoint of 0.2.0 with the kind `k`, the sequence number 1 and the state `7`.
+    const CHECKPOINT: &str = "\x01\x01k\x01\x00\x017\x01";
+    let mut net = Net::formed(hosts);
+    for host in &mut net.hosts[..failing] {
+        host.engine.as_mut().unwrap().set_disk_failing(true);
+    }
+    let request = match (put(key, record(BEGAN, CHECKPOINT)), NonZeroU32::new(quorum)) {
+        (MembershipRequest::Put(puts), Some(size)) => MembershipRequest::PutToQuorum(puts, size),
+        (request, _) => request,
+    };
+    let (_, Answer::Put(mut outcomes)) = net.ask(0, request) else { panic!("the write failed") };
+    outcomes.remove(0)
+}
+
+#[test]
+fn checkpoint_needs_a_working_disk_or_a_quorum_of_them() {
+    for (disks, quorum) in [((1, 1), 0), ((3, 3), 0), ((3, 2), 2)] {
+        assert_eq!(outcome("state/a", disks, quorum), PutOutcome::Ambiguous, "{disks:?}");
+        assert_eq!(outcome("spec/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
+    }
+    for (disks, quorum) in [((1, 0), 0), ((3, 2), 0), ((3, 1), 2)] {
+        assert_eq!(outcome("state/a", disks, quorum), PutOutcome::Applied, "{disks:?}");
+    }
 }

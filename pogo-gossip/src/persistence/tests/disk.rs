@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use pogo_core::{
     id::{BootId, MemberName, Scope},
-    membership::{Expect, Health, MemberMetadata, NameChoice, Put},
+    membership::{Expect, Health, MemberMetadata, NameChoice, Put, PutOutcome},
     node::{Answer, MembershipRequest},
     record::{Key, Record, Stage, Stamp, Version},
     time::{Now, Timestamp, WallTime},
@@ -102,6 +102,8 @@ struct Member {
     now: Timestamp,
     calls: u64,
     answered: Vec<u64>,
+    /// The calls whose outcome was unknown.
+    ambiguous: Vec<u64>,
     health: Vec<Health>,
 }
 
@@ -126,8 +128,9 @@ impl Member {
         let persister = Persister::new(Path::new("data"), submit, reports, STALL_TIMEOUT);
         let writer = Writer::new(disk.clone(), 0, 0, reporter);
         let (calls, answered, health) = (0, Vec::new(), Vec::new());
+        let ambiguous = Vec::new();
         let mut member =
-            Self { engine, persister, writer, jobs, disk, now, calls, answered, health };
+            Self { engine, persister, writer, jobs, disk, now, calls, answered, ambiguous, health };
         member.feed(Input::Join {
             session: SessionId(1),
             scope: Scope::new("s").unwrap(),
@@ -151,8 +154,9 @@ impl Member {
 
     fn execute(&mut self, outputs: impl IntoIterator<Item = Output>) {
         for output in outputs {
-            if let Output::Answer { call, answer: Answer::Put(_) } = output {
+            if let Output::Answer { call, answer: Answer::Put(outcomes) } = output {
                 self.answered.push(call.0);
+                self.ambiguous.extend(outcomes.contains(&PutOutcome::Ambiguous).then_some(call.0));
             }
         }
     }
@@ -291,6 +295,7 @@ fn full_disk_degrades_health_without_blocking_and_catches_up_later() {
     assert!(member.persister.health().is_some(), "a new session sees the degradation");
     let third = member.put("c", 1);
     assert!(member.answered.contains(&third), "writes should not wait for a full disk");
+    assert_eq!(member.ambiguous, [second], "only the write that counted on the disk is repeated");
 
     for _ in 0..3 {
         member.now = member.persister.poll_timeout().expect("a retry should be scheduled");

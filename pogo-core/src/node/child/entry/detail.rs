@@ -7,8 +7,8 @@ use crate::{
     id::BootId,
     node::{
         child::{
-            Alarm, Check, FailureHistory, Local,
-            state::{AlarmWrite, StoredState},
+            Check, FailureHistory, Local,
+            state::{AlarmTracker, StoredState},
             stop::{Claim, Gate},
         },
         cluster::Crashes,
@@ -115,9 +115,7 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,
-    pub(in crate::node::child) alarm: Option<Box<Alarm>>,
-    /// The latest change to the alarm, until the backend has responded to it.
-    pub(in crate::node::child) alarm_write: Option<Box<AlarmWrite>>,
+    pub(in crate::node::child) alarm: Option<Box<AlarmTracker>>,
 }
 
 impl Rare {
@@ -128,7 +126,6 @@ impl Rare {
         passed_on: None,
         rejections: Vec::new(),
         alarm: None,
-        alarm_write: None,
     };
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -140,7 +137,7 @@ impl Rare {
                 not_before: None,
                 passed_on: None,
                 alarm: None,
-                alarm_write: None,
+
                 ..
             }
         ) && self.rejections.is_empty()

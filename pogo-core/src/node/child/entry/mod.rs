@@ -182,7 +182,7 @@ impl Child {
             // Garbage collection finds a child's remaining tombstones through its entry (R19).
             && state.stamp().is_none()
             && crashes.stamp().is_none()
-            && self.alarm().is_none()
+            && self.rare().alarm.is_none()
             && !self.has_rejections()
     }
 

@@ -1,12 +1,18 @@
 //! Handles the exit of a run: completion, restart or handover (R4, R9, R11).
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
 use super::{
-    AfterExport, Local, Phase, StopCause, failed_moves::reject_after_failure, handover::hand_over,
-    pass_on, phase::set_phase, removal::drop_local, restart_in_place, starts::prepare_again,
+    AfterExport, Local, Phase, StopCause,
+    failed_moves::reject_after_failure,
+    handover::{hand_over, on_export},
+    pass_on,
+    phase::set_phase,
+    removal::drop_local,
+    restart_in_place,
+    starts::prepare_again,
 };
 use crate::{
     id::RunId,
@@ -14,6 +20,7 @@ use crate::{
     node::{
         Event, ExitReason, RunEnd,
         child::{ChildView, DrainNote, Effect, state, stop},
+        history::History,
         wire::Suspension,
     },
     spec::{Handover, Restart},
@@ -119,6 +126,7 @@ fn after_stop(
     let (local, state) = (view.child.local()?, end.state);
     let same_kind = view.child.live_spec().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
     match cause {
+        StopCause::Terminated if view.child.keeps_state_of(local) => pass_on(view, state),
         StopCause::Terminated | StopCause::NameTaken => drop_local(view, "stopped"),
         StopCause::OwnershipLost => {
             view.push(Effect::Drain(DrainNote::LeftBehind));
@@ -167,13 +175,19 @@ pub(in crate::node) fn conclude(view: &mut ChildView<'_>) {
     }
 }
 
-/// Marks the spec version that ran as complete. A newer version is not affected.
+/// Completes the child. If it has a history, the completion must first be stored there (R9).
 pub(in crate::node) fn complete(view: &mut ChildView<'_>) {
+    let export = state::store_completion(view);
+    on_export(view, export, AfterExport::Complete);
+}
+
+/// Marks the spec version that ran as complete. A newer version is not affected.
+pub(super) fn publish_completion(view: &mut ChildView<'_>, completion: Option<Arc<History>>) {
     let desired = view.child.desired().map(|it| it.version);
     let ran = view.child.local().map(|it| it.version).or(desired);
     if ran != desired && !is_mutated("completion marks the newest version") {
         drop_local(view, "completed, but another spec version is desired");
-    } else if state::mark_complete(view) {
+    } else if state::mark_complete(view, completion) {
         set_phase(view, Phase::Done { until: None }, "completed");
     } else {
         drop_local(view, "completed, but the spec record no longer exists");
@@ -198,6 +212,7 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
     if awaits_caller {
         let until = now + ON_DEMAND_RETRY.max(policy.first_delay);
         set_phase(view, Phase::Backoff { until }, "failed to start");
+        state::delay_alarm(view);
     } else if is_excessive {
         let until = quarantine_until(view);
         set_phase(view, Phase::Quarantined { until }, "quarantined");

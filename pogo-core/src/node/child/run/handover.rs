@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{
     AfterExport, Local, Needs, Phase,
     claims::lacks_claim,
+    exits::publish_completion,
     phase::set_phase,
     prepare,
     removal::{drop_local, note_moved},
@@ -57,8 +58,12 @@ pub(in crate::node::child) fn on_export(
     then: AfterExport,
 ) {
     match export {
+        Export::Writing if then == AfterExport::Complete => {
+            set_phase(view, Phase::Exporting { then }, "storing its completion");
+        }
         Export::Writing => set_phase(view, Phase::Exporting { then }, "stopped, handing over"),
         Export::Finished(lineage) => after_export(view, then, lineage),
+        Export::Completed(completion) => publish_completion(view, completion),
         Export::Undone(reason) => resume(view, reason),
         Export::TooLarge(oversized) => {
             start_desired_version(view);
@@ -74,6 +79,7 @@ fn after_export(view: &mut ChildView<'_>, then: AfterExport, lineage: Option<Sta
             note_moved(view);
             drop_local(view, "superseded by another instance");
         }
+        AfterExport::Complete => drop_local(view, "not completed: this instance is outdated"),
         AfterExport::Idle => become_idle(view, lineage),
         AfterExport::Restart if !view.member.is_leaving() => {
             // The state is stored, even if the feed has not delivered it yet.

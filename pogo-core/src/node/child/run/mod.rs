@@ -42,7 +42,8 @@ pub(in crate::node) use self::{
         on_report_published, prepare, retract_crash,
     },
     status::{
-        clear_failures, extend_start, on_app_status, on_health, on_ready, on_served, on_stuck,
+        clear_failures, extend_start, on_alarm_failed, on_app_status, on_health, on_ready,
+        on_served, on_stuck,
     },
     stops::{on_idle_timeout, request_stop, try_move},
 };

@@ -183,4 +183,6 @@ pub(in crate::node) enum AfterExport {
     Absorb { by: BootId },
     /// Mark the child as idle and remove the instance (R32).
     Idle,
+    /// Mark the child as complete if its completion is stored, and otherwise remove the instance (R4).
+    Complete,
 }

@@ -6,7 +6,10 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Check, Local, Needs, Phase, claims::lacks_claim, exits::quarantine_until, phase::set_phase,
+    Check, Local, Needs, Phase,
+    claims::lacks_claim,
+    exits::{complete, quarantine_until},
+    phase::set_phase,
     removal::drop_local,
 };
 use crate::{
@@ -17,6 +20,7 @@ use crate::{
         Event, Output, RestartPolicy, StartChild,
         child::{Child, ChildView, Effect, MemberFacts, state, stop},
         cluster::Crashes,
+        history::History,
         wire::Report,
     },
     record::{Stage, Stamp, Version},
@@ -126,7 +130,11 @@ pub(super) fn await_needs(view: &mut ChildView<'_>, needs: Needs, note: &'static
 
 /// Adopts a new version without running the child again. Either two members concurrently wrote
 /// the same spec (R3), or only labels changed (R30).
-pub(in crate::node) fn adopt_desired_version(view: &mut ChildView<'_>, former: Stamp) {
+pub(in crate::node) fn adopt_desired_version(
+    view: &mut ChildView<'_>,
+    former: Stamp,
+    completion: Option<Arc<History>>,
+) {
     view.push(Effect::Changed);
     let Some((spec, version)) = view.child.live_spec() else { return };
     let spec = Arc::clone(spec);
@@ -139,7 +147,7 @@ pub(in crate::node) fn adopt_desired_version(view: &mut ChildView<'_>, former: S
     {
         (local.version, local.spec) = (version, spec);
         view.push(Effect::ReportChanged);
-        state::copy_mark(view, former.stage);
+        state::copy_mark(view, former.stage, completion);
     }
 }
 
@@ -185,6 +193,9 @@ pub(in crate::node) fn on_report_published(view: &mut ChildView<'_>) {
 
 /// Starts the run of a prepared instance.
 pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
+    if state::inherit_completion(view) {
+        return complete(view);
+    }
     // A claim granted after the child stopped being strict is about to be released.
     let has_token =
         view.child.needs_claim(view.member.config) && !is_mutated("start bears no token");

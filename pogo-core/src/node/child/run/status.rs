@@ -73,6 +73,15 @@ pub(in crate::node) fn on_served(view: &mut ChildView<'_>, run: RunId) {
     }
 }
 
+/// Attributes the imminent failure of a run to its alarm, so that the next run starts promptly and serves requests (R35).
+pub(in crate::node) fn on_alarm_failed(view: &mut ChildView<'_>, run: RunId) {
+    if let Some(local) = view.child.local_with(run).filter(|it| it.is_running()) {
+        local.failures.clear();
+        local.is_on_probation = false;
+        state::delay_alarm(view);
+    }
+}
+
 /// Resets the failure and crash counters after a long enough healthy run (R11).
 pub(in crate::node) fn clear_failures(view: &mut ChildView<'_>) {
     if let Some(local) = view.child.local_mut() {

@@ -1,25 +1,28 @@
-//! Alarms: a child's request to run at a given time (R35).
+//! Delivers alarms: a child's requests to run at a given time (R35).
 //!
-//! Every member has every alarm record, so a waiting alarm causes no traffic and survives any move. The rule for a due
-//! alarm is level-triggered: the owner wakes an idle child, and the holder notifies each run until one has handled it.
+//! Every member has the latest entry or its summary, so a waiting alarm causes no traffic and survives any move. The rule
+//! for a due alarm is level-triggered: the owner wakes an idle child, and the holder notifies each run until one has
+//! handled it.
 
 use std::time::Duration;
 
-use super::{Alarm, fence::write_refusal, marks::wake};
+use super::AlarmCopy;
 use crate::{
     id::RunId,
-    membership::Gone,
     node::{
-        Feature, Output, RequestError,
-        child::{Child, ChildView, Effect, Local, MemberFacts},
-        history::SpecPosition,
-        outbox::ChildWrite,
-        wire::{AlarmRecord, Suspension, alarm_key, to_json},
+        Output,
+        child::{Child, ChildView, Effect, Local},
+        history::Alarm,
+        wire::Suspension,
     },
-    record::Stamp,
-    spec::Handover,
     time::WallTime,
 };
+
+/// An alarm that is still due after this long makes its child unhealthy. A move waits this long for its handler.
+pub(crate) const ALARM_OVERDUE: Duration = Duration::from_secs(60);
+/// The delay before a failed alarm is delivered again. It doubles with each failure.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const LONGEST_RETRY: Duration = Duration::from_secs(60);
 
 /// A run's change to its alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,141 +51,137 @@ impl AlarmChange {
     }
 }
 
-/// A change that is being stored.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::node::child) struct AlarmWrite {
-    run: RunId,
-    number: u64,
-    at: Option<WallTime>,
-    stamp: Stamp,
+/// What a member knows about a child's alarm, besides the history.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::node) struct AlarmTracker {
+    pub(super) copy: Option<AlarmCopy>,
+    /// The child's entry in the node's queue of alarms.
+    queued: Option<WallTime>,
+    due: Option<Box<Due>>,
 }
 
-/// Stores or refuses the change `number` of a run.
-pub(in crate::node) fn on_alarm_change(
-    view: &mut ChildView<'_>,
-    run: RunId,
-    number: u64,
-    change: AlarmChange,
-) {
-    write_alarm(view, run, number, change.due_time(view.member.now.wall));
+/// The progress of a due alarm.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Due {
+    alarm: Alarm,
+    /// The local run that has been notified.
+    delivered_to: Option<RunId>,
+    /// The length and the end of the latest backoff.
+    backoff: Option<(Duration, WallTime)>,
+    is_overdue: bool,
 }
 
-fn write_alarm(view: &mut ChildView<'_>, run: RunId, number: u64, at: Option<WallTime>) {
-    let Some(local) = view.child.local_with(run) else { return };
-    if let Some(reason) = alarm_refusal(view.member, local) {
-        return respond(view, run, number, Some(reason));
+impl Child {
+    /// Returns the alarm, including a change that the local instance is storing.
+    pub(in crate::node) fn latest_alarm(&self) -> Alarm {
+        let alarm = self
+            .unacknowledged_alarm()
+            .or_else(|| Some(self.stored_alarm(&self.live_spec()?.0.kind)));
+        alarm.unwrap_or_default()
     }
-    let (kind, spec) = (local.spec().kind.clone(), SpecPosition::of(local.version()));
-    let Ok(value) = at.map(|at| to_json(&AlarmRecord { at, kind, spec })).transpose() else {
-        return view.bug("cannot serialize an alarm");
-    };
-    let record = view.generators.new_record(view.member.now, view.member.boot, value);
-    let write = AlarmWrite { run, number, at, stamp: record.stamp };
-    view.child.change_rare(|it| it.alarm_write = Some(Box::new(write)));
-    super::put_if_newer(view, alarm_key(view.id), record, ChildWrite::Alarm);
+
+    pub(super) fn unacknowledged_alarm(&self) -> Option<Alarm> {
+        self.local()?.state.unacknowledged_alarm()
+    }
+
+    pub(in crate::node) fn is_alarm_due(&self, now: WallTime) -> bool {
+        self.latest_alarm().at.is_some_and(|at| at <= now)
+    }
+
+    /// Returns why the child is unhealthy, if its alarm is overdue.
+    pub(in crate::node) fn alarm_problem(&self) -> Option<String> {
+        self.is_alarm_overdue().then(|| {
+            format!(
+                "its alarm is overdue by more than {ALARM_OVERDUE:?}: the handler fails or hangs, the child does not \
+                 wait in `alarm`, or it cannot run"
+            )
+        })
+    }
+
+    fn is_alarm_overdue(&self) -> bool {
+        self.rare().alarm.as_ref().and_then(|it| it.due.as_ref()).is_some_and(|it| it.is_overdue)
+    }
+
+    /// Modifies the tracker, which is allocated only while it has content.
+    pub(super) fn track_alarm<T>(&mut self, change: impl FnOnce(&mut AlarmTracker) -> T) -> T {
+        self.change_rare(|rare| {
+            let result = change(rare.alarm.get_or_insert_default());
+            rare.alarm.take_if(|it| **it == AlarmTracker::default());
+            result
+        })
+    }
 }
 
-fn alarm_refusal(member: &MemberFacts<'_>, local: &Local) -> Option<String> {
-    let older = member.members.lacking(Feature::Alarms).min().cloned();
-    let upgrade = older
-        .map(|member| RequestError::NeedsUpgrade { feature: Feature::Alarms, member }.to_string());
-    upgrade.or_else(|| write_refusal(member, local).map(str::to_owned))
+/// Returns the alarm that results from `change`.
+pub(super) fn changed_alarm(view: &mut ChildView<'_>, change: AlarmChange) -> Alarm {
+    let (hlc, now) = (&mut view.generators.hlc, view.member.now.wall);
+    hlc.observe(view.child.latest_alarm().changed);
+    Alarm { at: change.due_time(now), changed: hlc.tick(now) }
 }
 
-/// Removes the change that was written with `stamp`, unless a later one has replaced it.
-fn take_write(view: &mut ChildView<'_>, stamp: Stamp) -> Option<AlarmWrite> {
-    let write = view.child.change_rare(|it| it.alarm_write.take_if(|it| it.stamp == stamp))?;
+/// Notifies the local run of a due alarm, and queues the child for the alarm's next step. Returns whether the alarm waits
+/// for a run.
+pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
+    let (child, now) = (&mut *view.child, view.member.now.wall);
+    let spec = child.live_spec().filter(|_| child.suspension() != Some(Suspension::Paused));
+    let alarm = spec.map(|(spec, _)| child.stored_alarm(&spec.kind)).unwrap_or_default();
+    let local = child
+        .local()
+        .filter(|it| !child.has_outlived(it) && it.state.unacknowledged_alarm().is_none());
+    let run = local.and_then(Local::active_run).filter(|_| child.suspension().is_none());
+    let (was_overdue, overdue_at) =
+        (child.is_alarm_overdue(), alarm.at.map(|at| later(at, ALARM_OVERDUE)));
+    let (id, effects) = (view.id, &mut *view.effects);
+    let is_ready = child.track_alarm(|tracker| {
+        let known = tracker.due.take().filter(|it| it.alarm == alarm);
+        let retry_at = known.as_ref().and_then(|it| Some(it.backoff?.1));
+        let to =
+            [alarm.at, retry_at, overdue_at].into_iter().flatten().filter(|it| *it > now).min();
+        // The entry is always renewed, because the wall clock may have jumped back since it left the queue.
+        effects.push(Effect::AlarmMoved { from: std::mem::replace(&mut tracker.queued, to), to });
+        let Some(at) = alarm.at.filter(|at| *at <= now) else { return false };
+        let due = tracker.due.insert(known.unwrap_or_default());
+        (due.alarm, due.is_overdue) = (alarm, overdue_at <= Some(now));
+        let is_ready = retry_at <= Some(now);
+        if let Some(run) = run.filter(|it| is_ready && due.delivered_to != Some(*it)) {
+            due.delivered_to = Some(run);
+            effects.push(Effect::Output(Output::AlarmDue {
+                child: id.clone(),
+                run,
+                number: alarm.changed,
+                at,
+            }));
+        }
+        is_ready
+    });
+    if was_overdue != view.child.is_alarm_overdue() {
+        view.push(Effect::Changed);
+    }
+    is_ready
+}
+
+/// Delays the next delivery of a due alarm after a failure, unless it is already in backoff.
+pub(in crate::node::child) fn delay_alarm(view: &mut ChildView<'_>) {
+    let now = view.member.now.wall;
+    change_due(view, |due| {
+        if due.backoff.is_none_or(|(_, end)| end <= now) {
+            let delay = due.backoff.map_or(FIRST_RETRY, |(last, _)| LONGEST_RETRY.min(last * 2));
+            due.backoff = Some((delay, later(now, delay)));
+        }
+    });
+}
+
+/// Forgets that `run` was notified. The response to its change withdraws that notification.
+pub(super) fn withdraw_delivery(view: &mut ChildView<'_>, run: RunId) {
+    change_due(view, |due| due.delivered_to = due.delivered_to.filter(|it| *it != run));
+}
+
+fn change_due(view: &mut ChildView<'_>, change: impl FnOnce(&mut Due)) {
+    view.child.track_alarm(|it| it.due.as_deref_mut().map(change));
     view.push(Effect::Revisit);
-    Some(*write)
 }
 
-/// Handles a write that the backend has stored, or has rejected permanently.
-pub(in crate::node) fn on_alarm_written(
-    view: &mut ChildView<'_>,
-    stamp: Stamp,
-    refusal: Option<String>,
-) {
-    if let Some(write) = take_write(view, stamp) {
-        respond(view, write.run, write.number, refusal);
-    }
-}
-
-/// Repeats a write above the record of an earlier holder, which has been merged. It must not replace the alarm of a
-/// successor.
-pub(in crate::node) fn on_alarm_conflict(view: &mut ChildView<'_>, stamp: Stamp) {
-    let Some(AlarmWrite { run, number, at, .. }) = take_write(view, stamp) else { return };
-    let overlaps = view.is_owner()
-        && view.child.local().is_some_and(|it| it.spec().handover == Handover::StartFirst);
-    if view.child.is_held_elsewhere() && !overlaps {
-        respond(view, run, number, Some("another instance has set a newer alarm".to_owned()));
-    } else {
-        write_alarm(view, run, number, at);
-    }
-}
-
-fn respond(view: &mut ChildView<'_>, run: RunId, number: u64, refusal: Option<String>) {
-    if view.child.local_with(run).is_some() {
-        // The response withdraws an earlier notification, so an alarm that is still due needs another.
-        set_delivered(view.child, None);
-        view.push(Effect::Revisit);
-        view.emit(Output::AlarmStored { child: view.id.clone(), run, number, refusal });
-    }
-}
-
-/// Removes an alarm that a run has handled, unless it has been replaced.
-pub(in crate::node) fn on_alarm_handled(view: &mut ChildView<'_>, run: RunId, number: u64) {
-    let is_current = |it: &&Alarm| it.delivered_to == Some(run) && it.number() == number;
-    if let Some(record) = view.child.alarm().filter(is_current).map(Alarm::handled) {
-        super::merge_and_put(view, alarm_key(view.id), record, ChildWrite::Background);
-    }
-}
-
-/// Replaces the local copy of the alarm record.
-pub(in crate::node) fn replace_alarm(view: &mut ChildView<'_>, alarm: Option<Alarm>) {
-    let due_time = |alarm: Option<&Alarm>| Some(alarm?.value.as_ref()?.at);
-    let (from, to) = (due_time(view.child.alarm()), due_time(alarm.as_ref()));
-    view.child.change_rare(|it| it.alarm = alarm.map(Box::new));
-    view.push(Effect::Changed);
-    view.push(Effect::AlarmMoved { from, to });
-}
-
-/// Drops an alarm that a snapshot lacks. If the store has lost data, writes the alarm back instead (R15).
-pub(in crate::node) fn sweep_alarm(view: &mut ChildView<'_>, gone: &Gone) {
-    let Some(alarm) = view.child.alarm() else { return };
-    let is_missing = gone.shared(&alarm_key(view.id));
-    // Only the records of ended children are collected, so a missing alarm of a live child has been lost.
-    if gone.rolled_back() || (is_missing && view.child.alarm_time().is_some()) {
-        if let Some(record) = alarm.to_record() {
-            super::put_if_newer(view, alarm_key(view.id), record, ChildWrite::Background);
-        }
-    } else if is_missing {
-        replace_alarm(view, None);
-    }
-}
-
-/// Notifies the local run of a due alarm, or wakes the child if it is idle and this member owns it.
-/// `may_start` is whether this member can take over children now.
-pub(in crate::node) fn serve_alarm(view: &mut ChildView<'_>, may_start: bool) {
-    let Some((alarm, at)) = view.child.alarm().zip(view.child.alarm_time()) else { return };
-    if at > view.member.now.wall {
-        // The wall clock may have jumped back since the alarm left the queue.
-        return view.push(Effect::AlarmWaits(at));
-    }
-    if view.child.rare().alarm_write.is_some() {
-        return;
-    }
-    match (view.child.suspension(), view.child.local().and_then(Local::active_run)) {
-        (None, Some(run)) if alarm.delivered_to != Some(run) => {
-            let number = alarm.number();
-            set_delivered(view.child, Some(run));
-            view.emit(Output::AlarmDue { child: view.id.clone(), run, number, at });
-        }
-        (Some(Suspension::Idle), _) if view.is_owner() && may_start => wake(view),
-        (Some(Suspension::Idle), _) if view.is_owner() => view.push(Effect::Blocked),
-        (None | Some(Suspension::Idle | Suspension::Paused), _) => {}
-    }
-}
-
-fn set_delivered(child: &mut Child, run: Option<RunId>) {
-    child.change_rare(|it| it.alarm.as_mut().map(|alarm| alarm.delivered_to = run));
+fn later(time: WallTime, by: Duration) -> WallTime {
+    let millis = u64::try_from(by.as_millis()).unwrap_or(u64::MAX);
+    WallTime::from_millis(time.as_millis().saturating_add(millis))
 }

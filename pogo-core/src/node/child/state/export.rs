@@ -1,5 +1,7 @@
 //! Writes the final state of an instance, and reports state that its successor will not receive (R7).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{
@@ -11,14 +13,14 @@ use super::{
         Oversized, UNDO_AFTER, discard_retained_state, may_restart_with_state, may_undo_stop,
         undo_stop,
     },
-    write::{append, send},
+    write::{append_unawaited, send},
 };
 use crate::{
     id::{BootId, StateSequence},
     node::{
         ExitReason, Feature, RunEnd, StateUsage,
         child::{AfterExport, Child, ChildView, Effect, Local, StopCause},
-        history::{Content, Delivery, Step},
+        history::{Content, Delivery, History, Step},
     },
 };
 
@@ -38,6 +40,8 @@ pub(in crate::node::child) enum Export {
     Writing,
     /// Nothing is left to write. The successor must accept no state older than this entry.
     Finished(Option<StateSequence>),
+    /// The child is complete. If a concurrent branch may survive that, this is the entry that it must win against.
+    Completed(Option<Arc<History>>),
     /// The state cannot be stored because of this error. It is retained for another attempt on this member (R30).
     Undone(String),
     /// The state is too large to store, so the child's new spec version must start on this member.
@@ -73,17 +77,21 @@ fn export_storable(
 ) -> Option<Export> {
     let (child, local) = (&*view.child, view.child.local()?);
     let recipient = if let AfterExport::Absorb { by } = then { Some(by) } else { None };
-    // A checkpoint that is still in flight could otherwise arrive after the successor's read.
-    let pending =
-        local.state.unacknowledged().filter(|_| recipient.is_none() && !local.state.is_outdated());
-    let state = state.or_else(|| pending.cloned());
+    // A commit that is still in flight could otherwise arrive after the successor's read.
+    let may_flush =
+        recipient.is_none() && !local.state.is_outdated() && child.keeps_state_of(local);
+    let pending = local.state.unacknowledged().filter(|_| may_flush).cloned();
+    if state.is_none() && may_flush && local.state.unacknowledged_alarm().is_some() {
+        let kind = WriteKind::Flush { give_up_at: view.member.now.mono + UNDO_AFTER };
+        return Some(begin_export(view, Write::of_changes(kind, pending, None)));
+    }
+    let state = state.or(pending);
     // A losing instance has nothing to lose if it hands over its last checkpoint.
     let is_loser = local.state.is_outdated() || (recipient.is_some() && !local.state.merges());
     let stored = local.state.progress().and_then(|it| it.checkpoint.as_ref());
     let state = state.filter(|it| !is_loser || Some(it) != stored);
     // A terminated child has no successor to inherit the state.
-    let Some(state) = state.filter(|_| child.live_spec().is_some() && !child.has_outlived(local))
-    else {
+    let Some(state) = state.filter(|_| child.keeps_state_of(local)) else {
         // Announce the state that no attempt consumed, even if it is missing, so that the
         // successor accepts nothing older.
         return Some(Export::Finished(child.unused_state()));
@@ -98,7 +106,7 @@ fn export_storable(
         export_superseded(view, state, content, to)
     } else if then == AfterExport::Idle && view.member.state_quorum(local.spec()).is_some() {
         // No successor confirms this state, so a minority must not take it for stored.
-        begin_export(view, Write::new(kind, state, Step::QuorumCheckpoint))
+        begin_export(view, Write::new(kind, state, Step::Checkpoint))
     } else {
         begin_export(view, Write::new(kind, state, Step::Final(content)))
     })
@@ -107,12 +115,14 @@ fn export_storable(
 /// Returns whether the stored checkpoint comes from `local`, so that even a duplicate that survives `local` will
 /// continue from its state.
 fn has_winning_history(view: &ChildView<'_>, local: &Local) -> bool {
-    let writer = local.state.progress().map(|it| &it.writer).filter(|it| it.has_checkpointed());
+    let writer = local.state.progress().map(|it| &it.writer).filter(|it| it.has_committed());
     !allows_concurrent_writers(view.member, local)
         && writer.zip(view.child.state_head()).is_some_and(|(writer, head)| writer.knows(head))
 }
 
+/// Sends `write` in place of the unacknowledged commits, with their alarm change.
 fn begin_export(view: &mut ChildView<'_>, write: Write) -> Export {
+    let write = Write { alarm: view.child.unacknowledged_alarm(), ..write };
     if let Some(progress) = view.child.progress() {
         progress.queued = None;
     }
@@ -122,7 +132,7 @@ fn begin_export(view: &mut ChildView<'_>, write: Write) -> Export {
 
 /// Retains the final state of an instance that must not replace the stored state.
 fn export_outdated(view: &mut ChildView<'_>, state: Bytes, content: Content) -> Export {
-    if let Some(entry) = append(view, state, Step::Fork(content), None) {
+    if let Some(entry) = append_unawaited(view, state, Step::Fork(content)) {
         store_fork(view, &entry);
     }
     view.report_state_lost(OUTDATED);
@@ -144,7 +154,7 @@ fn export_superseded(
             Write::new(WriteKind::LegacyFork(to), state, Step::Final(content)),
         );
     }
-    if let Some(entry) = append(view, state, Step::Fork(content), None) {
+    if let Some(entry) = append_unawaited(view, state, Step::Fork(content)) {
         send_fork(view, &entry, to, Delivery::ADDRESSED);
     }
     Export::Finished(None)
@@ -177,7 +187,9 @@ pub(in crate::node::child) fn check_at_exit(
     cause: Option<StopCause>,
     end: &RunEnd,
 ) {
-    if cause == Some(StopCause::Terminated) {
+    if cause == Some(StopCause::Terminated)
+        && !view.child.local().is_some_and(|it| view.child.keeps_state_of(it))
+    {
         return;
     }
     report_unmerged_forks(view);

@@ -4,7 +4,8 @@ use crate::{
     id::BootId,
     node::{
         child::{ChildView, Local, MemberFacts, StopCause},
-        history::{Step, Writer},
+        history::Writer,
+        register::Desired,
     },
     spec::{Exclusivity, Handover},
 };
@@ -46,6 +47,18 @@ pub(super) fn allows_concurrent_writers(member: &MemberFacts<'_>, local: &Local)
     !is_behind && (overlaps || (can_diverge && local.state.merges()))
 }
 
+/// Returns whether another instance has completed the child, or has outdated `local` before the child's life ended.
+pub(super) fn has_ended_elsewhere(view: &ChildView<'_>, local: &Local) -> bool {
+    let child = &*view.child;
+    if child.has_outlived(local) {
+        let is_complete = |it: &Desired| it.spec().is_none() && it.written_spec().is_some();
+        return local.state.is_outdated() || child.desired().is_some_and(is_complete);
+    }
+    // A response can deliver the tombstone before the feed delivers the spec record.
+    view.member.session.has_compare_and_set()
+        && child.detail().state.replica().is_some_and(|it| it.is_completed(child.life_of(local)))
+}
+
 /// Returns why the instance may not write a new checkpoint or alarm, if there is a reason.
 pub(super) fn write_refusal(member: &MemberFacts<'_>, local: &Local) -> Option<&'static str> {
     // A checkpoint from the losing duplicate would make the survivor outdated.
@@ -67,8 +80,12 @@ fn has_lost_ownership(member: &MemberFacts<'_>, local: &Local) -> bool {
 }
 
 /// Returns whether no successor can have read the state yet, so that it will find a checkpoint that is stored now.
-pub(super) fn precedes_successor(member: &MemberFacts<'_>, local: &Local, step: Step) -> bool {
-    if step != Step::QuorumCheckpoint {
+pub(super) fn precedes_successor(
+    member: &MemberFacts<'_>,
+    local: &Local,
+    needs_quorum: bool,
+) -> bool {
+    if !needs_quorum {
         return !has_lost_ownership(member, local);
     }
     let deadline = local.state.progress().and_then(|it| it.quorum_deadline);

@@ -9,7 +9,7 @@ use super::{
     instance::Read,
     merge::repair,
     undo::discard_retained_state,
-    write::{append, observe_own},
+    write::{append_unawaited, observe_own},
 };
 use crate::{
     id::RunId,
@@ -44,6 +44,7 @@ impl Child {
     pub(in crate::node) fn may_have_state(&self, session: &Session) -> bool {
         self.released_state().max(self.unused_state()).is_some()
             || self.may_have_unread_state(session)
+            || self.is_completion_unpublished()
     }
 
     /// Returns whether a store may have state that its feed has not delivered, or has only summarized.
@@ -230,8 +231,8 @@ pub(in crate::node::child) fn consume(view: &mut ChildView<'_>) {
     if is_volatile
         && !is_replaced
         && !is_mutated("used state is kept")
-        && let Some(entry) = append(view, Bytes::new(), Step::Final(Content::Empty), None)
+        && let Some(entry) = append_unawaited(view, Bytes::new(), Step::Final(Content::Empty))
     {
-        observe_own(view, entry, false);
+        observe_own(view, entry);
     }
 }

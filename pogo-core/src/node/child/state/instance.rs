@@ -9,8 +9,9 @@ use crate::{
     node::{
         StateUsage,
         child::Child,
-        history::{Branch, Step, Writer},
+        history::{Alarm, Branch, Step, Writer},
     },
+    record::Stamp,
     time::Timestamp,
 };
 
@@ -34,8 +35,8 @@ pub(super) struct Progress {
     pub(super) writer: Writer,
     /// The write in flight. An instance has at most one, so its entries are stored in order.
     pub(super) write: Option<Write>,
-    /// The latest checkpoint that waits for that write.
-    pub(super) queued: Option<(Bytes, Waiters)>,
+    /// The changes that wait for that write.
+    pub(super) queued: Option<Commit>,
     pub(super) read: Read,
     /// The last checkpoint that the instance has inherited or stored.
     pub(super) checkpoint: Option<Bytes>,
@@ -88,6 +89,10 @@ pub(super) struct Write {
     pub(super) kind: WriteKind,
     pub(super) state: Bytes,
     pub(super) step: Step,
+    /// The new alarm, if the write changes it.
+    pub(super) alarm: Option<Alarm>,
+    /// The stamp of the alarm's copy, if the entry is stored and the write waits only for that copy.
+    pub(super) awaited_copy: Option<Stamp>,
     /// The sequence number of the latest attempt.
     pub(super) sequence: StateSequence,
     /// Whether an attempt may have reached the backend.
@@ -97,28 +102,50 @@ pub(super) struct Write {
 /// What waits for a write.
 #[derive(Debug, Clone)]
 pub(super) enum WriteKind {
-    /// Calls to `checkpoint` wait for their response.
-    Checkpoint(Waiters),
+    /// A run waits for its checkpoints and alarm changes.
+    Commit(Waiters),
     /// The run has exited, and its instance waits in the phase `Exporting`.
     Final {
         /// From this time on, a failed attempt undoes the stop.
         undo_at: Timestamp,
     },
+    /// Like `Final`, but the write only repeats an unacknowledged commit with an alarm change, so it may be given up.
+    Flush { give_up_at: Timestamp },
+    /// The run has completed the child, and its instance waits in the phase `Exporting`.
+    Completion,
     /// Like `Final`, but this member of an older release should merge the state. It reads no fork records.
     LegacyFork(BootId),
 }
 
 impl Write {
     pub(super) const fn new(kind: WriteKind, state: Bytes, step: Step) -> Self {
-        Self { kind, state, step, sequence: StateSequence::new(0), may_have_applied: false }
+        Self {
+            kind,
+            state,
+            step,
+            alarm: None,
+            awaited_copy: None,
+            sequence: StateSequence::new(0),
+            may_have_applied: false,
+        }
     }
 }
 
-/// The checkpoint requests of one run that share a write.
+/// Changes of a run that are stored together or not at all.
+#[derive(Debug, Clone)]
+pub(super) struct Commit {
+    pub(super) state: Option<Bytes>,
+    pub(super) alarm: Option<Alarm>,
+    pub(super) waiters: Waiters,
+}
+
+/// The requests of one run that share a write.
 #[derive(Debug, Clone)]
 pub(super) struct Waiters {
     pub(super) run: RunId,
-    pub(super) numbers: Vec<u64>,
+    pub(super) checkpoints: Vec<u64>,
+    /// The number for [`Output::AlarmStored`](crate::node::Output::AlarmStored), if the alarm changes.
+    pub(super) alarm: Option<u64>,
 }
 
 impl InstanceState {
@@ -183,9 +210,21 @@ impl InstanceState {
     /// Returns the latest checkpoint if it is not known to be stored.
     pub(super) fn unacknowledged(&self) -> Option<&Bytes> {
         let progress = self.progress()?;
-        let in_flight =
-            progress.write.as_ref().filter(|it| matches!(it.kind, WriteKind::Checkpoint(_)));
-        progress.queued.as_ref().map(|(state, _)| state).or_else(|| Some(&in_flight?.state))
+        let in_flight = progress
+            .write
+            .as_ref()
+            .filter(|it| matches!(it.kind, WriteKind::Commit(_)) && it.step == Step::Checkpoint);
+        progress
+            .queued
+            .as_ref()
+            .and_then(|it| it.state.as_ref())
+            .or_else(|| Some(&in_flight?.state))
+    }
+
+    /// Returns the latest alarm change if it is not known to be stored.
+    pub(super) fn unacknowledged_alarm(&self) -> Option<Alarm> {
+        let progress = self.progress()?;
+        progress.queued.as_ref().and_then(|it| it.alarm).or_else(|| progress.write.as_ref()?.alarm)
     }
 
     pub(super) fn usage(&self) -> Option<StateUsage> {

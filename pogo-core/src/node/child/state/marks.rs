@@ -1,6 +1,7 @@
 //! Marks a child as started, complete, idle or woken in its spec record, and stores its crash count.
 //!
-//! The version of the spec orders these writes. They are not part of the state's history, so `fence` does not apply.
+//! The version of the spec orders these writes. A child with a history is marked as complete only after
+//! `completion` has stored that in the history.
 
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use crate::{
     node::{
         Feature,
         child::{ChildView, Local},
+        history::History,
         outbox::ChildWrite,
         register::{self, Desired},
         wire::{crashes_key, spec_key, to_json},
@@ -33,16 +35,19 @@ pub(in crate::node::child) fn reserve_single_start(view: &mut ChildView<'_>) {
 }
 
 /// Marks the desired spec version as complete (R4). Returns `false` if the child has no spec record.
-pub(in crate::node::child) fn mark_complete(view: &mut ChildView<'_>) -> bool {
-    let Some(record) = completion_record(view) else { return false };
+pub(in crate::node::child) fn mark_complete(
+    view: &mut ChildView<'_>,
+    completion: Option<Arc<History>>,
+) -> bool {
+    let Some(record) = completion_record(view, completion) else { return false };
     super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Completion);
     true
 }
 
 /// Returns the record that marks the child as finished, with the error that ended it.
-fn completion_record(view: &ChildView<'_>) -> Option<Record> {
+fn completion_record(view: &ChildView<'_>, completion: Option<Arc<History>>) -> Option<Record> {
     // A 0.1.0 member finds the error only in a report that has the record's version.
-    if !view.member.members.all_support(Feature::Sets) {
+    if completion.is_none() && !view.member.members.all_support(Feature::Sets) {
         return view.child.staged_record(Stage::Done);
     }
     // A run that ends by itself still has its instance.
@@ -52,11 +57,15 @@ fn completion_record(view: &ChildView<'_>) -> Option<Record> {
     let failure = failure.zip(view.member.session.me.as_ref()).map(|(text, me)| {
         Arc::new((me.name.clone(), text.chars().take(FAILURE_CHARS).collect::<String>()))
     });
-    register::finished(view.child.desired()?, failure)
+    register::finished(view.child.desired()?, failure, completion)
 }
 
 /// Gives the spec version that the local instance has adopted the stage of its `former` version.
-pub(in crate::node::child) fn copy_mark(view: &mut ChildView<'_>, former: Stage) {
+pub(in crate::node::child) fn copy_mark(
+    view: &mut ChildView<'_>,
+    former: Stage,
+    completion: Option<Arc<History>>,
+) {
     let key = spec_key(view.id);
     if view.child.local().is_some_and(Local::is_reserving_start)
         && former != Stage::Done
@@ -67,7 +76,7 @@ pub(in crate::node::child) fn copy_mark(view: &mut ChildView<'_>, former: Stage)
     let record = match former {
         Stage::Live => None,
         Stage::Spent(_) => view.child.staged_record(former),
-        Stage::Done => completion_record(view),
+        Stage::Done => completion_record(view, completion),
     };
     if let Some(record) = record {
         super::merge_and_put(view, key, record, ChildWrite::Background);

@@ -161,7 +161,7 @@ pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) 
 /// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
 pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
     let (life, replica) = (view.child.life(), view.child.detail().state.replica());
-    let has_ended = view.child.live_spec().is_none() && life.after.is_some();
+    let has_ended = view.child.live_spec().is_none() && life == life.ended();
     if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
         super::put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);
     }

@@ -9,15 +9,17 @@
 //! | `fence` | Which writes are refused, and which are acknowledged |
 //! | `merge`, `summaries` | Apply received records, and repair the backend |
 //! | `import` | Reads the state before a start |
-//! | `checkpoint`, `export` | Write it during a run and after a stop, both through `write` |
+//! | `commit`, `export`, `completion` | Append entries during a run, after a stop and at the child's end, all through `write` |
 //! | `undo` | Retains a final state that cannot be stored |
 //! | `forks` | Retains losing state, and delivers it to an instance that merges it |
-//! | `alarm`, `alarm_record` | The record `alarm/<id>` |
-//! | `marks` | Completion, and the other marks in the spec and crash records |
+//! | `alarm` | Delivers a due alarm, retries it, and reports it when it is overdue |
+//! | `alarm_copy` | The record `alarm/<id>`, for members and data of 0.3.0 |
+//! | `marks` | The marks in the spec and crash records |
 
 mod alarm;
-mod alarm_record;
-mod checkpoint;
+mod alarm_copy;
+mod commit;
+mod completion;
 mod export;
 mod fence;
 mod forks;
@@ -30,10 +32,14 @@ mod summaries;
 mod undo;
 mod write;
 
+#[cfg(feature = "runtime")]
+pub(crate) use self::alarm::ALARM_OVERDUE;
 pub use self::alarm::AlarmChange;
 pub(super) use self::{
-    alarm::{AlarmWrite, on_alarm_conflict, on_alarm_written},
-    checkpoint::refuse_queued_checkpoint,
+    alarm::{AlarmTracker, delay_alarm},
+    alarm_copy::{on_copy_conflict, on_copy_written},
+    commit::refuse_queued_commit,
+    completion::{inherit_completion, store_completion},
     export::{Export, abandon, check_at_exit, store_final},
     fence::{Fenced, limit_checkpoints},
     import::{STATE_IS_MISSING, consume, inherit, on_read, read},
@@ -46,9 +52,9 @@ pub(super) use self::{
     write::{Retry, on_conflict, on_failed, on_refused, on_written, was_inherited},
 };
 pub(in crate::node) use self::{
-    alarm::{on_alarm_change, on_alarm_handled, replace_alarm, serve_alarm, sweep_alarm},
-    alarm_record::Alarm,
-    checkpoint::on_checkpoint,
+    alarm_copy::{AlarmCopy, replace_alarm_copy, sweep_alarm_copy},
+    commit::{on_alarm_change, on_alarm_handled, on_checkpoint},
+    completion::delete_completed,
     forks::{FORKED, Forks, on_new_fork},
     import::{await_operator, on_usage},
     marks::store_crashes,
@@ -56,11 +62,15 @@ pub(in crate::node) use self::{
     undo::allow_store_attempt,
 };
 
-use super::{ChildView, Effect};
+use super::{Child, ChildView, Effect};
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
-    node::outbox::{ChildWrite, Purpose},
+    node::{
+        history::Entry,
+        outbox::{ChildWrite, Purpose},
+        wire::Suspension,
+    },
     record::{Key, Record},
 };
 
@@ -72,6 +82,27 @@ impl RecordWrite {
     pub(in crate::node) fn into_parts(self, id: &ChildId) -> (Put, Purpose) {
         let is_awaited = self.1 != ChildWrite::Background;
         (self.0, if is_awaited { Purpose::Child(id.clone(), self.1) } else { Purpose::Fact })
+    }
+}
+
+impl Child {
+    /// Returns whether [`reconcile`] may have something to do.
+    pub(in crate::node) fn has_alarm_or_completion(&self) -> bool {
+        self.rare().alarm.is_some()
+            || self.state_head().is_some_and(Entry::has_alarm_change)
+            || self.desired().is_some_and(|it| it.completion().is_some())
+    }
+}
+
+/// Acts on the alarm or completion in the child's history. `may_start` is whether this member can take over children now.
+pub(in crate::node) fn reconcile(view: &mut ChildView<'_>, may_start: bool) {
+    completion::revive_if_survived(view);
+    if view.is_owner() && view.member.session.is_live() {
+        alarm_copy::update_copy(view);
+    }
+    let needs_instance = alarm::serve_alarm(view) || view.child.is_completion_unpublished();
+    if needs_instance && view.is_owner() && view.child.suspension() == Some(Suspension::Idle) {
+        if may_start { marks::wake(view) } else { view.push(Effect::Blocked) }
     }
 }
 

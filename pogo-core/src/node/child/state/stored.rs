@@ -5,6 +5,7 @@ use crate::{
     node::{
         child::{Child, Local},
         history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
+        register::Desired,
         wire::Report,
     },
     record::Stamp,
@@ -104,13 +105,14 @@ impl StoredState {
 }
 
 impl Child {
-    /// Returns the child's current life. A list that prunes a child does not end its life (R34).
     pub(in crate::node) fn life(&self) -> Life {
-        let Some(desired) = self.desired().filter(|it| !it.is_pruned()) else {
-            return Life::default();
-        };
-        let at = SpecPosition::of(desired.version);
-        Life { after: if desired.spec().is_some() { desired.previous_end() } else { Some(at) }, at }
+        self.desired().map(Desired::life).unwrap_or_default()
+    }
+
+    /// Returns whether a later instance may inherit the final state of `local`. A rollback can bring back a pruned child.
+    pub(in crate::node::child) fn keeps_state_of(&self, local: &Local) -> bool {
+        let has_future = self.desired().is_some_and(|it| it.spec().is_some() || it.is_pruned());
+        has_future && !self.has_outlived(local)
     }
 
     /// Returns whether the child was stopped or has finished since `local` was created, even if it was started again.

@@ -1,15 +1,19 @@
-//! Writes an instance's checkpoints and its final state, one at a time.
+//! Writes an instance's commits, its final state and its completion, one at a time.
 //!
 //! With compare-and-set, each write is conditional on the last record that this member saw. After a conflict the stored
 //! record is merged, which makes the instance outdated if necessary. Otherwise the write is repeated.
+
+use std::num::NonZeroU32;
 
 use bytes::Bytes;
 
 use super::{
     Export,
-    checkpoint::{Outcome, finish_checkpoint},
+    alarm_copy::{copy_and_acknowledge, update_copy},
+    commit::{Outcome, finish_commit},
+    completion,
     export::{fail_export, store_final},
-    fence::{NOT_OWNER, OUTDATED, precedes_successor},
+    fence::{NOT_OWNER, OUTDATED, has_ended_elsewhere, precedes_successor},
     forks::retain_fork,
     instance::{Write, WriteKind},
     merge::repair,
@@ -20,8 +24,8 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Feature,
-        child::{Child, ChildView},
-        history::{Author, Draft, Entry, Step},
+        child::{Child, ChildView, Local},
+        history::{Alarm, Author, Content, Draft, Entry, Step},
         outbox::ChildWrite,
         wire::state_key,
     },
@@ -34,25 +38,44 @@ pub(in crate::node::child) enum Retry {
     Needed,
     /// A later write has replaced it.
     Obsolete,
-    /// The stop has been undone instead.
+    /// The stop has been undone, or continues without the write.
     Abandoned(Export),
 }
 
-/// Issues the local instance's next entry, with a stamp above the known record and `found`.
-pub(super) fn append(
+/// Issues an entry that is stored as a repair or a fork.
+pub(super) fn append_unawaited(
     view: &mut ChildView<'_>,
     state: Bytes,
     step: Step,
+) -> Option<Entry> {
+    let progress = view.child.local()?.state.progress();
+    let alarm = if step == Step::Final(Content::Empty) {
+        // The entry descends from the write in flight.
+        progress.and_then(|it| it.write.as_ref()?.alarm)
+    } else {
+        progress.and_then(|it| it.writer.alarm())
+    };
+    append(view, (state, alarm), (step, false), None)
+}
+
+/// Issues the local instance's next entry, with a stamp above the known record and `found`. Without `alarm`, the entry
+/// keeps the stored one.
+fn append(
+    view: &mut ChildView<'_>,
+    (state, alarm): (Bytes, Option<Alarm>),
+    (step, needs_quorum): (Step, bool),
     found: Option<Stamp>,
 ) -> Option<Entry> {
     let member = view.member;
     let has_older_member = !member.members.all_support(Feature::StateHistory)
         || member.session.older_member_until > member.now.mono;
-    let life = view.child.life_of(view.child.local()?);
+    let local = view.child.local()?;
+    let (life, kind) = (view.child.life_of(local), local.spec().kind.clone());
+    let alarm = alarm.unwrap_or_else(|| view.child.stored_alarm(&kind));
     let detail = view.child.detail_mut();
     let (local, replica) = (detail.local.as_deref_mut()?, detail.state.replica_mut());
     let author = Author { boot: member.boot, launched: local.state.launched, has_older_member };
-    let draft = Draft { kind: local.spec().kind.clone(), life, step, state };
+    let draft = Draft { kind, life, step, needs_quorum, state, alarm };
     let stored = replica.stamp().max(found);
     let entry = local.state.progress_mut().writer.append(replica, draft, author, stored);
     entry.inspect_err(|_| view.bug("cannot serialize a child's state")).ok()
@@ -63,15 +86,35 @@ pub(super) fn send(view: &mut ChildView<'_>, write: Write) {
     send_over(view, write, view.child.detail().state.stamp());
 }
 
-fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Option<Stamp>) {
-    let Some(entry) = append(view, write.state.clone(), write.step, stored) else { return };
-    let record = match write.kind {
-        WriteKind::LegacyFork(to) => entry.to_legacy_record(to),
-        WriteKind::Checkpoint(_) | WriteKind::Final { .. } => entry.to_record(),
+/// Returns how many members must acknowledge an entry of the local instance, if the backend does not decide that itself.
+fn quorum_for(view: &ChildView<'_>, step: Step) -> Option<NonZeroU32> {
+    view.member.state_quorum(view.child.local()?.spec()).filter(|_| step.is_acknowledged())
+}
+
+/// Returns the state that an alarm change of `local` repeats.
+fn unchanged_state(child: &Child, local: &Local) -> Option<(Bytes, Content)> {
+    let progress = local.state.progress()?;
+    let head = child.state_head().filter(|it| progress.writer.knows(it));
+    let stored = head.and_then(|it| Some((child.inheritance(local).state?, it.content)));
+    stored.or_else(|| Some((progress.checkpoint.clone()?, Content::Checkpoint)))
+}
+
+pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Option<Stamp>) {
+    if let Step::Alarm(content) = &mut write.step {
+        let state = view.child.local().and_then(|it| unchanged_state(view.child, it));
+        (write.state, *content) = state.unwrap_or((Bytes::new(), Content::Empty));
+    }
+    let quorum = quorum_for(view, write.step);
+    let entry =
+        append(view, (write.state.clone(), write.alarm), (write.step, quorum.is_some()), stored);
+    let Some(entry) = entry else { return };
+    let record = if let WriteKind::LegacyFork(to) = write.kind {
+        entry.to_legacy_record(to)
+    } else {
+        entry.to_record()
     };
     let Some((record, local)) = record.zip(view.child.local_mut()) else { return };
-    let quorum =
-        view.member.state_quorum(local.spec()).filter(|_| write.step == Step::QuorumCheckpoint);
+
     let expect = if view.member.session.has_compare_and_set() {
         stored.map_or(Expect::Absent, Expect::Exactly)
     } else {
@@ -97,6 +140,10 @@ pub(in crate::node::child) fn on_failed(
     let write = view.child.progress().and_then(|it| it.write.as_mut());
     let Some(write) = write.filter(|it| it.sequence == sequence) else { return Retry::Obsolete };
     write.may_have_applied |= may_have_applied;
+    if matches!(write.kind, WriteKind::Flush { give_up_at } if give_up_at <= view.member.now.mono) {
+        take_write(view.child, sequence);
+        return Retry::Abandoned(Export::Finished(view.child.unused_state()));
+    }
     let is_overdue =
         matches!(write.kind, WriteKind::Final { undo_at } if undo_at <= view.member.now.mono);
     let state = write.state.clone();
@@ -108,10 +155,10 @@ pub(in crate::node::child) fn on_failed(
 }
 
 /// Makes an entry of this member its copy, or retains the entry if it has already lost.
-pub(super) fn observe_own(view: &mut ChildView<'_>, entry: Entry, is_acknowledged: bool) {
+pub(super) fn observe_own(view: &mut ChildView<'_>, entry: Entry) {
     let observer = view.child.observer();
     let replica = view.child.detail_mut().state.replica_mut();
-    if let Some(loser) = replica.observe_own(entry, is_acknowledged, observer) {
+    if let Some(loser) = replica.observe_own(entry, observer) {
         retain_fork(view, &loser);
     }
     repair(view);
@@ -125,65 +172,79 @@ pub(in crate::node::child) fn on_written(
 ) -> Option<Export> {
     let (write, entry) = (take_write(view.child, sequence), Entry::read(record)?);
     let Some(write) = write else {
-        observe_own(view, entry, false);
+        observe_own(view, entry);
         return None;
     };
-    clear_store_error(view, true);
-    if matches!(write.step, Step::Checkpoint | Step::QuorumCheckpoint) {
+    clear_store_error(view, !matches!(write.step, Step::Alarm(_)));
+    if write.step.is_acknowledged() {
         return acknowledge(view, Write { may_have_applied: true, ..write }, entry);
     }
     if !matches!(write.kind, WriteKind::LegacyFork(_)) {
-        observe_own(view, entry, false);
+        observe_own(view, entry);
     }
-    succeed(view, &write)
+    Some(finish_export(view, &write))
 }
 
-/// Completes a stored checkpoint if every successor will find it. That includes the final state of an idle quorum
+/// Completes a stored write if every successor will find it. That includes the final state of an idle quorum
 /// child (R32).
 fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<Export> {
+    let needs_quorum = quorum_for(view, write.step).is_some();
     let local = view.child.local_mut()?;
-    if !precedes_successor(view.member, local, write.step) {
+    if !precedes_successor(view.member, local, needs_quorum) {
         return fail(view, write, NOT_OWNER);
     }
     let progress = local.state.progress_mut();
     let is_complete = progress.writer.acknowledge(&entry);
-    (progress.checkpoint, progress.retained) = (entry.state(), None);
+    if write.step == Step::Checkpoint {
+        (progress.checkpoint, progress.retained) = (entry.state(), None);
+    }
     let (is_outdated, history) = (progress.is_outdated, entry.history.clone());
-    observe_own(view, entry, is_complete && !is_outdated);
+    observe_own(view, entry);
     let head = view.child.state_head();
     let is_inherited = is_complete && head.is_some_and(|it| it.history.descends_from(&history));
     if is_outdated && !is_inherited {
-        fail(view, write, OUTDATED)
-    } else if is_complete {
-        succeed(view, &write)
-    } else {
-        send(view, write);
-        None
+        return fail(view, write, OUTDATED);
     }
+    match write.kind {
+        _ if !is_complete => return repeat(view, write, view.child.detail().state.stamp()),
+        WriteKind::Commit(_) => copy_and_acknowledge(view, write),
+        WriteKind::Completion => return Some(completion::on_acknowledged(view, history)),
+        WriteKind::Final { .. } | WriteKind::Flush { .. } | WriteKind::LegacyFork(_) => {
+            return Some(finish_export(view, &write));
+        }
+    }
+    None
 }
 
-fn succeed(view: &mut ChildView<'_>, write: &Write) -> Option<Export> {
-    match &write.kind {
-        WriteKind::Checkpoint(waiters) => {
-            finish_checkpoint(view, waiters, Outcome::Stored);
-            None
-        }
-        WriteKind::Final { .. } | WriteKind::LegacyFork(_) => {
-            // A concurrent handover may have replaced this one.
-            let latest = view.child.state_head().map(|_| view.child.unused_state());
-            Some(Export::Finished(latest.unwrap_or(Some(write.sequence))))
-        }
+/// Sends another attempt of `write` over the record `stored`.
+fn repeat(view: &mut ChildView<'_>, write: Write, stored: Option<Stamp>) -> Option<Export> {
+    if matches!(write.kind, WriteKind::Completion) {
+        return Some(completion::write_completion(view, stored));
     }
+    send_over(view, write, stored);
+    None
+}
+
+fn finish_export(view: &mut ChildView<'_>, write: &Write) -> Export {
+    if write.alarm.is_some() {
+        update_copy(view);
+    }
+    // A concurrent handover may have replaced this one.
+    let latest = view.child.state_head().map(|_| view.child.unused_state());
+    Export::Finished(latest.unwrap_or(Some(write.sequence)))
 }
 
 fn fail(view: &mut ChildView<'_>, write: Write, reason: &str) -> Option<Export> {
     match &write.kind {
-        WriteKind::Checkpoint(waiters) => {
+        WriteKind::Commit(waiters) => {
             let failure = if write.may_have_applied { Outcome::Unknown } else { Outcome::Refused };
-            finish_checkpoint(view, waiters, failure(reason));
+            finish_commit(view, waiters, failure(reason));
             None
         }
         WriteKind::Final { .. } | WriteKind::LegacyFork(_) => fail_export(view, write, reason),
+        WriteKind::Flush { .. } | WriteKind::Completion => {
+            Some(Export::Finished(view.child.unused_state()))
+        }
     }
 }
 
@@ -203,15 +264,22 @@ pub(in crate::node::child) fn on_conflict(
 ) -> Option<Export> {
     let write = take_write(view.child, sequence)?;
     let local = view.child.local()?;
+    if matches!(write.kind, WriteKind::Commit(_)) && has_ended_elsewhere(view, local) {
+        return fail(view, write, OUTDATED);
+    }
     let has_ended = view.child.has_outlived(local);
     if !local.state.is_outdated() && !has_ended {
-        send_over(view, write, found);
-        return None;
+        return repeat(view, write, found);
     }
-    match write.kind {
+    match &write.kind {
         // The stop deletes the checkpoint anyway.
-        WriteKind::Checkpoint(_) if has_ended => succeed(view, &write),
-        WriteKind::Checkpoint(_) => fail(view, write, OUTDATED),
+        WriteKind::Commit(waiters) if has_ended => {
+            finish_commit(view, waiters, Outcome::Stored);
+            None
+        }
+        WriteKind::Commit(_) | WriteKind::Flush { .. } | WriteKind::Completion => {
+            fail(view, write, OUTDATED)
+        }
         WriteKind::Final { .. } | WriteKind::LegacyFork(_) => {
             store_final(view, Some(write.state), view.child.exporting()?)
         }
@@ -225,5 +293,8 @@ pub(in crate::node::child) fn on_refused(
     error: &str,
 ) -> Option<Export> {
     let write = take_write(view.child, sequence)?;
+    if matches!(write.kind, WriteKind::Completion) {
+        return completion::on_rejected(view);
+    }
     fail(view, write, error)
 }

@@ -85,9 +85,7 @@ pub(in crate::node) fn may_go_idle(member: &MemberFacts<'_>, child: &Child) -> b
         group: None,
         requests: Requests::Answered,
     };
-    member.members.all_support(Feature::Suspension)
-        && !child.is_alarm_due(member.now.wall)
-        && decide(&facts).stage == Stage::Stopping
+    member.members.all_support(Feature::Suspension) && decide(&facts).stage == Stage::Stopping
 }
 
 /// Returns the condition of a child, or `None` if it is not expected to become ready soon.

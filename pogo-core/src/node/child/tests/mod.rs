@@ -1,5 +1,6 @@
 //! Tests of the three state machines, each through the view of a single child.
 
+mod model;
 mod run_machine;
 mod state_machine;
 mod stop_machine;
@@ -28,8 +29,10 @@ use crate::{
 const ME: BootId = BootId::from_random(1);
 const PEER: BootId = BootId::from_random(2);
 
-/// One child on a member that has a store. Effects are collected, and never applied.
+/// One child on one member. Effects are collected, and never applied.
+#[derive(Clone)]
 struct Fixture {
+    has_store: bool,
     id: ChildId,
     boot: BootId,
     now: Now,
@@ -54,6 +57,7 @@ impl Fixture {
         child.set_owner(Some(Arc::new(boot)));
         let config = Config { await_requests: false, ..Config::default() };
         Self {
+            has_store: true,
             id,
             boot,
             now,
@@ -83,7 +87,9 @@ impl Fixture {
     /// Passes an input to the child. Its effects replace the previous ones.
     fn with<T>(&mut self, input: impl FnOnce(&mut ChildView<'_>) -> T) -> T {
         let mut capabilities = Capabilities::least(Duration::from_secs(1), Duration::ZERO);
-        capabilities.compare_and_set = Guarantee::Linearizable;
+        if self.has_store {
+            capabilities.compare_and_set = Guarantee::Linearizable;
+        }
         let member = &MemberFacts {
             boot: self.boot,
             now: self.now,

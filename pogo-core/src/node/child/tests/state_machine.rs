@@ -4,7 +4,7 @@ use super::*;
 use crate::node::{history::Entry, outbox::Lookup};
 
 fn checkpoint(it: &mut Fixture, run: RunId, number: u64) -> Option<(Put, ChildWrite)> {
-    it.with(|view| state::on_checkpoint(view, run, number, number.to_string().into()));
+    it.with(|view| state::on_checkpoint(view, run, number, number.to_string().into(), None));
     it.write()
 }
 
@@ -34,6 +34,17 @@ fn checkpoints_behind_a_write_share_the_next_one() {
             Output::Kept { number: 3, refusal: None, .. }
         ]
     ));
+}
+
+#[test]
+fn queued_checkpoint_and_alarm_change_share_one_entry() {
+    let (mut it, run) = Fixture::running();
+    let (first, at) = (checkpoint(&mut it, run, 1).unwrap(), WallTime::from_millis(2_000_000));
+    it.with(|view| state::on_alarm_change(view, run, 1, AlarmChange::At(at)));
+    checkpoint(&mut it, run, 2);
+    it.store(&first);
+    let entry = Entry::read(&it.write().unwrap().0.record).unwrap();
+    assert_eq!((entry.state().unwrap(), entry.alarm.unwrap().at), ("2".into(), Some(at)));
 }
 
 #[test]

@@ -56,7 +56,11 @@ fn author_holds_the_term_the_sequence_and_the_branch() {
             Position { term, sequence, ..Position::default() },
             Branch(3),
         );
-        Entry::new(kind(), Content::Empty, history, Bytes::new(), 0).unwrap().version.author.bits()
+        Entry::new(kind(), Content::Empty, history, Bytes::new(), None, 0)
+            .unwrap()
+            .version
+            .author
+            .bits()
     };
     assert_eq!(author(1, 2), 1 << 80 | 2 << 32 | 3);
     assert_eq!(author(u64::MAX, 0), 0xFF_FFFF_FFFF << 80 | 3);
@@ -137,7 +141,7 @@ fn record_of_an_older_release_is_ordered_by_sequence_number() {
 fn restore_outranks_the_deletion_of_an_ended_life() {
     let ended = run(None, 1, &[Step::Checkpoint; 5]);
     let history = History { life: SECOND_LIFE, ..run(None, 2, &[Step::Checkpoint]).history };
-    let saved = Entry::new(kind(), Content::Checkpoint, history, "7".into(), 1).unwrap();
+    let saved = Entry::new(kind(), Content::Checkpoint, history, "7".into(), None, 1).unwrap();
     let restored = restore(&saved.to_record().unwrap(), ended.to_record().as_ref(), SECOND_LIFE);
     let deletion = deletion_of(ended.version.hlc, SECOND_LIFE);
     assert!(matches!(restored, Restore::Replace { record, .. } if record.stamp.version > deletion));
@@ -176,13 +180,18 @@ fn only_a_newer_decision_or_a_later_life_overrules_a_writer() {
 fn first_quorum_checkpoint_takes_three_writes() {
     let mut replica = replica_of(Some(&run(None, 2, &[Step::Checkpoint])));
     let mut writer = Writer::new(&replica, FIRST_LIFE);
-    assert!(!writer.has_checkpointed());
+    assert!(!writer.has_committed());
     let results = [(); 4].map(|()| {
-        let entry = writer.append(&mut replica, draft(Step::QuorumCheckpoint), author(1), None);
+        let entry = writer.append(
+            &mut replica,
+            Draft { needs_quorum: true, ..draft(Step::Checkpoint) },
+            author(1),
+            None,
+        );
         writer.acknowledge(&entry.unwrap())
     });
     assert_eq!(results, [false, false, true, true]);
-    assert!(writer.has_checkpointed());
+    assert!(writer.has_committed());
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the order of entries, and of what members do with them.
 
+mod completions;
 mod entries;
 mod model;
 mod replicas;
@@ -34,7 +35,14 @@ const fn author(boot: u128) -> Author {
 }
 
 fn draft(step: Step) -> Draft {
-    Draft { kind: kind(), life: FIRST_LIFE, step, state: "7".into() }
+    Draft {
+        kind: kind(),
+        life: FIRST_LIFE,
+        step,
+        needs_quorum: false,
+        state: "7".into(),
+        alarm: Alarm::default(),
+    }
 }
 
 /// Returns the last entry of an instance on the member `boot` that starts from `replica` and takes `steps`.

@@ -254,7 +254,7 @@ impl World {
 
     /// Writes the state of a run, which includes the new checkpoint `bit`.
     fn write(&mut self, at: usize, bit: u8) {
-        let step = if self.needs_quorum() { Step::QuorumCheckpoint } else { Step::Checkpoint };
+        let needs_quorum = self.needs_quorum();
         let (life, is_store) = (self.life(at), self.is_store());
         let Member { boot, replica, run, .. } = &mut self.members[at];
         let Some(run) = run else { return };
@@ -264,7 +264,8 @@ impl World {
             launched: legacy_clock.unwrap_or_default(),
             has_older_member: legacy_clock.is_some(),
         };
-        let draft = Draft { kind: kind(), life, step, state: vec![run.state].into() };
+        let draft =
+            Draft { life, needs_quorum, state: vec![run.state].into(), ..draft(Step::Checkpoint) };
         let stored = replica.stamp();
         let entry = run.writer.append(replica, draft, author, stored).unwrap();
         let expect =
@@ -286,7 +287,7 @@ impl World {
         let Member { replica, run: Some(run), .. } = &mut self.members[at] else { return };
         let entry = run.pending.take().unwrap();
         let (is_complete, state) = (run.writer.acknowledge(&entry), run.state);
-        let loser = replica.observe_own(entry, is_complete, observer);
+        let loser = replica.observe_own(entry, observer);
         self.retained |= loser.as_ref().map_or(0, bits);
         if is_complete {
             // The lowest bit is the run's latest checkpoint.
@@ -402,7 +403,8 @@ impl World {
             "an acknowledged checkpoint is lost"
         } else if Some((state & owed).count_ones()) < longest {
             "a shorter history has won"
-        } else if !self.may_fork() && self.retained & !self.first_life != 0 {
+        } else if self.is_store() && !self.may_fork() && self.retained & !self.first_life != 0 {
+            // A quorum child retains its unacknowledged entries, because no replica can tell them from acknowledged ones.
             "a history that cannot fork has retained a fork"
         } else {
             return Ok(());

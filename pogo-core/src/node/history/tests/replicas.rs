@@ -70,17 +70,6 @@ fn only_a_copy_of_a_live_childs_checkpoint_survives_the_tombstone_of_an_older_re
 }
 
 #[test]
-fn own_quorum_checkpoint_is_retained_only_if_it_was_acknowledged() {
-    let (own, winner) =
-        (run(None, 1, &[Step::QuorumCheckpoint]), run(None, 2, &[Step::Checkpoint; 5]));
-    for is_acknowledged in [false, true] {
-        let mut replica = Replica::default();
-        replica.observe_own(own.clone(), is_acknowledged, WITNESS);
-        assert_eq!(show(&mut replica, &winner, WITNESS).is_some(), is_acknowledged);
-    }
-}
-
-#[test]
 fn summary_of_the_head_does_not_discard_the_copy() {
     let mut replica = seen_by(OBSERVER, &checkpoint());
     show(&mut replica, &Entry { value: None, ..checkpoint() }, WITNESS);

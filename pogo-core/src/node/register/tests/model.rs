@@ -202,7 +202,7 @@ impl Model {
             return *result;
         }
         let sets = self.manifests(revision);
-        let context = Context { id: &self.id, is_ordered: false, sets: &sets };
+        let context = Context { id: &self.id, is_ordered: false, has_history: false, sets: &sets };
         let repair = merge(self.record(known), self.record(incoming).unwrap(), context);
         let result = repair.map_or(incoming, |repair| {
             assert!(Some(repair.stamp) > self.stamp(incoming));
@@ -301,7 +301,7 @@ impl Model {
                 return Some(self.intern(idle(&known, None, boot(replica), time)?, 0));
             }
             Op::Finish if suspension.is_none() => {
-                return Some(self.intern(finished(&known, None)?, 0));
+                return Some(self.intern(finished(&known, None, None)?, 0));
             }
             Op::GoIdle | Op::Finish | Op::Apply(..) => return None,
         };

@@ -76,7 +76,8 @@ fn repair(
         (set(), (manifest, record))
     });
     let sets: BTreeMap<_, _> = manifest.into_iter().collect();
-    merge(ours, incoming, Context { id: &id(), is_ordered: false, sets: &sets }).map(known)
+    merge(ours, incoming, Context { id: &id(), is_ordered: false, has_history: true, sets: &sets })
+        .map(known)
 }
 
 #[test]
@@ -87,7 +88,7 @@ fn list_updates_a_child_but_starts_a_stopped_one() {
 
 #[test]
 fn list_adopts_a_finished_job_unless_it_changes_the_spec() {
-    let job = known(finished(&declared(1, 1, 100), None).unwrap());
+    let job = known(finished(&declared(1, 1, 100), None, None).unwrap());
     let [same, changed] = [1, 2].map(|args| put(&spec(args), Put::Declare(&list(2)), &job));
     assert_eq!([same.stamp().stage, changed.stamp().stage], [Stage::Done, Stage::Live]);
     let copy = Declaration { is_copy: true, ..(*list(2)).clone() };
@@ -178,4 +179,21 @@ fn repair_keeps_the_pause_of_the_record_that_it_undoes() {
     let paused = put(&spec(1), Put::Transition(Transition::Pause), &declared(1, 1, 200));
     let copy = repair(Some(&declared(2, 2, 100)), &paused, None).unwrap();
     assert_eq!(copy.activation().unwrap().suspension, Some(Suspension::Paused));
+}
+
+#[test]
+fn end_of_a_life_survives_a_concurrent_restart_or_start() {
+    let start = |over, time| written(Intent::Put(&spec(1), Put::Start), over, time);
+    let first =
+        known(idle(&start(None, 100), Some(crate::id::StateSequence::new(5)), BOOT, 150).unwrap());
+    let stop = written(Intent::Stop, Some(&first), 200);
+    let second = start(Some(&stop), 300);
+    let restart = written(Intent::Put(&spec(1), Put::Restart), Some(&first), 400);
+    for (ours, incoming) in
+        [(&restart, &second), (&stop, &start(None, 400)), (&second, &start(None, 400))]
+    {
+        let winner = repair(Some(ours), incoming, None).unwrap();
+        assert!(winner.life().excludes(first.life()) && winner.stamp() > incoming.stamp());
+        assert_eq!(winner.activation().unwrap().state, None);
+    }
 }

@@ -1,0 +1,162 @@
+//! Commits: the checkpoints and alarm changes that a run stores while it is running, so that they survive a crash.
+
+use bytes::Bytes;
+
+use super::{
+    AlarmChange,
+    alarm::{changed_alarm, delay_alarm, withdraw_delivery},
+    fence::{OUTDATED, has_ended_elsewhere, write_refusal},
+    instance::{Commit, Waiters, Write, WriteKind},
+    write::send,
+};
+use crate::{
+    id::RunId,
+    node::{
+        Feature, Output, RequestError,
+        child::{ChildView, MemberFacts},
+        history::{Alarm, Content, Step},
+    },
+};
+
+/// The response to a commit.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Outcome<'a> {
+    Stored,
+    /// The commit was not stored, and never will be.
+    Refused(&'a str),
+    /// A later start may or may not inherit the commit.
+    Unknown(&'a str),
+}
+
+impl Commit {
+    /// Combines this commit with a queued one, so that commits do not pile up during an outage.
+    fn after(mut self, mut earlier: Self) -> Self {
+        if earlier.waiters.run == self.waiters.run {
+            earlier.waiters.checkpoints.append(&mut self.waiters.checkpoints);
+            self.waiters =
+                Waiters { alarm: self.waiters.alarm.max(earlier.waiters.alarm), ..earlier.waiters };
+        }
+        Self { state: self.state.or(earlier.state), alarm: self.alarm.or(earlier.alarm), ..self }
+    }
+}
+
+impl Write {
+    /// Returns the write of a checkpoint, an alarm change or both. Each attempt of a mere alarm change adds the stored state.
+    pub(super) fn of_changes(kind: WriteKind, state: Option<Bytes>, alarm: Option<Alarm>) -> Self {
+        let step = if state.is_some() { Step::Checkpoint } else { Step::Alarm(Content::Empty) };
+        Self { alarm, ..Self::new(kind, state.unwrap_or_default(), step) }
+    }
+}
+
+/// Commits the checkpoint `number` of a run, together with a change to its alarm if there is one.
+pub(in crate::node) fn on_checkpoint(
+    view: &mut ChildView<'_>,
+    run: RunId,
+    number: u64,
+    state: Bytes,
+    change: Option<AlarmChange>,
+) {
+    let alarm = change.map(|it| changed_alarm(view, it));
+    let waiters = Waiters { run, checkpoints: vec![number], alarm: alarm.map(|_| 0) };
+    submit(view, Commit { state: Some(state), alarm, waiters });
+}
+
+/// Commits the alarm change `number` of a run.
+pub(in crate::node) fn on_alarm_change(
+    view: &mut ChildView<'_>,
+    run: RunId,
+    number: u64,
+    change: AlarmChange,
+) {
+    let alarm = Some(changed_alarm(view, change));
+    let waiters = Waiters { run, checkpoints: Vec::new(), alarm: Some(number) };
+    submit(view, Commit { state: None, alarm, waiters });
+}
+
+/// Removes an alarm that a run has handled, unless it has been replaced.
+pub(in crate::node) fn on_alarm_handled(view: &mut ChildView<'_>, run: RunId, number: u64) {
+    let alarm = view.child.latest_alarm();
+    if alarm.at.is_some() && alarm.changed == number {
+        on_alarm_change(view, run, 0, AlarmChange::Cancel);
+    }
+}
+
+/// Writes, queues or refuses a commit.
+fn submit(view: &mut ChildView<'_>, commit: Commit) {
+    let Some(local) = view.child.local_with(commit.waiters.run) else { return };
+    if let Some(error) = invalidity(view.member, &commit) {
+        return respond(view, &commit.waiters, Outcome::Refused(&error));
+    }
+    let progress = local.state.progress_mut();
+    if progress.write.is_none() || progress.is_outdated {
+        return begin_commit(view, commit);
+    }
+    progress.queued = Some(progress.queued.take().into_iter().fold(commit, Commit::after));
+}
+
+/// Returns why no instance could store `commit`, if there is a reason.
+fn invalidity(member: &MemberFacts<'_>, commit: &Commit) -> Option<String> {
+    commit.state.as_ref().and_then(|it| member.size_error(it)).or_else(|| {
+        commit.alarm?.at?;
+        let member = member.members.lacking(Feature::Alarms).min()?.clone();
+        Some(RequestError::NeedsUpgrade { feature: Feature::Alarms, member }.to_string())
+    })
+}
+
+fn begin_commit(view: &mut ChildView<'_>, Commit { state, alarm, waiters }: Commit) {
+    let Some(local) = view.child.local() else { return };
+    if has_ended_elsewhere(view, local) {
+        respond(view, &waiters, Outcome::Refused(OUTDATED));
+    } else if view.child.has_outlived(local) {
+        // The run has only received requests from before the stop, which deletes their effects anyway.
+        respond(view, &waiters, Outcome::Stored);
+    } else if let Some(reason) = write_refusal(view.member, local) {
+        respond(view, &waiters, Outcome::Refused(reason));
+    } else {
+        send(view, Write::of_changes(WriteKind::Commit(waiters), state, alarm));
+    }
+}
+
+/// Responds to the requests of a write, and begins the queued commit.
+pub(super) fn finish_commit(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
+    respond(view, waiters, outcome);
+    if let Some(commit) = view.child.progress().and_then(|it| it.queued.take()) {
+        begin_commit(view, commit);
+    }
+}
+
+/// Refuses the queued commit of an instance that has been fenced.
+pub(in crate::node::child) fn refuse_queued_commit(view: &mut ChildView<'_>) {
+    if let Some(commit) = view.child.progress().and_then(|it| it.queued.take()) {
+        respond(view, &commit.waiters, Outcome::Refused(OUTDATED));
+    }
+}
+
+fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
+    let run = waiters.run;
+    if waiters.alarm.is_some() {
+        withdraw_delivery(view, run);
+    }
+    if view.child.local_with(run).is_none() {
+        return;
+    }
+    let refusal = || match outcome {
+        Outcome::Stored => None,
+        Outcome::Refused(reason) | Outcome::Unknown(reason) => Some(reason.to_owned()),
+    };
+    if let Some(number) = waiters.alarm {
+        if !matches!(outcome, Outcome::Stored) {
+            // A due alarm that cannot be removed would otherwise be delivered in a tight loop.
+            delay_alarm(view);
+        }
+        view.emit(Output::AlarmStored { child: view.id.clone(), run, number, refusal: refusal() });
+    }
+    for &number in &waiters.checkpoints {
+        let child = view.id.clone();
+        view.emit(if let Outcome::Unknown(reason) = outcome {
+            Output::CheckpointUnknown { child, run, number, reason: reason.to_owned() }
+        } else {
+            Output::Kept { child, run, number, refusal: refusal() }
+        });
+    }
+}

@@ -1,0 +1,145 @@
+//! Completion as an entry, so that a run ends only the history that it has seen (R4, R9).
+//!
+//! The entry is written and acknowledged like a checkpoint, and replaces the state. The mark in the spec record follows.
+//! If the two disagree, the history decides:
+//!
+//! | The winning entry | The spec record | Action |
+//! |---|---|---|
+//! | Completes this spec version | Is live | The next instance completes the child instead of running it |
+//! | Survives the completion that the mark names | Is complete | Any member makes the record live again |
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{
+    AlarmChange, Export,
+    alarm::changed_alarm,
+    instance::{Write, WriteKind},
+    write::{append_unawaited, observe_own, send_over},
+};
+use crate::{
+    node::{
+        Feature,
+        child::{Child, ChildView, Local},
+        history::{History, Step, Writer},
+        outbox::ChildWrite,
+        register,
+        wire::{spec_key, state_key},
+    },
+    record::Stamp,
+};
+
+impl Child {
+    /// Returns whether the history has the completion of the live spec version.
+    pub(super) fn is_completion_unpublished(&self) -> bool {
+        let head = self.state_head().filter(|it| it.history.is_completion);
+        head.is_some_and(|it| it.history.life.at == self.life().at) && self.live_spec().is_some()
+    }
+}
+
+/// Begins the completion of the local instance's spec version.
+pub(in crate::node::child) fn store_completion(view: &mut ChildView<'_>) -> Export {
+    if !view.child.local().is_some_and(|it| needs_entry(view, it)) {
+        return Export::Completed(None);
+    }
+    write_completion(view, view.child.detail().state.stamp())
+}
+
+/// Returns whether another instance may have stored something that the completion must not end.
+fn needs_entry(view: &ChildView<'_>, local: &Local) -> bool {
+    let child = &*view.child;
+    let has_written = local.state.progress().is_some_and(|it| it.write.is_some());
+    let has_history = local.state.is_stateful
+        || has_written
+        || child.state_head().is_some()
+        || child.latest_alarm().at.is_some();
+    has_history
+        && !child.is_temporary()
+        && child.live_spec().is_some_and(|(_, version)| version == local.version())
+        // An older member would take the entry for an empty state, and run the child from the beginning.
+        && (view.member.members.all_support(Feature::FencedCompletion) || child.is_completion_unpublished())
+}
+
+/// Writes the entry over the record `stored`, unless the instance has not seen the whole history.
+pub(super) fn write_completion(view: &mut ChildView<'_>, stored: Option<Stamp>) -> Export {
+    if !has_seen_history(view.child) {
+        return Export::Finished(None);
+    }
+    if let Some(progress) = view.child.progress() {
+        (progress.queued, progress.retained) = (None, None);
+    }
+    let alarm = Some(changed_alarm(view, AlarmChange::Cancel));
+    send_over(
+        view,
+        Write { alarm, ..Write::new(WriteKind::Completion, Bytes::new(), Step::Completion) },
+        stored,
+    );
+    Export::Writing
+}
+
+fn has_seen_history(child: &Child) -> bool {
+    child.local().is_some_and(|local| {
+        let knows = |head| local.state.progress().is_some_and(|it| it.writer.knows(head));
+        !local.state.is_outdated()
+            && !child.has_outlived(local)
+            && child.state_head().is_none_or(knows)
+    })
+}
+
+/// Handles the acknowledgement of the entry. A store has no other branch unless it has lost data, so the life ends there.
+pub(super) fn on_acknowledged(view: &mut ChildView<'_>, completion: History) -> Export {
+    let is_final =
+        view.member.has_central_store() && !view.child.progress().is_some_and(|it| it.is_behind);
+    Export::Completed((!is_final).then(|| Arc::new(completion)))
+}
+
+/// Handles an entry that the backend has rejected. Running the child again would repeat its work, so the entry is retried
+/// in the background, and any other branch survives it.
+pub(super) fn on_rejected(view: &mut ChildView<'_>) -> Option<Export> {
+    if !has_seen_history(view.child) {
+        return Some(Export::Finished(None));
+    }
+    let entry = append_unawaited(view, Bytes::new(), Step::Completion)?;
+    let completion = Arc::new(entry.history.clone());
+    observe_own(view, entry);
+    Some(Export::Completed(Some(completion)))
+}
+
+/// Makes the local instance continue a completion whose writer has not marked the spec record. Returns whether there is one.
+pub(in crate::node::child) fn inherit_completion(view: &mut ChildView<'_>) -> bool {
+    let child = &mut *view.child;
+    let replica = child.detail().state.replica().filter(|_| child.is_completion_unpublished());
+    let Some((writer, local)) =
+        replica.map(|it| Writer::new(it, child.life())).zip(child.local_mut())
+    else {
+        return false;
+    };
+    let progress = local.state.progress_mut();
+    // The instance cannot know whether the first writer had the latest state.
+    (progress.writer, progress.is_behind) = (writer, true);
+    (progress.is_outdated, progress.quorum_deadline) = (false, None);
+    true
+}
+
+/// Makes a completed child live again if a branch has won that its completion has not seen.
+pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
+    if let Some((desired, head)) = view.child.desired().zip(view.child.state_head())
+        && desired.completion().is_some_and(|it| head.history.survives(it))
+        // An entry of a later spec version has merely overtaken that version's record.
+        && head.history.life.at <= desired.life().at
+        && let Some(record) = register::revived(desired)
+    {
+        view.note("completion undone: another instance has continued");
+        super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Background);
+    }
+}
+
+/// Replaces the entry of a completed child with the tombstone of its life, of which gossip keeps a marker after garbage
+/// collection (R19). Returns whether there was an entry.
+pub(in crate::node) fn delete_completed(view: &mut ChildView<'_>) -> bool {
+    let (life, replica) = (view.child.life().ended(), view.child.detail().state.replica());
+    let Some(tombstone) = replica.and_then(|it| it.deletion(life, false)) else { return false };
+    super::merge_and_put(view, state_key(view.id), tombstone, ChildWrite::Background);
+    true
+}
