@@ -1,4 +1,4 @@
-//! An axum service with a child per chat room and a scheduled worker per tenant.
+//! An axum service with an entity per chat room and a scheduled worker per tenant.
 //!
 //! ```text
 //! POGO_BACKEND='gossip://127.0.0.1:7946?name=a&data=target/chat-a' \
@@ -20,6 +20,7 @@ use axum::{
     routing::{get, put},
 };
 use pogo::{
+    entity::{Context, Entity, EntityError, Handlers, Reply},
     http::{Settings, Token},
     prelude::*,
     schedule::{Schedule, ScheduleState},
@@ -30,50 +31,36 @@ use tokio::{net::TcpListener, sync::oneshot, time::timeout};
 /// How long a room lasts without a message.
 const ROOM_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// A chat room. It starts on its first request, stops when it is idle, and deletes itself when its alarm is due.
-struct Room;
-
+/// A chat room. Its first message creates it, and it deletes itself when its alarm is due.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct History {
+struct Room {
     messages: VecDeque<String>,
 }
 
-impl Callable for Room {
-    /// A message to post, or `None` to only read.
-    type Request = Option<String>;
-    type Reply = History;
+impl Room {
+    async fn post(&mut self, message: String, cx: &mut Context<Self>) -> Reply<Self> {
+        self.messages.push_front(message);
+        self.messages.truncate(20);
+        cx.set_alarm(ROOM_LIFETIME);
+        Ok(self.clone())
+    }
+
+    async fn history(&self, (): (), _: &Context<Self>) -> Reply<Self> {
+        Ok(self.clone())
+    }
 }
 
-impl Child for Room {
-    const KIND: &'static str = "room";
-    type Args = ();
-    type State = History;
+impl Entity for Room {
+    const KIND: &str = "room";
+    type Shared = ();
 
-    async fn run(&self, (): (), cx: ChildContext<History>) -> Exit {
-        let mut history = cx.inherited()?.unwrap_or_default();
-        if cx.alarm_time().await?.is_none() {
-            cx.set_alarm(ROOM_LIFETIME).await?; // A room that is only read expires too.
-        }
-        cx.stop_when_idle(Duration::from_secs(30));
-        cx.ready();
-        loop {
-            let next = tokio::select! {
-                biased;
-                _ = cx.alarm() => {
-                    cx.finished();
-                    return Ok(());
-                }
-                next = cx.next_request::<Self>() => next,
-            };
-            let Some((message, reply)) = next else { return Ok(()) };
-            if let Some(message) = message {
-                history.messages.push_front(message);
-                history.messages.truncate(20);
-                cx.set_alarm(ROOM_LIFETIME).await?;
-                cx.checkpoint(&history).await?; // An acknowledged message survives a crash.
-            }
-            reply.send(history.clone());
-        }
+    fn handlers(on: Handlers<Self>) -> Handlers<Self> {
+        on.write("post", Self::post).read("history", Self::history)
+    }
+
+    async fn alarm(&mut self, cx: &mut Context<Self>) -> Exit {
+        cx.delete();
+        Ok(())
     }
 }
 
@@ -86,9 +73,9 @@ impl Child for Tenant {
     type State = ScheduleState;
 
     async fn run(&self, args: String, cx: ChildContext<ScheduleState>) -> Exit {
-        let room = &cx.supervisor()?.on_demand::<Room>(args, &())?;
+        let room = &Room::named(&cx.supervisor()?, args)?;
         let remind = |_run| async move {
-            room.call(&Some("Time for the stand-up".to_owned())).await?;
+            room.write(Room::post, "Time for the stand-up".to_owned()).await?;
             Ok(())
         };
         Schedule::new("CRON_TZ=UTC 0 9 * * *")?.run(&cx, remind).await
@@ -102,14 +89,14 @@ fn status<E: Error>(status: StatusCode) -> impl Fn(E) -> (StatusCode, String) {
 }
 
 /// Posts the body, unless it is empty, and returns the latest messages.
-async fn chat(
-    member: State<Supervisor>,
-    name: Path<String>,
-    body: String,
-) -> Response<Json<History>> {
-    let room = member.on_demand::<Room>(name.0, &()).map_err(status(StatusCode::BAD_REQUEST))?;
-    let message = Some(body).filter(|text| !text.is_empty());
-    room.call(&message).await.map(Json).map_err(status(StatusCode::SERVICE_UNAVAILABLE))
+async fn chat(member: State<Supervisor>, name: Path<String>, body: String) -> Response<Json<Room>> {
+    let room = Room::named(&member, name.0).map_err(status(StatusCode::BAD_REQUEST))?;
+    let call =
+        if body.is_empty() { room.read(Room::history, ()) } else { room.write(Room::post, body) };
+    match call.await {
+        Err(EntityError::Missing) => Ok(Json(Room::default())),
+        result => result.map(Json).map_err(status(StatusCode::SERVICE_UNAVAILABLE)),
+    }
 }
 
 /// Runs exactly one worker per listed tenant, unless a higher revision has been applied.
@@ -135,8 +122,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut settings = Settings::default();
     settings.tokens.all = Token::find(None)?;
 
-    let member =
-        Supervisor::builder("chat").backend(backend).kind(Room).kind(Tenant).start().await?;
+    let member = Supervisor::builder("chat")
+        .backend(backend)
+        .kind(Room::kind(()))
+        .kind(Tenant)
+        .start()
+        .await?;
     let shutdown = member.shutdown_requested();
     let app = Router::new()
         .route("/rooms/{name}", get(chat).post(chat).layer(DefaultBodyLimit::max(1024)))

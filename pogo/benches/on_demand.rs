@@ -9,18 +9,20 @@
 
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
+mod cluster;
+
 use std::time::{Duration, Instant};
 
 use pogo::{Callable, Child, ChildContext, ChildId, ChildSpec, Exit, Listing, Status, Supervisor};
 use tokio::{task::JoinSet, time::timeout};
+
+use self::cluster::{Outcome, backend_urls, member_urls};
 
 /// Number of children per latency measurement.
 const SAMPLES: usize = 300;
 /// Duration of each checkpoint measurement.
 const KEEP_TIME: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// A child whose argument is the size of its state in bytes. It writes checkpoints for the requested
 /// time, and replies with their number.
@@ -54,11 +56,7 @@ impl Callable for Entity {
 
 #[tokio::main]
 async fn main() -> Outcome {
-    let mut urls: Vec<_> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
-    if urls.is_empty() {
-        urls = vec!["memory://bench".to_owned(), "gossip://127.0.0.1:0".to_owned()];
-    }
-    for url in urls {
+    for url in backend_urls() {
         measure(&url).await?;
     }
     Ok(())
@@ -69,21 +67,6 @@ async fn join(name: &str, url: &str) -> Outcome<Supervisor> {
     let member = Supervisor::builder(scope).backend(url).name(name).kind(Entity).start().await?;
     member.ready().await?;
     Ok(member)
-}
-
-/// Gives each member of a peer-to-peer backend its own port, with the first member as the seed.
-fn member_urls(scheme: &str, url: &str) -> Outcome<[String; 3]> {
-    let parameter = match scheme {
-        "gossip" => "seeds",
-        "libp2p" => "bootstrap",
-        _ => return Ok([url; 3].map(str::to_owned)),
-    };
-    let query = url.split_once('?').map(|(_, query)| format!("&{query}")).unwrap_or_default();
-    let bind = || std::net::TcpListener::bind("127.0.0.1:0");
-    let (a, b, c) = (bind()?, bind()?, bind()?);
-    let seed = a.local_addr()?;
-    Ok([seed, b.local_addr()?, c.local_addr()?]
-        .map(|address| format!("{scheme}://{address}?{parameter}={seed}{query}")))
 }
 
 async fn measure(url: &str) -> Outcome {

@@ -87,6 +87,9 @@ pub use pogo_core::runtime::Supervisor;
 #[doc(inline)]
 pub use pogo_core::runtime::Builder;
 
+/// Durable objects, one per key, whose loop Pogo runs.
+#[doc(inline)]
+pub use pogo_entity as entity;
 /// The etcd backend: configuration and the fencing token epoch.
 #[cfg(feature = "etcd")]
 pub use pogo_membership_etcd as etcd;

@@ -25,7 +25,8 @@ stage_msrv() {
 stage_semver() {
     # The tool gives each crate its own target directory. With a shared build directory, they share their dependencies.
     export CARGO_BUILD_BUILD_DIR=$TARGET/semver-checks/build
-    semver_checks --workspace --all-features --baseline-rev "$RELEASED" --release-type minor
+    # The last release has no pogo-entity.
+    semver_checks --workspace --exclude pogo-entity --all-features --baseline-rev "$RELEASED" --release-type minor
     echo "summary: compatible with ${RELEASED:0:7}"
 }
 

@@ -68,7 +68,7 @@ impl Service {
     /// Posts a message to every room, and checks that each then has `count` messages.
     async fn post_to_all(&self, count: usize) {
         for room in 0..ROOMS {
-            // On a busy machine, a start or move can take longer than a call waits. Reads are safe to retry.
+            // On a busy machine, a move can take longer than a call waits. Reads are safe to retry.
             self.wait_for(&format!("GET /rooms/{room}"), "messages").await;
             let history = self.send(&format!("POST /rooms/{room}"), "hello").await.unwrap();
             let history: Value = serde_json::from_str(&history).unwrap();

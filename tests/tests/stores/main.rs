@@ -28,6 +28,8 @@ mod declared;
 #[cfg(test)]
 mod documented_urls;
 #[cfg(test)]
+mod entities;
+#[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;

@@ -1,0 +1,65 @@
+//! Wallets as entities. Each member reads commands from its standard input, and can reach every wallet.
+//!
+//! ```text
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7946?name=a'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
+//! ```
+#![expect(clippy::print_stdout, reason = "the example prints its replies")]
+
+mod wallet;
+
+use std::{env, error::Error, io, thread};
+
+use pogo::{Supervisor, entity::Entity};
+use tokio::sync::mpsc;
+
+use self::wallet::Wallet;
+
+const USAGE: &str = "commands: deposit NAME CENTS KEY, withdraw NAME CENTS KEY, balance NAME";
+
+/// Runs one command. A write with the same key is applied only once.
+async fn execute(member: &Supervisor, line: &str) -> Result<String, Box<dyn Error>> {
+    let wallet = |name| Wallet::named(member, name);
+    Ok(match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["deposit", name, cents, key] => {
+            let balance = wallet(name)?.write(Wallet::deposit, cents.parse()?).key(key).await?;
+            format!("{name} has {balance}")
+        }
+        ["withdraw", name, cents, key] => {
+            wallet(name)?.write(Wallet::withdraw, cents.parse()?).key(key).await?;
+            format!("{name} has paid {cents}")
+        }
+        ["balance", name] => {
+            format!("{name} has {}", wallet(name)?.read(Wallet::balance, ()).await?)
+        }
+        _ => USAGE.to_owned(),
+    })
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    let url = env::args().nth(1).unwrap_or_else(|| "memory://bank".into());
+    let member = Supervisor::builder("bank").backend(url).kind(Wallet::kind(())).start().await?;
+
+    let (sender, mut lines) = mpsc::unbounded_channel();
+    thread::spawn(move || {
+        io::stdin().lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+    });
+    let shutdown = member.shutdown_requested();
+    println!("{USAGE}");
+    let serve = async {
+        while let Some(line) = lines.recv().await {
+            println!(
+                "{}",
+                execute(&member, &line).await.unwrap_or_else(|it| format!("error: {it}"))
+            );
+        }
+    };
+    tokio::select! {
+        () = serve => {}
+        requested = shutdown => requested?,
+    }
+    member.drain_and_shutdown(member.drain_timeout()).await;
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! What a handler can see and change besides the state.
+
+use std::{
+    fmt,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use pogo_core::{
+    id::{ChildId, FencingToken},
+    runtime::{ChildContext, Supervisor},
+};
+
+use crate::{Entity, Stored, stored::Time};
+
+/// The context of a handler. Its changes are stored together with the state, or not at all.
+pub struct Context<E: Entity> {
+    pub(crate) child: ChildContext<Stored<E>>,
+    pub(crate) supervisor: Supervisor<()>,
+    pub(crate) shared: Arc<E::Shared>,
+    pub(crate) alarm: Option<Time>,
+    pub(crate) is_deleted: bool,
+}
+
+impl<E: Entity> Context<E> {
+    /// Returns the name that was passed to [`Entity::named`].
+    pub fn name(&self) -> &str {
+        let id = self.id().as_str();
+        id.strip_prefix(E::KIND).and_then(|it| it.strip_prefix('/')).unwrap_or(id)
+    }
+
+    /// Returns the id of the entity's child, which is `KIND/name`.
+    pub fn id(&self) -> &ChildId {
+        self.child.id()
+    }
+
+    /// Returns the value that was passed to [`Entity::kind`] on this member.
+    pub fn shared(&self) -> &E::Shared {
+        &self.shared
+    }
+
+    /// Returns this member, for example to pass it to [`Entity::named`].
+    ///
+    /// If two entities call each other from their handlers at the same time, both calls time out.
+    pub const fn supervisor(&self) -> &Supervisor<()> {
+        &self.supervisor
+    }
+
+    /// Returns the time on the clock that alarms use. In a simulated cluster, that is the virtual time.
+    pub fn now(&self) -> SystemTime {
+        self.child.now()
+    }
+
+    /// Returns the fencing token of a strict entity, or `None` in other modes.
+    pub fn token(&self) -> Option<FencingToken> {
+        self.child.token()
+    }
+
+    /// Returns whether the entity was loaded without its latest state, because the backend has lost that.
+    pub fn has_lost_state(&self) -> bool {
+        self.child.has_lost_state()
+    }
+
+    /// Returns the due time of the alarm, or `None` if none is set.
+    pub fn alarm_time(&self) -> Option<SystemTime> {
+        self.alarm.map(SystemTime::from)
+    }
+
+    /// Makes [`Entity::alarm`] run after `delay`, even if the entity is idle by then. This replaces any earlier alarm.
+    ///
+    /// Postponing the alarm costs nothing extra, so a handler can do that on every request.
+    pub fn set_alarm(&mut self, delay: Duration) {
+        self.alarm = Some(Time::from(self.now()).after(delay));
+    }
+
+    /// Like [`set_alarm`](Self::set_alarm), but with a time. An alarm in the past is due at once.
+    pub fn set_alarm_at(&mut self, time: SystemTime) {
+        self.alarm = Some(time.into());
+    }
+
+    /// Removes the alarm.
+    pub const fn cancel_alarm(&mut self) {
+        self.alarm = None;
+    }
+
+    /// Deletes the state and the alarm if the handler succeeds. Reads then report the entity as missing, and the next write
+    /// starts from the default state. Keys last until they expire.
+    pub const fn delete(&mut self) {
+        self.is_deleted = true;
+    }
+}
+
+impl<E: Entity> fmt::Debug for Context<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").field("id", self.id()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,109 @@
+//! The trait that users implement, and the kind of child that runs it.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use pogo_core::{
+    node::{MissingState, StartChildError},
+    runtime::{Callable, Child, ChildContext, Exit, Supervisor},
+    spec::ChildSpec,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run};
+
+/// The state of one kind of entity, and the handlers that read and change it.
+///
+/// The state is stored as JSON, and may have 1 MiB together with its keys. The first write starts from `Default`. Give a
+/// field that a later release adds the attribute `#[serde(default)]`. See the [module](crate) for an example.
+pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// The name of the kind. An entity is the child `KIND/name`.
+    const KIND: &'static str;
+
+    /// How long an entity stays in memory without a request.
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// How long an entity remembers the [key](crate::Call::key) of a write.
+    const KEY_LIFETIME: Duration = Duration::from_secs(10 * 60);
+
+    /// The most keys that an entity remembers. It refuses a further keyed write until one of them expires.
+    ///
+    /// Each key adds about 60 bytes and its reply to every write of the entity.
+    const MAX_KEYS: usize = 1_000;
+
+    /// What an entity does if the backend has lost its state. See [`Child::on_missing_state`].
+    const ON_MISSING_STATE: Option<MissingState> = None;
+
+    /// What all entities of this kind on a member share, such as a database pool. Use `()` for nothing.
+    type Shared: Send + Sync + 'static;
+
+    /// Lists the handlers, each with the name that identifies its requests between members.
+    fn handlers(on: Handlers<Self>) -> Handlers<Self>;
+
+    /// Handles the [alarm](Context::set_alarm). The alarm is cleared before this runs, so set it again to repeat it.
+    ///
+    /// The handler starts from stored state, and its changes take effect exactly once. Its outside effects happen at
+    /// least once, because a crash can make it run again. Requests wait while it runs.
+    ///
+    /// # Errors
+    /// After an error or a panic, nothing is stored. The entity serves requests and is unhealthy. The handler is retried
+    /// after 1 s, and that delay doubles up to 60 s.
+    fn alarm(&mut self, _cx: &mut Context<Self>) -> impl Future<Output = Exit> + Send {
+        std::future::ready(
+            Err("it has set an alarm, but `Entity::alarm` is not implemented".into()),
+        )
+    }
+
+    /// Sets the labels, placement and exclusivity of an entity that a write creates.
+    fn configure(spec: ChildSpec) -> ChildSpec {
+        spec
+    }
+
+    /// Returns the value to pass to [`Builder::kind`](pogo_core::runtime::Builder::kind) on each member that runs these
+    /// entities. A member that only calls them does not need it.
+    fn kind(shared: Self::Shared) -> EntityKind<Self> {
+        EntityKind { shared: Arc::new(shared), handlers: Handlers::of_entity() }
+    }
+
+    /// Returns a reference to the entity with this name. This creates nothing and involves no I/O.
+    ///
+    /// # Errors
+    /// Returns an error if the id `KIND/name` exceeds 256 bytes or has a control character, or if
+    /// [`configure`](Self::configure) returns an invalid spec.
+    fn named<B>(
+        member: &Supervisor<B>,
+        name: impl fmt::Display,
+    ) -> Result<EntityRef<Self>, StartChildError> {
+        EntityRef::new(member, Self::configure(ChildSpec::new::<EntityKind<Self>>(name, &())?))
+    }
+}
+
+/// The kind of child that runs the entities `E`. [`Entity::kind`] creates it.
+pub struct EntityKind<E: Entity> {
+    pub(crate) shared: Arc<E::Shared>,
+    pub(crate) handlers: Handlers<E>,
+}
+
+impl<E: Entity> Child for EntityKind<E> {
+    const KIND: &'static str = E::KIND;
+    type Args = ();
+    type State = Stored<E>;
+
+    fn on_missing_state(&self) -> Option<MissingState> {
+        E::ON_MISSING_STATE
+    }
+
+    async fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> Exit {
+        run::run(self, cx).await
+    }
+}
+
+impl<E: Entity> Callable for EntityKind<E> {
+    type Request = Request;
+    type Reply = Response;
+}
+
+impl<E: Entity> fmt::Debug for EntityKind<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("EntityKind").field(&E::KIND).finish()
+    }
+}

@@ -1,0 +1,113 @@
+//! Creation, deletion and stored state of other types.
+
+use std::sync::Arc;
+
+use pogo_core::{
+    runtime::{Child, ChildContext, MemoryOnly, Supervisor},
+    spec::{Args, ChildSpec},
+};
+use pogo_entity::{Entity, EntityError, EntityKind};
+use serde_json::{Value, json};
+
+use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, id, not_applied};
+
+#[test]
+fn read_does_not_create() {
+    let mut cluster = Cluster::new();
+    assert_eq!((cluster.get(), cluster.lookup()), (Err(EntityError::Missing), None));
+}
+
+#[test]
+fn child_finishes_if_its_first_write_fails_even_after_a_crash() {
+    for crashes in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.add(Then::Reject).unwrap_err();
+        assert_eq!(cluster.get(), Err(EntityError::Missing));
+        if crashes {
+            cluster.crash_holder();
+        }
+        cluster.run_for(SECOND * 3);
+        assert_eq!((cluster.lookup(), cluster.add(Then::Reply)), (None, Ok(1)));
+    }
+}
+
+#[test]
+fn deleted_entity_starts_from_the_default_state() {
+    let mut cluster = Cluster::new();
+    for pause in [SECOND / 1000, SECOND / 10, SECOND * 3] {
+        assert_eq!(cluster.add(Then::SetAlarm(SECOND)), Ok(1));
+        assert_eq!((cluster.add(Then::Delete), cluster.get()), (Ok(2), Err(EntityError::Missing)));
+        cluster.run_for(pause);
+    }
+    assert_eq!(cluster.lookup(), None);
+}
+
+#[test]
+fn child_of_a_deleted_entity_finishes_when_its_keys_have_expired() {
+    let mut cluster = Cluster::new();
+    cluster.add(Then::Reply).unwrap();
+    assert_eq!(cluster.add_with("k", Then::Delete), Ok(2));
+    cluster.run_for(MINUTE * 5);
+    assert_eq!(
+        (cluster.add_with("k", Then::Delete), cluster.get()),
+        (Ok(2), Err(EntityError::Missing))
+    );
+    cluster.run_for(MINUTE * 5 + SECOND * 5);
+    assert_eq!(cluster.lookup(), None);
+}
+
+/// Returns a member with entities, which has taken over a hand-written child of their kind and its `state`.
+async fn after_hand_written_child(scope: &str, state: Value) -> Supervisor<MemoryOnly> {
+    let builder =
+        |name| Supervisor::<MemoryOnly>::builder(scope).backend("memory://upgrade").name(name);
+    let hand_written = move |(): (), cx: ChildContext<Value>| {
+        let state = state.clone();
+        async move {
+            cx.stopping().await;
+            Ok(cx.hand_over(&state)?)
+        }
+    };
+    let kind = <EntityKind<Account> as Child>::KIND;
+    let old = builder("old").kind_fn(kind, hand_written).start().await.unwrap();
+    let spec = ChildSpec::of_kind(id(), kind.parse().unwrap(), Args::new(&()).unwrap());
+    old.start_child(spec).await.unwrap();
+    old.wait_running(&id(), MINUTE).await.unwrap();
+    let new = builder("new").kind(Account::kind(Arc::default())).start().await.unwrap();
+    new.ready().await.unwrap();
+    old.shutdown().await;
+    new
+}
+
+#[tokio::test]
+async fn entity_adopts_the_state_of_a_hand_written_child() {
+    let state = json!({"sum": 7, "alarms": 0, "ratio": 0.0, "text": ""});
+    let member = after_hand_written_child("adopted", state.clone()).await;
+    let account = Account::named(&member, "a").unwrap();
+    assert_eq!(account.read(Account::get, 0.0).within(MINUTE).await.unwrap().sum, 7);
+    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    assert_eq!(
+        serde_json::from_slice::<Value>(&stored).unwrap(),
+        json!({"entity_format": 1, "state": state})
+    );
+}
+
+#[tokio::test]
+async fn undecodable_state_is_reported_and_left_unchanged() {
+    let state = json!({"entity_format": 1, "state": {"sum": "seven"}});
+    let member = after_hand_written_child("undecodable", state.clone()).await;
+    let account = Account::named(&member, "a").unwrap();
+    not_applied(account.write(Account::add, Then::Reply).await, "invalid type: string \"seven\"");
+    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap(), state);
+}
+
+#[tokio::test]
+async fn panic_is_counted_as_a_failed_task() {
+    let builder = Supervisor::<MemoryOnly>::builder("panic").backend("memory://panic");
+    let member = builder.kind(Account::kind(Arc::default())).start().await.unwrap();
+    let account = Account::named(&member, "a").unwrap();
+    for then in [Then::Reply, Then::Panic, Then::Reply] {
+        drop(account.write(Account::add, then).within(MINUTE).await);
+    }
+    assert_eq!(member.metrics().await.unwrap().tasks_failed, 1);
+}
