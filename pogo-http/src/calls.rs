@@ -69,10 +69,12 @@ impl From<CallError> for ApiError {
             CallError::Paused { .. } => (StatusCode::CONFLICT, "paused"),
             CallError::NotStarted { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             CallError::Busy { .. } => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
-            CallError::NoWay { .. } => (StatusCode::BAD_GATEWAY, "member_unreachable"),
-            CallError::Timeout { may_have_run: false, .. } | CallError::Failing { .. } => {
-                (StatusCode::GATEWAY_TIMEOUT, "not_read")
+            CallError::NoWay { .. } | CallError::Misconfigured { .. } => {
+                (StatusCode::BAD_GATEWAY, "member_unreachable")
             }
+            CallError::Timeout { may_have_run: false, .. }
+            | CallError::Failing { .. }
+            | CallError::Waiting { .. } => (StatusCode::GATEWAY_TIMEOUT, "not_read"),
             // The child may have processed the request.
             CallError::Timeout { .. }
             | CallError::Lost { .. }

@@ -79,6 +79,7 @@ pub(super) async fn one(
     Extension(access): Extension<Access>,
 ) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
+    check_known(&api, &id).await?;
     let child = supervisor.lookup(&id).await?.ok_or_else(|| absent(&id))?;
     let spec = supervisor.spec(&id).await?.map(|spec| access.redact(spec));
     Ok(Json(ChildWithSpec { child, spec }))
@@ -88,7 +89,15 @@ pub(super) async fn explain(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Explanation>, ApiError> {
+    check_known(&api, &id).await?;
     api.supervisor()?.explain(&id).await?.map(Json).ok_or_else(|| absent(&id))
+}
+
+/// Fails if this member neither lists the child nor knows that it does not exist.
+pub(super) async fn check_known(api: &Interface, id: &ChildId) -> Result<(), ApiError> {
+    let Some(reason) = api.supervisor()?.why_unlisted(id).await? else { return Ok(()) };
+    let error = format!("child {id:?} is not present on this member: {reason}");
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
 }
 
 pub(super) fn absent(id: &ChildId) -> ApiError {

@@ -21,6 +21,7 @@ pub(super) async fn one(
     Extension(access): Extension<Access>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Arc<ChildSpec>>, ApiError> {
+    super::children::check_known(&api, &id).await?;
     let spec = api.supervisor()?.spec(&id).await?.ok_or_else(|| absent(&id))?;
     Ok(Json(access.redact(spec)))
 }

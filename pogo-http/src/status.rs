@@ -240,13 +240,13 @@ pub fn problem(child: &ChildInfo) -> Option<String> {
         if let Status::Backoff { last } | Status::Quarantined { last } = &child.status {
             Some(last.clone())
         } else if let Status::Pending { why } = &child.status {
-            (!is_routine(why)).then(|| why.to_string())
+            child.wait_reason().filter(|_| !is_routine(why))
         } else if child.status == Status::Stuck {
             Some("it blocks its thread and cannot be stopped; restart its member".to_owned())
         } else if child.status == Status::Starting {
             // A child that never becomes ready spends most of its time starting, not in backoff.
             let retry = || "it failed recently and is not ready yet".to_owned();
-            child.waits_for.clone().or_else(|| child.failed_recently.then(retry))
+            child.wait_reason().or_else(|| child.failed_recently.then(retry))
         } else {
             None
         }

@@ -193,6 +193,9 @@ async fn wait_for_scheduler<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Resu
 }
 
 async fn lookup<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<ChildInfo, JobError> {
+    if supervisor.why_unlisted(id).await?.is_some() {
+        return Err(JobError::NotRunning(id.clone()));
+    }
     supervisor.lookup(id).await?.ok_or_else(|| JobError::NotFound(id.clone()))
 }
 

@@ -108,6 +108,8 @@ impl Report {
         }
         let name = if let CallError::Timeout { may_have_run, .. } = error {
             if may_have_run { "late" } else { "unread" }
+        } else if matches!(error, CallError::Waiting { .. }) {
+            "unread"
         } else if matches!(error, CallError::Lost { .. }) {
             "lost"
         } else if matches!(error, CallError::NoWay { .. }) {

@@ -31,6 +31,8 @@ struct Drained {
     #[serde(default)]
     interrupted: Vec<String>,
     #[serde(default)]
+    aborted: Vec<String>,
+    #[serde(default)]
     not_ready: Vec<String>,
     #[serde(default)]
     overridden: Vec<(String, StopDelay)>,
@@ -151,6 +153,7 @@ fn to_text(done: &Done, waited: bool) -> String {
         ("of the moved children were not ready before the timeout", &children.not_ready),
         ("interrupted (still busy at the timeout)", &children.interrupted),
         ("stopped at the timeout although their move was waiting", &overridden),
+        ("killed at the end of their grace period", &children.aborted),
         ("lost their state (see the member's log)", &children.state_lost),
     ] {
         if !lines.is_empty() {
@@ -179,6 +182,8 @@ mod tests {
             render(response.clone())
                 .contains("waiting\n        z: another child of its spread group")
         );
+        response["aborted"] = serde_json::json!(["w"]);
+        assert!(render(response.clone()).ends_with("grace period\n        w\n"));
         response["state_lost"] = serde_json::json!(["x"]);
         assert!(
             render(response).ends_with("1 lost their state (see the member's log)\n        x\n")

@@ -43,12 +43,24 @@ pub struct ChildInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(alias = "app_status")]
     pub finding: Option<AppStatus>,
-    /// The reason why the current run reports itself unhealthy, or `None` if it is healthy.
+    /// Why the child is unhealthy: its run says so, its alarm is overdue, or it is idle and its checkpoint was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
     /// Why a starting child waits: the backend does not grant its claim (lock), or its checkpoint is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
+}
+
+impl ChildInfo {
+    /// Returns why the child has not started yet, or `None` if nothing holds it back.
+    ///
+    /// Errors of calls and waits, the log and `pogo status` all show this text.
+    pub fn wait_reason(&self) -> Option<String> {
+        if let Status::Pending { why } = &self.status {
+            return Some(why.to_string());
+        }
+        self.waits_for.clone()
+    }
 }
 
 /// The final outcome of a child that is no longer listed.

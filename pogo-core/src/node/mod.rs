@@ -90,7 +90,7 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
-    child::state::ALARM_OVERDUE,
+    child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
     cluster::http_text,
     wire::{alarm_key, fuzz as record_fuzz},
 };

@@ -155,6 +155,8 @@ pub struct DrainReport {
     /// The number of entries that are missing from these lists. Only the report of another member can lack any: it is
     /// limited to 256 KiB, and omits moved children first.
     pub omitted: usize,
+    /// The children that were aborted because they had not stopped within their grace period, sorted by id.
+    pub aborted: Vec<ChildId>,
 }
 
 impl DrainReport {

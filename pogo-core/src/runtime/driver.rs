@@ -28,6 +28,7 @@ use super::{
     signals::SignalWatchers,
     snapshot::DirectRequests,
     stop_deadline::StopDeadline,
+    wait_log::WaitLog,
 };
 use crate::{
     LOG,
@@ -98,6 +99,9 @@ pub(super) struct Driver {
     pub(super) observers: Observers,
     pub(super) collector: MetricsCollector,
     pub(super) problems: ProblemLog,
+    pub(super) waits: WaitLog,
+    /// Whether the session cannot carry calls, and that has not been logged.
+    pub(super) lacks_listener: bool,
     pub(super) ready: watch::Sender<bool>,
 }
 
@@ -165,7 +169,13 @@ impl Driver {
         self.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
         self.problems.flush(now);
-        let timers = [self.node.poll_timeout(), self.runs.next_timer(), self.problems.next_flush()];
+        self.waits.log_if_due(now, self.node.inspect());
+        let timers = [
+            self.node.poll_timeout(),
+            self.runs.next_timer(),
+            self.problems.next_flush(),
+            self.waits.next_sample(),
+        ];
         let due = timers.into_iter().flatten().min();
         let timer = async {
             match due {
@@ -214,6 +224,7 @@ impl Driver {
 
     fn joined(&mut self) -> bool {
         let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
+        self.lacks_listener = streams.is_none();
         let runs = &self.runs;
         self.listener =
             streams.map(|streams| Listener::open(runs.local_runs(), streams, runs.runtime()));
@@ -263,6 +274,9 @@ impl Driver {
     fn on_command(&mut self, command: Command) -> bool {
         match command {
             Command::Client(request, reply) => {
+                if matches!(request, Request::Activate { .. }) {
+                    self.warn_if_calls_fail();
+                }
                 self.inbox.last = self.inbox.last.next();
                 self.inbox.replies.insert(self.inbox.last, reply);
                 return self.handle(Input::Client(self.inbox.last, request));
@@ -298,7 +312,10 @@ impl Driver {
             }
             Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
             Command::Sleep(after, reply) => drop(tokio::spawn(reply_after(after, reply))),
-            Command::Connect(member, reply) => drop(reply.send(self.connect(&member))),
+            Command::Connect(member, reply) => {
+                self.warn_if_calls_fail();
+                drop(reply.send(self.connect(&member)));
+            }
             Command::Subscribe(filter, reply) => {
                 drop(reply.send(self.observers.subscribe(filter, self.node.inspect())));
             }
@@ -318,6 +335,18 @@ impl Driver {
         let members = self.node.inspect().members();
         let member = members.into_iter().find(|it| !it.is_me && it.id.name == *member)?;
         Some(self.sessions.presence()?.open_stream(&member.id))
+    }
+
+    /// Logs once that this member, which makes calls, cannot reach the children on other members.
+    fn warn_if_calls_fail(&mut self) {
+        if self.lacks_listener && self.node.inspect().members().len() > 1 {
+            self.lacks_listener = false;
+            tracing::warn!(
+                target: LOG,
+                "calls to children on other members will fail; on etcd and Redis, set `calls=HOST:PORT` and \
+                 `calls_key=FILE` in each member's URL"
+            );
+        }
     }
 
     /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
@@ -408,6 +437,13 @@ impl Driver {
             }
             Output::Event(event) => {
                 self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
+                self.waits.note(now.mono, &event);
+                if self.lacks_listener
+                    && matches!(event, crate::node::Event::Member(_))
+                    && !self.router.metrics().is_empty()
+                {
+                    self.warn_if_calls_fail();
+                }
                 self.router.observe(&event);
                 self.collector.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());

@@ -110,7 +110,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     }
     let runs = Runs::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .abort_past_deadline(plan.abort_past_deadline);
-    let directory = Box::new(DriverDirectory(command_sender.downgrade()));
+    let directory = Box::new(DriverDirectory(command_sender.downgrade(), plan.sets.clone()));
     let router =
         Arc::new(Router::new(runs.local_runs(), directory, CallTimer::default(), plan.runtime));
     let capabilities = plan.joiner.membership.capabilities();
@@ -144,6 +144,8 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         inbox: Inbox::new(commands),
         observers: Observers::new(),
         collector: MetricsCollector::default(),
+        waits: super::wait_log::WaitLog::default(),
+        lacks_listener: false,
         problems: ProblemLog::default(),
         ready: ready_sender,
     };

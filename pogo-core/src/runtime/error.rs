@@ -164,19 +164,27 @@ pub enum WaitError {
     /// The supervisor has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
+    /// This member does not list the child, but the child may exist or is about to be created.
+    #[error("{id:?} is not present on this member: {reason}")]
+    #[non_exhaustive]
+    Unlisted {
+        /// The child's id.
+        id: ChildId,
+        /// The result of [`why_unlisted`](super::Supervisor::why_unlisted).
+        reason: String,
+    },
 }
 
 impl WaitError {
     /// Returns whether waiting again may succeed.
     pub const fn is_retryable(&self) -> bool {
-        matches!(self, Self::Timeout { .. })
+        matches!(self, Self::Timeout { .. } | Self::Unlisted { .. })
     }
 }
 
 fn seen_text(last: Option<&ChildInfo>) -> String {
-    let Some(ChildInfo { status, waits_for, .. }) = last else { return "not present".to_owned() };
-    match (status, waits_for) {
-        (Status::Pending { why }, _) => format!("pending ({why})"),
+    let Some(child @ ChildInfo { status, .. }) = last else { return "not present".to_owned() };
+    match (status, &child.wait_reason()) {
         (Status::Moving { to }, _) => format!("moving to {to}"),
         (Status::Backoff { last }, _) => format!("in backoff ({last})"),
         (Status::Quarantined { last: reason }, _) | (_, Some(reason)) => {

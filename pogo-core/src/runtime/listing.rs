@@ -168,7 +168,16 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn wait_gone(&self, id: &ChildId, within: Duration) -> Result<(), WaitError> {
-        self.wait_until(id, within, |child| child.is_none().then_some(())).await
+        self.wait_until(id, within, |child| child.is_none().then_some(())).await?;
+        if self.ending(id).await?.is_none() {
+            self.confirm_absence(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {
+        let reason = self.why_unlisted(id).await?;
+        reason.map_or(Ok(()), |reason| Err(WaitError::Unlisted { id: id.clone(), reason }))
     }
 
     /// Explains a child's placement. Returns `None` if the child does not exist.
@@ -270,6 +279,9 @@ impl<B> Supervisor<B> {
             over = over => {
                 over?;
                 let last = child.latest().map(Box::new);
+                if last.is_none() {
+                    self.confirm_absence(id).await?;
+                }
                 Err(WaitError::Timeout { id: id.clone(), within, last })
             }
         }

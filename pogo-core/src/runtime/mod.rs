@@ -13,6 +13,7 @@
 //! [`crate::node`] decides where and when each child runs, and this module executes that. Calls, idle timers, child
 //! sets and snapshots are built on top of it here.
 
+mod absence;
 mod alarm;
 mod allow_lists;
 mod apply;
@@ -58,6 +59,7 @@ mod subtasks;
 mod supervisor;
 #[cfg(test)]
 mod tests;
+mod wait_log;
 
 #[doc(hidden)]
 pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};

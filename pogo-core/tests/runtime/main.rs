@@ -25,3 +25,4 @@ mod shutdown;
 mod snapshots;
 mod starting;
 mod state;
+mod waits;

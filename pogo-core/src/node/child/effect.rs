@@ -89,4 +89,6 @@ pub(in crate::node) enum DrainNote {
     LeftBehind,
     /// The run was busy when it was stopped.
     Interrupted,
+    /// The run had not exited at the end of its grace period.
+    Aborted,
 }

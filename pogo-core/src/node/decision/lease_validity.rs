@@ -47,6 +47,12 @@ impl Validity {
         self.quorums.keys().copied()
     }
 
+    /// Returns the smallest quorum in use, if this member lacks even that.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn missing_quorum(&self, now: Timestamp) -> Option<NonZeroU32> {
+        self.quorums.first_key_value().filter(|(_, until)| **until <= now).map(|(size, _)| *size)
+    }
+
     /// Returns the number of times this member has gained a quorum.
     pub(in crate::node) const fn returns(&self) -> u64 {
         self.returns

@@ -290,12 +290,17 @@ impl Replica {
         self.head(life).is_some_and(|it| it.has_state() && it.value.is_none())
     }
 
+    /// Returns whether the backend has lost the latest checkpoint of a child of this kind.
+    pub(in crate::node) fn is_lost(&self, life: Life, kind: &Kind) -> bool {
+        let marker = self.head(life).filter(|it| it.content == Content::Missing);
+        self.lost(life).into_iter().chain(marker).any(|it| it.kind == *kind)
+    }
+
     /// Returns what a start of `kind` would inherit now.
     pub(in crate::node) fn inheritance(&self, life: Life, kind: &Kind) -> Inheritance {
         let head = self.head(life);
         let usable = head.filter(|it| it.kind == *kind);
-        let is_lost = self.lost(life).is_some_and(|it| it.kind == *kind)
-            || usable.is_some_and(|it| it.content == Content::Missing);
+        let is_lost = self.is_lost(life, kind);
         let is_behind = is_lost || self.awaited().is_some();
         // An older checkpoint is better than none. An older handover has been consumed.
         let usable = usable.filter(|it| it.content == Content::Checkpoint || !is_behind);

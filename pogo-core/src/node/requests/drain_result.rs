@@ -34,6 +34,7 @@ pub(super) struct DrainResult {
     pub(super) not_ready: BTreeSet<ChildId>,
     state_lost: BTreeSet<ChildId>,
     interrupted: BTreeSet<ChildId>,
+    aborted: BTreeSet<ChildId>,
     overridden: BTreeMap<ChildId, StopDelay>,
 }
 
@@ -52,6 +53,7 @@ impl Departure {
             }
             DrainNote::Stopped => self.note(id, Outcome::Stopped),
             DrainNote::LeftBehind => self.note(id, Outcome::LeftBehind),
+            DrainNote::Aborted => drop(self.result.aborted.insert(id.clone())),
             DrainNote::Interrupted => drop(self.result.interrupted.insert(id.clone())),
         }
     }
@@ -97,6 +99,7 @@ impl Departure {
             },
             state_lost: result.state_lost.iter().cloned().collect(),
             interrupted: result.interrupted.iter().cloned().collect(),
+            aborted: result.aborted.iter().cloned().collect(),
             not_ready: result.not_ready.iter().cloned().collect(),
             overridden: result.overridden.iter().map(|(id, it)| (id.clone(), *it)).collect(),
             omitted: 0,

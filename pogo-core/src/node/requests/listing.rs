@@ -97,6 +97,36 @@ impl<'a> Inspect<'a> {
         })
     }
 
+    /// Returns the children that should run and have no instance.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn pending_ids(self) -> impl Iterator<Item = ChildId> {
+        self.0.children.pending_ids()
+    }
+
+    /// Returns why this member may not know of children that others have created, if there is a reason.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn isolation(self) -> Option<String> {
+        let session = &self.0.session;
+        match &session.health {
+            // A full store still serves reads, and gossip does without its disk.
+            Health::Degraded { reason } if self.has_store() && !session.is_read_only => {
+                Some(format!("this member cannot use its backend: {reason}"))
+            }
+            _ if !session.is_live() => Some(PendingReason::Joining.to_string()),
+            _ if self.has_store() => None,
+            Health::Healthy | Health::Degraded { .. } => {
+                let size = self.0.validity.missing_quorum(self.0.now.mono)?;
+                Some(PendingReason::NoQuorum { size }.to_string())
+            }
+        }
+    }
+
+    /// Returns whether one read of the backend shows every acknowledged write.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn has_store(self) -> bool {
+        self.0.session.has_compare_and_set()
+    }
+
     /// Returns whether no live member is known to lack a feature.
     #[cfg(feature = "runtime")]
     pub(crate) fn all_support(self, feature: crate::node::Feature) -> bool {
@@ -300,6 +330,7 @@ impl Node {
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
             unhealthy: report
                 .and_then(|it| it.more.as_ref()?.unhealthy.clone())
+                .or_else(|| child.state_problem())
                 .or_else(|| child.alarm_problem()),
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)

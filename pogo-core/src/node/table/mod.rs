@@ -417,6 +417,13 @@ impl Children {
         }
     }
 
+    /// Returns the children that should run and have no instance.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn pending_ids(&self) -> impl Iterator<Item = ChildId> {
+        let pending = self.matching_entries(self.table.columns.flagged(), Child::is_pending);
+        pending.into_iter().map(|(id, _)| id)
+    }
+
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
         let (row, id) = self.changed.pop_front()?;
         self.hint_row(row);

@@ -101,6 +101,24 @@ fn move_is_undone_after_three_failures_and_retried_only_on_request() {
 }
 
 #[test]
+fn replacement_does_not_end_the_probation() {
+    for is_in_backoff in [false, true] {
+        let (mut solo, child) = moved_here();
+        fail(&mut solo, &child, 1);
+        if is_in_backoff {
+            solo.exit(&child, ExitReason::Failed("no".to_owned()));
+        }
+        let specs = vec![ChildSpec { id: id(&child), ..spec("other") }];
+        solo.request(Request::Start { specs, mode: StartMode::Replace, all_or_nothing: false });
+        if !is_in_backoff {
+            solo.exit(&child, ExitReason::Normal);
+        }
+        fail(&mut solo, &child, 3);
+        assert!(rejects(&solo, &child), "in backoff: {is_in_backoff}");
+    }
+}
+
+#[test]
 fn start_timeout_undoes_the_move_at_once() {
     let (mut solo, child) = moved_here();
     solo.advance(Config::default().start_timeout);

@@ -22,6 +22,8 @@ pub(in crate::node) struct DrainRecord {
     not_ready: Vec<ChildId>,
     state_lost: Vec<ChildId>,
     interrupted: Vec<ChildId>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    aborted: Vec<ChildId>,
     overridden: Vec<(ChildId, StopDelay)>,
     omitted: usize,
 }
@@ -34,6 +36,7 @@ impl From<DrainReport> for DrainRecord {
         let not_ready = budget.keep(report.not_ready, |id| id);
         let state_lost = budget.keep(report.state_lost, |id| id);
         let interrupted = budget.keep(report.interrupted, |id| id);
+        let aborted = budget.keep(report.aborted, |id| id);
         let overridden = budget.keep(report.overridden, |(id, _)| id);
         let stopped = budget.keep(report.children.stopped, |id| id);
         let moved = budget.keep(report.children.moved, |id| id);
@@ -45,6 +48,7 @@ impl From<DrainReport> for DrainRecord {
             not_ready,
             state_lost,
             interrupted,
+            aborted,
             overridden,
             omitted,
         }
@@ -60,11 +64,12 @@ impl From<DrainRecord> for DrainReport {
             not_ready,
             state_lost,
             interrupted,
+            aborted,
             overridden,
             omitted,
         } = record;
         let children = Drained { moved, stopped, left_behind };
-        Self { children, state_lost, interrupted, not_ready, overridden, omitted }
+        Self { children, state_lost, interrupted, not_ready, overridden, omitted, aborted }
     }
 }
 

@@ -4,6 +4,7 @@ use std::{
     fmt,
     future::{Future, IntoFuture},
     pin::Pin,
+    sync::Arc,
     time::Duration,
 };
 
@@ -21,6 +22,8 @@ use crate::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Reply, Request},
     runtime::{
+        absence::{self, Absence},
+        declared::DeclaredSet,
         driver::Command,
         error::Stopped,
         supervisor::{Supervisor, ask},
@@ -171,6 +174,7 @@ impl<C: Callable> fmt::Debug for Calling<'_, C> {
 #[derive(Debug)]
 pub(in crate::runtime) struct DriverDirectory(
     pub(in crate::runtime) mpsc::WeakUnboundedSender<Command>,
+    pub(in crate::runtime) Vec<Arc<DeclaredSet>>,
 );
 
 impl Directory for DriverDirectory {
@@ -186,6 +190,11 @@ impl Directory for DriverDirectory {
     fn request(&self, request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
         let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Client(request, reply)));
         Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn absence(&self, child: &ChildId) -> BoxFuture<'static, Result<Absence, Stopped>> {
+        let (commands, declared, child) = (self.0.upgrade(), self.1.clone(), child.clone());
+        Box::pin(async { absence::check(commands.ok_or(Stopped)?, declared, child).await })
     }
 
     fn has_owner(&self, child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {

@@ -43,10 +43,11 @@ impl CallCounter {
 
 const fn outcome(error: &CallError) -> &'static str {
     match error {
-        CallError::Timeout { .. } => "timeout",
+        CallError::Timeout { .. } | CallError::Waiting { .. } => "timeout",
         CallError::Panicked { .. } => "panicked",
         CallError::Failing { .. }
         | CallError::NoWay { .. }
+        | CallError::Misconfigured { .. }
         | CallError::NotStarted { .. }
         | CallError::Stopped(_) => "unavailable",
         CallError::Lost { .. } => "lost",

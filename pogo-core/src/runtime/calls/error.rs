@@ -15,7 +15,8 @@ use crate::{
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// This member knows no child with that id. The request was not executed.
+    /// The child does not exist. A member that cannot know that returns [`Waiting`](Self::Waiting) instead. The request
+    /// was not executed.
     #[error("child {id:?} not found")]
     NotFound {
         /// The child that was called.
@@ -137,6 +138,29 @@ pub enum CallError {
     /// executed.
     #[error(transparent)]
     Stopped(#[from] Stopped),
+    /// The call timed out because the child has not started, or because this member cannot find out whether it exists. The
+    /// request was not executed.
+    #[error("no reply from {id:?} within {within:?}, and it has not read the request: {reason}")]
+    #[non_exhaustive]
+    Waiting {
+        /// The child that was called.
+        id: ChildId,
+        /// The timeout of the call.
+        within: Duration,
+        /// What the child or this member waits for.
+        reason: String,
+    },
+    /// This member is not set up to call other members. The request was not executed, and a retry will fail too.
+    #[error("cannot connect to member {member:?}, which runs {id:?}: {reason}")]
+    #[non_exhaustive]
+    Misconfigured {
+        /// The child that was called.
+        id: ChildId,
+        /// The member that runs the child.
+        member: MemberName,
+        /// The problem and how to correct it.
+        reason: String,
+    },
 }
 
 impl CallError {
@@ -154,7 +178,9 @@ impl CallError {
             | Self::Paused { .. }
             | Self::NotStarted { .. }
             | Self::Failing { .. }
-            | Self::Stopped(_) => false,
+            | Self::Stopped(_)
+            | Self::Waiting { .. }
+            | Self::Misconfigured { .. } => false,
         }
     }
 
@@ -173,6 +199,7 @@ impl CallError {
                 | Self::Lost { .. }
                 | Self::Panicked { .. }
                 | Self::Failing { .. }
+                | Self::Waiting { .. }
         )
     }
 }

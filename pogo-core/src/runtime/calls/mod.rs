@@ -35,6 +35,8 @@ mod without_driver;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+#[cfg(test)]
+pub(super) use self::router::Progress;
 pub use self::{
     api::Calling,
     call_metrics::CallMetrics,

@@ -35,6 +35,7 @@ use crate::{
     membership::{DownReason, Health, MemberStatus, MembershipError, Stream},
     node::{ChildInfo, Event, PendingReason, Reply, Request, Status},
     runtime::{
+        absence::{Absence, UNCONFIRMED},
         error::Stopped,
         run::{Run, shorten},
     },
@@ -47,7 +48,7 @@ const MAX_CACHED_ROUTES: usize = 10_000;
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Delay before reconnecting to an unreachable member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// How long to wait for an unknown or paused child, which may have just been started through another member.
+/// How long to wait for a paused child, or on gossip for an unknown one. Another member may have just started it.
 const PROPAGATION_WAIT: Duration = Duration::from_millis(200);
 /// Initial delay between attempts while the child's status is unchanged. It doubles up to `MAX_RETRY_DELAY`.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -65,6 +66,11 @@ pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
     /// Passes a client request to the node. A `ClusterView` accepts none.
     fn request(&self, _request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
         Box::pin(async { Err(Stopped) })
+    }
+
+    /// Checks whether a child that this member does not list really does not exist.
+    fn absence(&self, _child: &ChildId) -> BoxFuture<'static, Result<Absence, Stopped>> {
+        Box::pin(async { Ok(Absence::Presumed) })
     }
 
     /// Returns whether some member is eligible to run the child.
@@ -128,13 +134,15 @@ enum ConnectError {
 
 /// The progress of a call, used to choose its error if it times out.
 #[derive(Debug, Default)]
-struct Progress {
+pub(in crate::runtime) struct Progress {
     /// True if the child may have read the request.
     may_be_delivered: AtomicBool,
     /// The error that prevented delivery in the latest attempt.
     last_error: Mutex<Option<CallError>>,
     /// The child's latest failure during the call, unless it has been running since.
     failure: Mutex<Option<CallError>>,
+    /// Why the child has not started, or why it is not listed.
+    wait_reason: Mutex<Option<String>>,
 }
 
 /// The reason why one delivery attempt returned no reply.
@@ -261,7 +269,15 @@ impl Router {
                         Box::pin(self.await_wake(target, status.clone(), progress)).await?;
                     }
                 }
-                Err(AttemptError::Fatal(CallError::NotFound { .. } | CallError::Paused { .. }))
+                Err(AttemptError::Fatal(error @ CallError::NotFound { .. })) => {
+                    if self
+                        .is_absent(id, *absent_since.get_or_insert_with(Instant::now), progress)
+                        .await?
+                    {
+                        return Err(error);
+                    }
+                }
+                Err(AttemptError::Fatal(CallError::Paused { .. }))
                     if absent_since.get_or_insert_with(Instant::now).elapsed()
                         < PROPAGATION_WAIT => {}
                 Err(AttemptError::Fatal(error)) => return Err(error),
@@ -279,6 +295,25 @@ impl Router {
                 },
             }
         }
+    }
+
+    /// Returns whether a child that has not been listed `since` then does not exist.
+    async fn is_absent(
+        &self,
+        id: &ChildId,
+        since: Instant,
+        progress: &Progress,
+    ) -> Result<bool, Stopped> {
+        lock(&progress.wait_reason).get_or_insert_with(|| UNCONFIRMED.to_owned());
+        Ok(match self.directory.absence(id).await? {
+            Absence::Confirmed => true,
+            Absence::Presumed => since.elapsed() >= PROPAGATION_WAIT,
+            Absence::Arriving => false,
+            Absence::Unknown(reason) => {
+                *lock(&progress.wait_reason) = Some(reason);
+                false
+            }
+        })
     }
 
     /// Returns whether this member is leaving, and the child has no run and no member to start on. A caller that is
@@ -449,6 +484,9 @@ impl Router {
             Err(ConnectError::Error(error)) => error,
         };
         let (id, member, reason) = (id.clone(), member.clone(), error.to_string());
+        if matches!(error, MembershipError::Misconfigured { .. }) {
+            return Err(AttemptError::Fatal(CallError::Misconfigured { id, member, reason }));
+        }
         let unreachable = CallError::NoWay { id, member, reason };
         if !error.is_retryable() {
             return Err(AttemptError::Fatal(unreachable));
@@ -571,8 +609,9 @@ async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
 
 impl Progress {
     /// Remembers why the child is not running. A child that keeps failing is also seen as starting or idle.
-    fn note_status(&self, child: Option<&ChildInfo>) {
-        let Some(ChildInfo { id, status, .. }) = child else { return };
+    pub(in crate::runtime) fn note_status(&self, child: Option<&ChildInfo>) {
+        let Some(child @ ChildInfo { id, status, .. }) = child else { return };
+        *lock(&self.wait_reason) = child.wait_reason();
         if let Status::Backoff { last } | Status::Quarantined { last } = status {
             let is_quarantined = matches!(status, Status::Quarantined { .. });
             let error = CallError::Failing { id: id.clone(), reason: last.clone(), is_quarantined };
@@ -583,12 +622,14 @@ impl Progress {
     }
 
     /// Returns the error for a call that has timed out.
-    fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
+    pub(in crate::runtime) fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
         let may_have_run = self.may_be_delivered.into_inner();
         let last_error = self.last_error.into_inner().unwrap_or_else(PoisonError::into_inner);
         let timeout = || CallError::Timeout { id: id.clone(), within, may_have_run };
         let failure = self.failure.into_inner().unwrap_or_else(PoisonError::into_inner);
-        last_error.or(failure).filter(|_| !may_have_run).unwrap_or_else(timeout)
+        let reason = self.wait_reason.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let waiting = reason.map(|reason| CallError::Waiting { id: id.clone(), within, reason });
+        last_error.or(failure).or(waiting).filter(|_| !may_have_run).unwrap_or_else(timeout)
     }
 }
 

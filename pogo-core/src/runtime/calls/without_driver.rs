@@ -84,7 +84,7 @@ impl Router {
         commands: mpsc::WeakUnboundedSender<Command>,
     ) -> Self {
         let timer = CallTimer::by(runtime.clone());
-        Self::new(local_runs, Box::new(DriverDirectory(commands)), timer, runtime)
+        Self::new(local_runs, Box::new(DriverDirectory(commands, Vec::new())), timer, runtime)
     }
 }
 

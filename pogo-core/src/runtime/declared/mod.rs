@@ -28,6 +28,8 @@ const WAITING_INTERVAL: Duration = Duration::from_millis(100);
 const SETTLED_INTERVAL: Duration = Duration::from_secs(2);
 /// A disagreement is logged after this long, and then at each `WARNING_INTERVAL`.
 const LASTING: Duration = Duration::from_secs(60);
+/// A disagreement that keeps a child of this member's list from being created is logged sooner.
+const LASTING_WITHOUT_CHILD: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// A set for which live members have [declared](super::Builder::declare) different lists. This is normal during a
@@ -99,6 +101,16 @@ impl DeclaredSet {
 
     fn agreement(&self, node: Inspect<'_>) -> Option<Agreement> {
         node.agreement(&self.name, self.digest, &self.manifest)
+    }
+
+    /// Returns why the child `id` of this list has not been created, if the list is not in effect yet.
+    pub(super) fn wait_of(&self, id: &ChildId, node: Inspect<'_>) -> Option<String> {
+        let agreement = self.specs.iter().any(|it| it.id == *id).then(|| self.agreement(node))?;
+        if agreement.and_then(|it| it.stored).is_some_and(|(_, is_ours)| is_ours) {
+            return None;
+        }
+        let detail = self.disagreement(node).map(|it| format!("; {it}")).unwrap_or_default();
+        Some(format!("its declared list waits for all members to agree{detail}"))
     }
 
     fn disagreement(&self, node: Inspect<'_>) -> Option<Disagreement> {
@@ -176,7 +188,13 @@ impl DeclaredSet {
         let now = Instant::now();
         if agreement.dissenters.is_empty() {
             *warn_at = None;
-        } else if *warn_at.get_or_insert(now + LASTING) <= now {
+        } else if warn_at.is_none() {
+            let set = Arc::clone(self);
+            let lacks_child =
+                supervisor.read(move |node| set.specs.iter().any(|it| node.spec(&it.id).is_none()));
+            let delay = if lacks_child.await == Ok(true) { LASTING_WITHOUT_CHILD } else { LASTING };
+            *warn_at = Some(now + delay);
+        } else if *warn_at <= Some(now) {
             *warn_at = Some(now + WARNING_INTERVAL);
             let set = Arc::clone(self);
             if let Ok(Some(found)) = supervisor.read(move |node| set.disagreement(node)).await {

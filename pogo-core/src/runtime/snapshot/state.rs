@@ -108,6 +108,9 @@ impl<B> Supervisor<B> {
 
     async fn read_states(&self, id: &ChildId) -> Result<FoundStates, ChildStateError> {
         self.retrying(|| self.check_synced()).await.map_err(convert)?;
+        if let Some(reason) = self.why_unlisted(id).await? {
+            return Err(ChildStateError::Backend(unavailable(&reason)));
+        }
         let child = id.clone();
         let query = self.read(move |node| node.state_query(&child)).await?;
         let query = query.ok_or_else(|| ChildStateError::NotFound { id: id.clone() })?;

@@ -4,3 +4,4 @@ mod deadlines;
 pub(in crate::runtime) mod manual_clock;
 mod runs;
 mod session;
+mod waits;

@@ -23,7 +23,7 @@ use crate::{
         history::History,
         wire::Suspension,
     },
-    spec::{Handover, Restart},
+    spec::{Handover, Restart, Shutdown},
     time::Timestamp,
 };
 
@@ -72,8 +72,12 @@ pub(in crate::node) fn on_exited(
     if let Some(failure) = failure_of(&end, asked).filter(|_| completed) {
         local.extras_mut().failure = Some(failure.to_string());
     }
+    let had_grace = local.spec.shutdown != Shutdown::Immediate;
     if let Some(requirement) = view.member.requirement_of(&local.spec) {
         view.push(Effect::UnwatchValidity(requirement));
+    }
+    if had_grace && end.reason == ExitReason::Aborted && view.member.is_leaving() {
+        view.push(Effect::Drain(DrainNote::Aborted));
     }
     stop::end_run(view, end.state.as_ref().map_or(0, Bytes::len));
     if outcome == Outcome::Held {

@@ -48,7 +48,9 @@ impl Child {
         let release = release.filter(|it| !it.offer().is_some_and(Offer::is_forwarding));
         let was_healthy = release.is_some_and(|report| report.failures == 0)
             || self.reports().any(|seen| seen.is_running() && seen.report.failures == 0);
-        was_healthy && !has_returned
+        // A replacement does not show that this member can run the child.
+        let is_unproven = |it: &Local| it.is_on_probation && !it.failures.is_clear();
+        (was_healthy && !has_returned) || self.local().is_some_and(is_unproven)
     }
 }
 

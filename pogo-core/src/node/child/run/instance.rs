@@ -70,15 +70,19 @@ pub(in crate::node) struct FailureHistory {
     /// Whether the history comes from another member, in which case the child may have recovered
     /// since.
     was_elsewhere: bool,
+    /// Whether the instance has failed during its probation, and still waited for a restart (R31).
+    was_on_probation: bool,
 }
 
 impl FailureHistory {
     /// Returns the failure history of a removed instance, if it has any.
     pub(super) fn of(local: Local) -> Option<Box<Self>> {
-        let Local { version, failures, phase, .. } = local;
+        let Local { version, failures, phase, is_on_probation, .. } = local;
         let waits = Some(phase).filter(|it| it.retries_at().is_some());
-        (!failures.is_clear())
-            .then(|| Box::new(Self { version, failures, waits, was_elsewhere: false }))
+        let was_on_probation = is_on_probation && waits.is_some();
+        (!failures.is_clear()).then(|| {
+            Box::new(Self { version, failures, waits, was_elsewhere: false, was_on_probation })
+        })
     }
 
     /// Returns the history from another member's report if that implies a quarantine.
@@ -92,13 +96,24 @@ impl FailureHistory {
         let until = now + policy.quarantine_retry;
         let waits = Some(Phase::Quarantined { until });
         failures.is_excessive(policy).then(|| {
-            Box::new(Self { version: report.version, failures, waits, was_elsewhere: true })
+            let version = report.version;
+            Box::new(Self {
+                version,
+                failures,
+                waits,
+                was_elsewhere: true,
+                was_on_probation: false,
+            })
         })
     }
 
     /// Applies the history to a new instance. Returns the backoff or quarantine to resume, if any.
     pub(super) fn apply_to(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
         let waits = self.waits.filter(|it| it.retries_at() > Some(now));
+        // A replacement does not show that this member can run the child.
+        local.is_on_probation |= self.was_on_probation
+            && self.version.hlc == local.version.hlc
+            && self.version != local.version;
         if self.version != local.version || (self.was_elsewhere && waits.is_none()) {
             return None;
         }

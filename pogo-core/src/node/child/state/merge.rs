@@ -132,7 +132,7 @@ pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool)
     // Without a rollback, the child may have been stopped, collected and created again.
     if (is_rolled_back && exists) || (is_live && replica.is_of_latest_start(life)) {
         replica.observe_absence();
-        view.push(Effect::Revisit);
+        view.effects.extend([Effect::Changed, Effect::Revisit]);
         repair(view);
     } else {
         child.detail_mut().state.forget();

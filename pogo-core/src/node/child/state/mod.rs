@@ -32,9 +32,9 @@ mod summaries;
 mod undo;
 mod write;
 
-#[cfg(feature = "runtime")]
-pub(crate) use self::alarm::ALARM_OVERDUE;
 pub use self::alarm::AlarmChange;
+#[cfg(feature = "runtime")]
+pub(crate) use self::{alarm::ALARM_OVERDUE, stored::STATE_WAS_LOST};
 pub(super) use self::{
     alarm::{AlarmTracker, delay_alarm},
     alarm_copy::{on_copy_conflict, on_copy_written},

@@ -11,6 +11,10 @@ use crate::{
     record::Stamp,
 };
 
+/// Why an idle or paused child is unhealthy if the backend has lost its checkpoint.
+pub(crate) const STATE_WAS_LOST: &str = "the backend has lost its checkpoint: restore a snapshot, \
+    or accept the loss with `pogo state ID --choose empty`";
+
 /// This member's knowledge of the record `state/<id>`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct StoredState {
@@ -133,6 +137,12 @@ impl Child {
     /// Returns the newest known entry of the child's current life.
     pub(in crate::node) fn state_head(&self) -> Option<&Entry> {
         self.detail().state.replica()?.head(self.life())
+    }
+
+    /// Reports a lost checkpoint of an idle or paused child. The start of any other child reports it.
+    pub(in crate::node) fn state_problem(&self) -> Option<String> {
+        let replica = self.detail().state.replica().filter(|_| self.suspension().is_some())?;
+        replica.is_lost(self.life(), &self.live_spec()?.0.kind).then(|| STATE_WAS_LOST.to_owned())
     }
 
     /// Returns what the next attempt of `local` would inherit from the backend.

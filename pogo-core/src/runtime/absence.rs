@@ -1,0 +1,106 @@
+//! Decides whether a child that this member does not list really does not exist.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::{mpsc::UnboundedSender, oneshot};
+
+use super::{Stopped, Supervisor, declared::DeclaredSet, driver::Command, supervisor::ask};
+use crate::{
+    id::ChildId,
+    membership::{Answer, MembershipError, MembershipRequest},
+    node::{Inspect, SavedChild},
+};
+
+/// How long [`Supervisor::why_unlisted`] waits for the store, and then for the child's record.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) const UNCONFIRMED: &str = "the store has not confirmed that it does not exist";
+
+/// What a member can say about a child that it does not list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// The store has no newer record than this member.
+    Confirmed,
+    /// There is no store to ask. A start through another member arrives within milliseconds.
+    Presumed,
+    /// The child exists, and its record is on the way to this member.
+    Arriving,
+    /// The child may exist, or is about to.
+    Unknown(String),
+}
+
+pub(super) async fn check(
+    commands: UnboundedSender<Command>,
+    declared: Vec<Arc<DeclaredSet>>,
+    id: ChildId,
+) -> Result<Absence, Stopped> {
+    let child = id.clone();
+    let local = read(&commands, move |node| {
+        let doubt = node.isolation().map(|it| format!("it may exist, but {it}"));
+        let doubt = doubt.or_else(|| declared.iter().find_map(|it| it.wait_of(&child, node)));
+        doubt.map(Absence::Unknown).or_else(|| (!node.has_store()).then_some(Absence::Presumed))
+    });
+    if let Some(absence) = local.await? {
+        return Ok(absence);
+    }
+    let [_, spec] = SavedChild::keys(&id);
+    let request = MembershipRequest::Get(vec![spec]);
+    let answer = ask(&commands, |reply| Command::Backend(request, reply)).await?;
+    let Answer::Got(records) = answer else {
+        let error = answer.into_error();
+        return Ok(if matches!(error, MembershipError::Unsupported { .. }) {
+            Absence::Presumed
+        } else {
+            Absence::Unknown(format!("{UNCONFIRMED}: {error}"))
+        });
+    };
+    let stored = records.into_iter().flatten().next().map(|it| it.stamp);
+    read(&commands, move |node| {
+        let is_current = stored <= node.record(&id).map(|(stamp, _)| stamp);
+        if is_current && node.child(&id).is_none() { Absence::Confirmed } else { Absence::Arriving }
+    })
+    .await
+}
+
+fn read<T: Send + 'static>(
+    commands: &UnboundedSender<Command>,
+    look: impl FnOnce(Inspect<'_>) -> T + Send + 'static,
+) -> impl Future<Output = Result<T, Stopped>> {
+    ask(commands, |reply: oneshot::Sender<T>| {
+        Command::Read(Box::new(move |node| drop(reply.send(look(node)))))
+    })
+}
+
+impl<B> Supervisor<B> {
+    /// Returns why a child for which [`lookup`](Self::lookup) returns `None` may exist nevertheless. For example, this
+    /// member has lost its store, or the child's declared list waits for other members.
+    ///
+    /// Returns `None` if the child does not exist, or is listed by now. On etcd and Redis this reads the store, and waits
+    /// up to 2 s.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn why_unlisted(&self, id: &ChildId) -> Result<Option<String>, Stopped> {
+        let sleep = |time| self.inner.ask(move |reply| Command::Sleep(time, reply));
+        let confirm = async {
+            while self.lookup(id).await?.is_none() {
+                let (commands, declared) =
+                    (self.inner.commands.clone(), self.inner.declared.clone());
+                match check(commands, declared, id.clone()).await? {
+                    Absence::Confirmed | Absence::Presumed => break,
+                    Absence::Arriving => sleep(CONFIRMATION_TIMEOUT / 100).await?,
+                    Absence::Unknown(reason) => return Ok(Some(reason)),
+                }
+            }
+            Ok(None)
+        };
+        tokio::select! {
+            biased;
+            reason = confirm => reason,
+            slept = sleep(CONFIRMATION_TIMEOUT) => slept.map(|()| Some(UNCONFIRMED.to_owned())),
+        }
+    }
+}
