@@ -37,6 +37,7 @@ struct Room {
     messages: VecDeque<String>,
 }
 
+#[expect(clippy::unused_async, reason = "every handler is async")]
 impl Room {
     async fn post(&mut self, message: String, cx: &mut Context<Self>) -> Reply<Self> {
         self.messages.push_front(message);

@@ -28,9 +28,10 @@ impl Child for Counter {
         // The loop ends once the child has been asked to stop and has finished its mailbox.
         while let Some((add, reply)) = cx.next_request::<Self>().await {
             count += add;
+            cx.checkpoint(&count).await?; // Store first, so that the reply survives a crash.
             reply.send(count);
         }
-        Ok(cx.hand_over(&count)?)
+        Ok(())
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) struct Wallet(u64);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Overdrawn;
 
+#[expect(clippy::unused_async, reason = "every handler is async")]
 impl Wallet {
     pub(crate) async fn deposit(&mut self, cents: u32, cx: &mut Context<Self>) -> Reply<u64> {
         if cx.alarm_time().is_none() {

@@ -35,6 +35,7 @@ struct Counter {
     padding: String,
 }
 
+#[expect(clippy::unused_async, reason = "every handler is async")]
 impl Counter {
     fn increment(&mut self, bytes: usize) -> u64 {
         if self.padding.is_empty() {

@@ -1,6 +1,7 @@
 // The README links to manual pages that are not packaged with the crate. These definitions take
 // precedence because they come first, and redirect the links to API items.
 #![doc = "[calls]: Supervisor::call"]
+#![doc = "[entities]: entity"]
 #![doc = "[kit]: child::ChildKinds"]
 #![doc = "[library]: Supervisor"]
 #![doc = "[promises]: Exclusivity"]
@@ -120,4 +121,19 @@ pub mod prelude {
         Args, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken,
         Listing, Restart, Shutdown, StopReason, Supervisor,
     };
+}
+
+/// Compiles the examples of the manual as doctests.
+#[cfg(doctest)]
+mod manual {
+    #[doc = include_str!("../../docs/getting-started/library-tutorial.md")]
+    mod tutorial {}
+    #[doc = include_str!("../../docs/library/entities.md")]
+    mod entities {}
+    #[doc = include_str!("../../docs/library/state.md")]
+    mod state {}
+    #[doc = include_str!("../../docs/library/alarms.md")]
+    mod alarms {}
+    #[doc = include_str!("../../docs/library/on-demand.md")]
+    mod on_demand {}
 }

@@ -82,7 +82,7 @@ stage_rules() {
         '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
 
     # The excluded files sleep in virtual time.
-    if source_files | grep -vE '/(paused|fencing)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    if source_files | grep -vE '/(paused|fencing|kit/on_demand)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 

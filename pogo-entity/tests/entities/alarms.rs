@@ -62,11 +62,12 @@ fn failed_alarm_changes_nothing_and_is_retried_while_requests_are_served() {
     cluster.outside.failures.store(9, Relaxed);
     cluster.add(Then::SetAlarm(SECOND)).unwrap();
     cluster.run_for(MINUTE * 3);
-    // The attempts are 0, 1, 2, 4, 8, 16, 32, 64 and 124 s late.
+    // The attempts are about 0, 1, 2, 4, 8, 16, 32, 64 and 124 s late.
     assert_eq!(cluster.outside.attempts.load(Relaxed), 9);
     assert!(cluster.lookup().unwrap().unhealthy.unwrap().contains("the mail server is down"));
     assert_eq!((cluster.get().unwrap().alarms, cluster.add(Then::Reply)), (0, Ok(2)));
-    cluster.run_for(MINUTE / 2);
+    // No delay is longer than a minute.
+    cluster.run_for(MINUTE);
     assert_eq!((cluster.lookup().unwrap().unhealthy, cluster.get().unwrap().alarms), (None, 1));
 }
 

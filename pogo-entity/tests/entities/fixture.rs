@@ -64,6 +64,7 @@ pub(crate) struct Outside {
 
 pub(crate) type Outcome<T = u64> = Result<T, EntityError<String>>;
 
+#[expect(clippy::unused_async, reason = "every handler is async")]
 impl Account {
     pub(crate) async fn add(&mut self, then: Then, cx: &mut Context<Self>) -> Reply<f64, String> {
         self.sum += 1;

@@ -15,6 +15,7 @@ pub(crate) struct Wallet {
     pub(crate) alarms_handled: u64,
 }
 
+#[expect(clippy::unused_async, reason = "every handler is async")]
 impl Wallet {
     pub(crate) async fn deposit(&mut self, (): (), cx: &mut Context<Self>) -> Reply<u64> {
         if cx.alarm_time().is_none() {

@@ -204,7 +204,7 @@ impl World {
     fn merge(&mut self, at: usize, key: &Key, record: Record) {
         if *key == self.key(STATE) {
             self.input(at, |view| {
-                responses::on_state_record(view, state::Received::decode(&record).unwrap())
+                responses::on_state_record(view, state::Received::decode(&record).unwrap());
             });
         } else if *key == self.key(SPEC) && record.stamp > self.child(at).desired().unwrap().stamp()
         {
