@@ -62,6 +62,8 @@ struct StateHistory {
     given: Vec<(Instance, u64)>,
     /// Whether the child calls `keep`. Its state then stays available after use.
     has_checkpoints: bool,
+    /// Whether the child has changed its alarm, which is an entry of its history like a checkpoint (R35).
+    has_alarm: bool,
     /// Whether a list has pruned the child.
     is_pruned: bool,
 }
@@ -196,8 +198,8 @@ impl HandedOver {
         history.has_checkpoints |= told == "idle";
         // The state of a superseded instance goes to the survivor, not to a new instance (S20).
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
-        // If the child uses checkpoints, a new instance may inherit that state too, but need not.
-        let kept_back = (is_absorbed && !history.has_checkpoints)
+        // If the child uses checkpoints or alarms, a new instance may inherit that state too, but need not.
+        let kept_back = (is_absorbed && !history.has_checkpoints && !history.has_alarm)
             || told == "ownership lost"
             || (told == "terminated" && !history.is_pruned);
         let Some(number) = state.filter(|_| !kept_back) else { return };
@@ -261,6 +263,9 @@ impl Law for HandedOver {
     ) -> Result<(), Violation> {
         if let Observation::Pruning(child) = observation {
             self.histories.entry(child.clone()).or_default().is_pruned = true;
+        }
+        if let Observation::AlarmRequested { child, .. } = observation {
+            self.histories.entry(child.clone()).or_default().has_alarm = true;
         }
         // A revived child continues from its saved state, which S29 checks.
         if let Observation::Restoring { child, revived: Some(_), .. } = observation {

@@ -48,7 +48,10 @@ pub(in crate::node) fn on_written(view: &mut ChildView<'_>, write: ChildWrite, r
             state::delete_if_ended(view);
         }
         ChildWrite::StartMarker => run::on_marker_stored(view, record.stamp.version),
-        ChildWrite::Completion => run::on_completion_stored(view),
+        ChildWrite::Completion => {
+            run::on_completion_stored(view);
+            state::delete_if_ended(view);
+        }
         ChildWrite::Repair => state::on_repaired(view),
         ChildWrite::Crashes => run::on_crashes_stored(view),
         ChildWrite::AlarmCopy => state::on_copy_written(view, record.stamp, None),

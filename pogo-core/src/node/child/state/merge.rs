@@ -10,7 +10,7 @@ use crate::{
     id::BootId,
     membership::{Expect, Put},
     node::{
-        child::{ChildView, Effect},
+        child::{ChildView, Effect, Phase},
         history::{Delivery, Entry, Replica},
         outbox::ChildWrite,
         wire::{RecordError, state_key},
@@ -160,6 +160,10 @@ pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) 
 
 /// Deletes the stored state if its life has ended. No start would inherit it, except on an older release.
 pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
+    // Until the mark of a completion is stored, a successor needs the entry. Without it, the child would run again.
+    if view.child.local().is_some_and(|it| matches!(it.phase(), Phase::Done { until: None })) {
+        return;
+    }
     let (life, replica) = (view.child.life(), view.child.detail().state.replica());
     let has_ended = view.child.live_spec().is_none() && life == life.ended();
     if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
