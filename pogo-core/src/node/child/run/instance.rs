@@ -70,16 +70,15 @@ pub(in crate::node) struct FailureHistory {
     /// Whether the history comes from another member, in which case the child may have recovered
     /// since.
     was_elsewhere: bool,
-    /// Whether the instance has failed during its probation, and still waited for a restart (R31).
+    /// Whether the instance was still on probation (R31).
     was_on_probation: bool,
 }
 
 impl FailureHistory {
     /// Returns the failure history of a removed instance, if it has any.
     pub(super) fn of(local: Local) -> Option<Box<Self>> {
-        let Local { version, failures, phase, is_on_probation, .. } = local;
+        let Local { version, failures, phase, is_on_probation: was_on_probation, .. } = local;
         let waits = Some(phase).filter(|it| it.retries_at().is_some());
-        let was_on_probation = is_on_probation && waits.is_some();
         (!failures.is_clear()).then(|| {
             Box::new(Self { version, failures, waits, was_elsewhere: false, was_on_probation })
         })
