@@ -104,9 +104,13 @@ impl Log {
 
     /// Waits up to [`FLUSH_TIMEOUT`] for the queued lines to be written.
     pub(super) fn finish(&self) {
+        self.flush_within(FLUSH_TIMEOUT);
+    }
+
+    fn flush_within(&self, timeout: Duration) {
         let (written, wait) = mpsc::channel();
         if self.lines.send(Item::Flush(written)).is_ok() {
-            let _ = wait.recv_timeout(FLUSH_TIMEOUT);
+            let _ = wait.recv_timeout(timeout);
         }
     }
 }
@@ -182,9 +186,9 @@ mod tests {
             log.write_all(&line).unwrap();
         }
         drop(closed);
-        log.finish();
+        log.flush_within(Duration::MAX);
         log.write_all(b"last\n").unwrap();
-        log.finish();
+        log.flush_within(Duration::MAX);
         let text = String::from_utf8(gate.0.lock().unwrap().clone()).unwrap();
         assert!(text.contains("7 log lines were dropped"), "{}", text.len());
         assert!(text.ends_with("last\n"));
@@ -201,7 +205,7 @@ mod tests {
         }
         log.clone().write_all(b"a member failed\n").unwrap();
         drop(closed);
-        log.finish();
+        log.flush_within(Duration::MAX);
         let text = String::from_utf8(gate.0.lock().unwrap().clone()).unwrap();
         assert!(text.contains("a member failed") && text.contains("were dropped"));
     }
@@ -221,7 +225,7 @@ mod tests {
         for _ in 0..10 {
             log.write_all(b"line\n").unwrap();
         }
-        log.finish();
+        log.flush_within(Duration::MAX);
         assert_eq!(log.counts.dropped.load(Ordering::Relaxed), 10);
         assert!(log.counts.backlog.reserve(QUEUE_BYTES, QUEUE_BYTES), "the queue should be empty");
     }
