@@ -1,6 +1,10 @@
 //! The trait that users implement, and the kind of child that runs it.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use pogo_core::{
     node::{MissingState, StartChildError},
@@ -9,7 +13,7 @@ use pogo_core::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run};
+use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run, stored::Time};
 
 /// The state of one kind of entity, and the handlers that read and change it.
 ///
@@ -46,7 +50,7 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     ///
     /// # Errors
     /// After an error or a panic, nothing is stored. The entity serves requests and is unhealthy. The handler is retried
-    /// after 1 s, and that delay doubles up to 60 s.
+    /// after as long as the alarm is overdue, but after at least 1 s and at most 60 s.
     fn alarm(&mut self, _cx: &mut Context<Self>) -> impl Future<Output = Exit> + Send {
         std::future::ready(
             Err("it has set an alarm, but `Entity::alarm` is not implemented".into()),
@@ -61,7 +65,11 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Returns the value to pass to [`Builder::kind`](pogo_core::runtime::Builder::kind) on each member that runs these
     /// entities. A member that only calls them does not need it.
     fn kind(shared: Self::Shared) -> EntityKind<Self> {
-        EntityKind { shared: Arc::new(shared), handlers: Handlers::of_entity() }
+        EntityKind {
+            shared: Arc::new(shared),
+            handlers: Handlers::of_entity(),
+            last_warning: Mutex::default(),
+        }
     }
 
     /// Returns a reference to the entity with this name. This creates nothing and involves no I/O.
@@ -81,6 +89,8 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
 pub struct EntityKind<E: Entity> {
     pub(crate) shared: Arc<E::Shared>,
     pub(crate) handlers: Handlers<E>,
+    /// When this member last logged a failed alarm handler of this kind.
+    pub(crate) last_warning: Mutex<Option<Time>>,
 }
 
 impl<E: Entity> Child for EntityKind<E> {

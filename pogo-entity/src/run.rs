@@ -3,7 +3,7 @@
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, resume_unwind},
-    sync::Arc,
+    sync::{Arc, PoisonError},
     time::{Duration, SystemTime},
 };
 
@@ -17,7 +17,7 @@ use pogo_core::{
 use tracing::Instrument;
 
 use crate::{
-    Context, Entity, EntityKind, Handlers, LOG, Request, Response, Stored,
+    Context, Entity, EntityKind, LOG, Request, Response, Stored,
     commits::{Commits, Retry},
     handlers::Handler,
     keys::Key,
@@ -29,6 +29,8 @@ use crate::{
 const VACANT_TIMEOUT: Duration = Duration::from_millis(100);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 const LONGEST_RETRY: Duration = Duration::from_secs(60);
+/// The shortest time between two warnings about one kind. An outage of a service fails the alarms of many entities.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 tokio::task_local! {
     /// The entity whose handlers run on this task.
@@ -36,7 +38,7 @@ tokio::task_local! {
 }
 
 struct Runner<'a, E: Entity> {
-    handlers: &'a Handlers<E>,
+    kind: &'a EntityKind<E>,
     cx: Context<E>,
     commits: Commits<E>,
     /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
@@ -81,7 +83,7 @@ impl<'a, E: Entity> Runner<'a, E> {
         }
         let (supervisor, shared) = (child.supervisor()?, Arc::clone(&kind.shared));
         Ok(Self {
-            handlers: &kind.handlers,
+            kind,
             cx: Context {
                 child: child.clone(),
                 supervisor,
@@ -143,7 +145,7 @@ impl<'a, E: Entity> Runner<'a, E> {
     }
 
     async fn on_request(&mut self, request: &Request, to: ReplyTo<Response>) -> Exit {
-        let handlers = self.handlers;
+        let handlers = &self.kind.handlers;
         let Some(handler) = handlers.by_name(&request.name) else {
             let (id, name) = (self.cx.id(), &request.name);
             let reason =
@@ -280,7 +282,14 @@ impl<'a, E: Entity> Runner<'a, E> {
         // Waiting as long as the alarm is late doubles the delay, also across moves and crashes.
         let delay = self.now().since(alarm).clamp(FIRST_RETRY, LONGEST_RETRY);
         self.commits.retry = Some(Retry { alarm, at: self.now().after(delay) });
-        tracing::warn!(target: LOG, entity = %self.cx.id(), reason, retry_in = ?delay, "the alarm handler failed");
+        let mut last_warning =
+            self.kind.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        // If the clock is set back, the next warning is not delayed.
+        let now = self.now();
+        if last_warning.is_none_or(|it| now < it || now.since(it) >= WARNING_INTERVAL) {
+            *last_warning = Some(now);
+            tracing::warn!(target: LOG, entity = %self.cx.id(), reason, retry_in = ?delay, "the alarm handler failed");
+        }
         self.cx.child.set_unhealthy(format!("its alarm handler fails: {reason}"));
     }
 

@@ -1,14 +1,18 @@
-//! The trace of a request.
+//! The trace of a request, and the log.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use opentelemetry::trace::TracerProvider;
 use opentelemetry_sdk::{
     error::OTelSdkResult,
     trace::{SdkTracerProvider, SpanData, SpanExporter},
 };
-use tracing::Instrument;
-use tracing_subscriber::layer::SubscriberExt;
+use pogo_entity::Entity;
+use tracing::{Event, Instrument, Subscriber};
+use tracing_subscriber::layer::{self, Layer, SubscriberExt};
 
 use crate::fixture::{Account, Cluster, SECOND, Then};
 
@@ -44,4 +48,29 @@ fn handler_span_is_a_child_of_its_callers_on_every_member() {
     let parents: Vec<_> =
         named("handler").map(|it| (it.span_context.trace_id(), it.parent_span_id)).collect();
     assert_eq!((callers.len(), &callers), (3, &parents));
+}
+
+#[derive(Clone, Default)]
+struct Warnings(Arc<AtomicUsize>);
+
+impl<S: Subscriber> Layer<S> for Warnings {
+    fn on_event(&self, event: &Event<'_>, _: layer::Context<'_, S>) {
+        self.0.fetch_add(usize::from(event.metadata().target() == "pogo::entity"), Relaxed);
+    }
+}
+
+#[test]
+fn many_failing_alarms_cause_one_warning_a_second_on_each_member() {
+    let warnings = Warnings::default();
+    let _subscriber =
+        tracing::subscriber::set_default(tracing_subscriber::registry().with(warnings.clone()));
+    let mut cluster = Cluster::new();
+    cluster.outside.failures.store(1_000, Relaxed);
+    for name in 0..30 {
+        let account = Account::named(&cluster.member(), name).unwrap();
+        cluster.sim.spawn(async move { account.write(Account::add, Then::SetAlarm(SECOND)).await });
+    }
+    cluster.run_for(SECOND * 3);
+    assert!(cluster.outside.attempts.load(Relaxed) >= 30);
+    assert!((1..=6).contains(&warnings.0.load(Relaxed)));
 }
