@@ -21,8 +21,7 @@ pub fn after_state_merge(
     // The records and tombstones of an older release do not say whether a stop preceded them.
     let new = Entry::read(stored).filter(|it| !it.history.is_legacy());
     let is_winner = match &new {
-        // If each history claimed to win, the two records would be raised above each other forever.
-        Some(new) => old.history.replaces(&new.history) && !new.history.replaces(&old.history),
+        Some(new) => old.history.replaces(&new.history),
         None => {
             !old.history.is_legacy() && old.history.life.at > deleted_until(stored.stamp.version)?
         }

@@ -149,9 +149,10 @@ impl History {
         is_possible && (is_presumed || self.descends_from(other))
     }
 
-    /// Returns whether this entry replaces `other`. An entry does not replace itself.
+    /// Returns whether this entry replaces `other`. No entry replaces itself, and no two replace each other.
     pub(super) fn replaces(&self, other: &Self) -> bool {
-        if self.life.excludes(other.life) || other.life.excludes(self.life) {
+        // An entry that was written after its own life had ended excludes that life, so two entries can exclude each other.
+        if self.life.excludes(other.life) != other.life.excludes(self.life) {
             return self.life.excludes(other.life);
         }
         if self.contains(other) || other.contains(self) {

@@ -216,13 +216,30 @@ fn acknowledge(view: &mut ChildView<'_>, write: Write, entry: Entry) -> Option<E
     None
 }
 
-/// Sends another attempt of `write` over the record `stored`.
+/// Sends another attempt of `write` over the record `stored`, unless the instance is outdated or its life has ended.
 fn repeat(view: &mut ChildView<'_>, write: Write, stored: Option<Stamp>) -> Option<Export> {
-    if matches!(write.kind, WriteKind::Completion) {
-        return Some(completion::write_completion(view, stored));
+    let local = view.child.local()?;
+    let has_ended = view.child.has_outlived(local);
+    let is_current = !local.state.is_outdated() && !has_ended;
+    match &write.kind {
+        WriteKind::Commit(_) if has_ended_elsewhere(view, local) => fail(view, write, OUTDATED),
+        WriteKind::Completion if is_current => Some(completion::write_completion(view, stored)),
+        _ if is_current => {
+            send_over(view, write, stored);
+            None
+        }
+        // The stop deletes the checkpoint anyway.
+        WriteKind::Commit(waiters) if has_ended => {
+            finish_commit(view, waiters, Outcome::Stored);
+            None
+        }
+        WriteKind::Commit(_) | WriteKind::Flush { .. } | WriteKind::Completion => {
+            fail(view, write, OUTDATED)
+        }
+        WriteKind::Final { .. } | WriteKind::LegacyFork(_) => {
+            store_final(view, Some(write.state), view.child.exporting()?)
+        }
     }
-    send_over(view, write, stored);
-    None
 }
 
 fn finish_export(view: &mut ChildView<'_>, write: &Write) -> Export {
@@ -263,27 +280,7 @@ pub(in crate::node::child) fn on_conflict(
     found: Option<Stamp>,
 ) -> Option<Export> {
     let write = take_write(view.child, sequence)?;
-    let local = view.child.local()?;
-    if matches!(write.kind, WriteKind::Commit(_)) && has_ended_elsewhere(view, local) {
-        return fail(view, write, OUTDATED);
-    }
-    let has_ended = view.child.has_outlived(local);
-    if !local.state.is_outdated() && !has_ended {
-        return repeat(view, write, found);
-    }
-    match &write.kind {
-        // The stop deletes the checkpoint anyway.
-        WriteKind::Commit(waiters) if has_ended => {
-            finish_commit(view, waiters, Outcome::Stored);
-            None
-        }
-        WriteKind::Commit(_) | WriteKind::Flush { .. } | WriteKind::Completion => {
-            fail(view, write, OUTDATED)
-        }
-        WriteKind::Final { .. } | WriteKind::LegacyFork(_) => {
-            store_final(view, Some(write.state), view.child.exporting()?)
-        }
-    }
+    repeat(view, write, found)
 }
 
 /// Handles a write that the backend has rejected permanently.

@@ -223,3 +223,21 @@ fn entry_is_stamped_like_an_older_members_while_one_may_write() {
     let version = entry.unwrap().version;
     assert_eq!((version.hlc, version.author), (9_000, author.boot));
 }
+
+/// Two replicas would otherwise raise their records above each other forever.
+#[test]
+fn no_two_entries_replace_each_other() {
+    let first = run(None, 1, &[Step::Checkpoint]);
+    let mut entries = vec![legacy(1, true, 100), legacy(2, false, 200), first.clone()];
+    for (boot, step) in (2..).zip([Step::Checkpoint, Step::Completion, HANDOVER]) {
+        entries.extend([run(None, boot, &[step]), run(Some(&first), boot, &[step])]);
+    }
+    let lives = [FIRST_LIFE, FIRST_LIFE.ended(), SECOND_LIFE, SECOND_LIFE.ended()];
+    let in_each_life = |it: &Entry| lives.map(|life| History { life, ..it.history.clone() });
+    let histories: Vec<_> = entries.iter().flat_map(in_each_life).collect();
+    for one in &histories {
+        for other in &histories {
+            assert!(!(one.replaces(other) && other.replaces(one)), "{one:?} and {other:?}");
+        }
+    }
+}
