@@ -90,6 +90,18 @@ fn new_claim_token_stops_the_instance_with_the_old_token() {
     assert_eq!(solo.tokens(), [7, 9].map(|token| Some(FencingToken::new(token))));
 }
 
+#[test]
+fn claim_that_becomes_free_before_its_denial_arrives_is_requested_again() {
+    let mut solo = TestNode::new();
+    solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
+    let request = solo.unanswered.take().unwrap();
+    solo.claims = Some(held(8));
+    solo.event(membership::Event::ClaimFree(vec![claim("x")]));
+    let denial = ClaimOutcome::HeldBy { owner: member_id("z"), token: FencingToken::new(7) };
+    solo.input(Input::Answer(request, Answer::Acquired(vec![denial])));
+    assert_eq!(solo.tokens(), [Some(FencingToken::new(8))]);
+}
+
 /// A leaked claim would block other members for as long as this one lives.
 #[test]
 fn claim_held_during_backoff_is_released_after_a_feed_gap() {

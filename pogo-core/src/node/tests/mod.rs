@@ -78,6 +78,7 @@ struct TestNode {
     /// Whether puts enforce compare-and-set.
     enforces_cas: bool,
     unanswered: Option<RequestId>,
+    /// The response to requests for claims. Without one, they stay unanswered.
     claims: Option<ClaimOutcome>,
     /// The claims that the node released.
     released: Vec<Key>,
@@ -337,7 +338,7 @@ impl TestNode {
                 Answer::Failed(membership::MembershipError::Unavailable { backend: "solo", reason })
             }
             MembershipRequest::Acquire(keys) => {
-                let outcome = self.claims.clone().unwrap();
+                let outcome = self.claims.clone()?;
                 Answer::Acquired(keys.iter().map(|_| outcome.clone()).collect())
             }
             MembershipRequest::Leave => {

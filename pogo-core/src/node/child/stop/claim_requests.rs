@@ -65,7 +65,10 @@ pub(in crate::node::child) fn apply_claim_outcome(
         }
         ClaimOutcome::HeldBy { owner, .. } => {
             lose_claim(view);
-            view.child.detail_mut().claim.record_denial(owner.name);
+            // If another request is queued, the claim may have become free since this denial.
+            if !view.member.outbox.will_acquire(view.id) {
+                view.child.detail_mut().claim.record_denial(owner.name);
+            }
             Some(ClaimChange::Denied { was_held: held.is_some() })
         }
     }
@@ -79,6 +82,9 @@ pub(in crate::node) fn on_claim_free(view: &mut ChildView<'_>) {
     if view.child.detail().claim.needs_release() {
         view.child.detail_mut().claim.doubt();
         view.push(Effect::AcquireClaim);
+    } else if view.child.needs().is_some_and(|needs| needs.claim) {
+        // The event may have overtaken a denial.
+        acquire_claim(view);
     }
 }
 
