@@ -32,6 +32,8 @@ pub(in crate::node) struct Validity {
     returns: u64,
     /// The time at which this member last gained a quorum.
     returned: Timestamp,
+    /// The time at which this member last saw a member join or disappear, including itself.
+    members_changed: Timestamp,
     /// True if a child is waiting for a lease or a quorum.
     is_awaited: bool,
     pub(in crate::node) prior_graces: PriorGraces,
@@ -61,6 +63,19 @@ impl Validity {
     /// Returns the time at which this member last gained a quorum.
     pub(super) const fn returned(&self) -> Timestamp {
         self.returned
+    }
+
+    /// Records that this member has found a quorum which lasts `until` that time.
+    ///
+    /// The first quorum dates from its evidence: the probes, or a store's list of members. A release that arrives before
+    /// this member has looked at that evidence is therefore valid.
+    fn note_gain(&mut self, until: Timestamp, now: Timestamp) {
+        self.returned = match self.liveness.ttl {
+            _ if self.returns > 0 => now,
+            Some(_) => self.members_changed,
+            None => until.earlier_by(self.liveness.window).min(now),
+        };
+        self.returns += 1;
     }
 
     /// Returns the reason why a run of `id` with this requirement cannot start now, if any.
@@ -123,6 +138,7 @@ impl Node {
         self.validity.liveness.ttl = capabilities.lease_ttl;
         self.validity.liveness.window = capabilities.detection;
         self.validity.liveness.read_at = None;
+        self.validity.members_changed = self.now.mono;
         if self.validity.uses_quorum() {
             self.emit(Output::ProbeAll(true));
             self.await_validity();
@@ -235,6 +251,7 @@ impl Node {
     /// Re-evaluates quorums immediately after a member joins or disappears, instead of at the next
     /// scheduled check.
     pub(in crate::node) fn check_changed_quorums(&mut self) {
+        self.validity.members_changed = self.now.mono;
         if self.validity.uses_quorum() {
             self.check_validity();
         }
@@ -268,11 +285,7 @@ impl Node {
             let until = self.validity.liveness.until(Requirement::Quorum { size }, &self.members);
             self.validity.quorums.insert(size, until);
             if known <= now && until > now {
-                // A joiner's quorum dates from its probes, so a release that arrives before it reads their results is valid.
-                let is_joiner = self.validity.returns == 0 && self.validity.liveness.ttl.is_none();
-                let probed = until.earlier_by(self.validity.liveness.window).min(now);
-                self.validity.returns += 1;
-                self.validity.returned = if is_joiner { probed } else { now };
+                self.validity.note_gain(until, now);
                 self.losses.reset_agreement();
                 self.recount_losses();
                 // Instances without a run are dropped now, and not when their backoff ends.

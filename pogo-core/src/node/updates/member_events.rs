@@ -53,8 +53,10 @@ impl Node {
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
         self.note_if_found(boot);
-        if is_new && self.validity.uses_quorum() {
-            self.publisher.view_changed();
+        if is_new {
+            if self.validity.uses_quorum() {
+                self.publisher.view_changed();
+            }
             self.check_changed_quorums();
         }
     }
