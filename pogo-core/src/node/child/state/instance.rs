@@ -24,6 +24,8 @@ pub(in crate::node) struct InstanceState {
     pub(super) has_consumed: bool,
     /// Whether a run has a state type.
     pub(super) is_stateful: bool,
+    /// Whether this member has seen the end of the instance's life. A later spec record may omit that end.
+    pub(super) has_life_ended: bool,
     /// Allocated on first use, because most children are stateless.
     progress: Option<Box<Progress>>,
 }

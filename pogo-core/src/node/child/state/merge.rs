@@ -11,7 +11,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         child::{ChildView, Effect, Phase},
-        history::{Delivery, Entry, Replica},
+        history::{Delivery, Entry, Replica, SpecPosition},
         outbox::ChildWrite,
         wire::{RecordError, state_key},
     },
@@ -148,6 +148,9 @@ pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool)
 /// the records.
 pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) {
     let life = view.child.life();
+    if let Some(local) = view.child.local_mut() {
+        local.state.has_life_ended |= life.has_outlived(SpecPosition::of(local.version()));
+    }
     if is_responsible || view.child.stored().replica().is_some_and(Replica::has_copy) {
         delete_if_ended(view);
     }

@@ -123,7 +123,9 @@ impl Child {
 
     /// Returns whether the child was stopped or has finished since `local` was created, even if it was started again.
     pub(in crate::node) fn has_outlived(&self, local: &Local) -> bool {
-        self.desired().is_none() || self.life().has_outlived(SpecPosition::of(local.version()))
+        local.state.has_life_ended
+            || self.desired().is_none()
+            || self.life().has_outlived(SpecPosition::of(local.version()))
     }
 
     /// Returns the life in which `local` writes.
