@@ -205,8 +205,11 @@ impl Desired {
     /// (R3). Fields that do not affect a run are ignored, and a copy equals its original (R33).
     pub(in crate::node) fn has_same_value(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
-        let over =
-            if next.declaration().is_some_and(|it| it.is_copy) { old.over } else { new.over };
+        // A pause or resume is a copy too, unless it changes the suspension (R32).
+        let is_copy = next.declaration().is_some_and(|it| it.is_copy)
+            || (new.over == Some(self.version)
+                && new.activation.toggled_at > old.activation.toggled_at);
+        let over = if is_copy { old.over } else { new.over };
         let Activation { suspension, state, .. } = new.activation;
         let activation = Activation { suspension, state, ..old.activation };
         let (declaration, failure) = (old.declaration.clone(), old.failure.clone());

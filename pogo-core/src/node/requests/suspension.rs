@@ -50,7 +50,12 @@ impl Node {
     ) -> Next {
         let finish = |result| Next::Finish(Reply::Restarted(result));
         let current = self.children.get(&open.id.child).and_then(Child::suspension);
-        let Some(spec) = present.filter(|_| transition.apply(current) != current) else {
+        // After a store has lost data, a member may still write back the opposite request (R15).
+        let may_be_reverted = transition != Transition::Wake
+            && self.session.recovers_until > self.now.mono
+            && present.is_some_and(|it| it.restart != Restart::Temporary);
+        let is_needed = transition.apply(current) != current || may_be_reverted;
+        let Some(spec) = present.filter(|_| is_needed) else {
             // The local copy may lag, so query the backend before replying that there is nothing to do.
             let must_read = transition != Transition::Wake && open.found.is_none();
             return if must_read { Next::Read } else { finish(Ok(present.is_some())) };

@@ -290,6 +290,17 @@ fn roll_back(solo: &mut TestNode, backup: &BTreeMap<Key, Record>) {
 }
 
 #[test]
+fn resume_after_data_loss_is_stored_and_leaves_the_child_running() {
+    let mut solo = TestNode::new();
+    solo.running("x");
+    let backup = solo.store.clone();
+    roll_back(&mut solo, &backup);
+    solo.request(Request::Resume(id("x")));
+    assert_ne!(solo.store, backup);
+    assert_eq!((solo.stopped.len(), solo.status("x")), (0, Some(Status::Running)));
+}
+
+#[test]
 fn suspended_state_is_written_back_after_every_wipe_and_rollback() {
     let suspensions: [fn(&mut TestNode); 2] =
         [time_out, |solo| _ = solo.request(Request::Pause(id("x")))];
