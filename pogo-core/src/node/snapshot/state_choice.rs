@@ -5,6 +5,7 @@ use serde_json::value::RawValue;
 
 use super::super::{
     Inspect,
+    child::state::STATE_IS_MISSING,
     history::{self, Branch, Content, Delivery, Entry, Life},
     wire::{fork_key, state_key},
 };
@@ -77,6 +78,8 @@ pub(crate) struct StateQuery {
     announced: u64,
     /// The same for its latest idle mark.
     idle: Option<u64>,
+    /// Whether this member or the holder knows of a lost checkpoint. A rollback to an older entry leaves no marker.
+    is_lost: bool,
     forks: Vec<Branch>,
 }
 
@@ -93,9 +96,13 @@ impl Inspect<'_> {
     /// Returns `None` if the child does not exist or has ended.
     pub(crate) fn state_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;
+        let kind = child.live_spec()?.0.kind.clone();
+        let is_lost = child.stored().replica().is_some_and(|it| it.is_lost(child.life(), &kind))
+            || self.child(id).is_some_and(|it| it.waits_for.as_deref() == Some(STATE_IS_MISSING));
         Some(StateQuery {
             id: id.clone(),
-            kind: child.live_spec()?.0.kind.clone(),
+            kind,
+            is_lost,
             life: child.life(),
             boot: self.node().boot,
             announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),
@@ -144,8 +151,8 @@ impl FoundStates {
     fn is_missing(&self) -> bool {
         let content = self.current.as_ref().map(|it| it.content);
         let sequence = self.current.as_ref().map(|it| it.history.sequence().get());
-        content == Some(Content::Missing)
-            || (self.query.idle > sequence && content != Some(Content::Checkpoint))
+        let is_behind = self.query.is_lost || self.query.idle > sequence;
+        content == Some(Content::Missing) || (is_behind && content != Some(Content::Checkpoint))
     }
 
     /// Returns the writes that apply `choice`, in order. If a conditional one fails, the rest must not be sent.
