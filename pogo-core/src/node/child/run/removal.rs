@@ -7,7 +7,7 @@ use crate::{
     id::BootId,
     node::{
         child::{ChildView, DrainNote, Effect, state},
-        wire::Report,
+        wire::{Report, Suspension},
     },
     spec::Exclusivity,
 };
@@ -29,6 +29,7 @@ pub(in crate::node) enum DropReason {
 
 /// Removes the local instance. If it has retained state for a successor, stores that first.
 pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
+    let is_idle = view.child.suspension() == Some(Suspension::Idle);
     let Some(local) = view.child.local_mut() else { return };
     let is_handover = matches!(
         why,
@@ -41,6 +42,11 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
         return pass_on(view, None);
     }
     let note = match why {
+        // The recipient's idle mark has overtaken its report.
+        DropReason::NotWanted if is_idle && matches!(local.phase, Phase::Released { .. }) => {
+            note_moved(view);
+            "idle after its release"
+        }
         DropReason::NotWanted => "dropped: the child was stopped, paused or has completed",
         DropReason::OtherVersion => "dropped: another spec version is desired",
         DropReason::TakenOver => {
