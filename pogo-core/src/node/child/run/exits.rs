@@ -221,7 +221,7 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
         let until = quarantine_until(view);
         set_phase(view, Phase::Quarantined { until }, "quarantined");
     } else {
-        let until = now + local.failures.next_delay(policy, view.generators.rng.next_u64());
+        let until = local.failures.back_off(policy, now, view.generators.rng.next_u64());
         set_phase(view, Phase::Backoff { until }, "failed");
     }
     reject_after_failure(view, reason);

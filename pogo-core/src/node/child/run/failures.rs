@@ -1,6 +1,6 @@
 //! Failure counters that determine a child's backoff and quarantine (R11).
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
 
 use crate::{
     membership::Backoff,
@@ -20,6 +20,8 @@ pub(in crate::node) struct Failures(Option<Box<Counted>>);
 #[derive(Debug, Clone)]
 struct Counted {
     backoff: Backoff,
+    /// The end of the latest backoff on this member. It outlasts a release, because the child may return.
+    backoff_end: Option<Timestamp>,
     recent: VecDeque<Timestamp>,
     restarts: u32,
     /// The reason for the latest failure. Never empty after a failure.
@@ -43,6 +45,7 @@ impl Failures {
         self.0.get_or_insert_with(|| {
             Box::new(Counted {
                 backoff: Backoff::new(policy.first_delay, policy.longest_delay),
+                backoff_end: None,
                 recent: VecDeque::new(),
                 restarts: 0,
                 last: String::new(),
@@ -103,9 +106,19 @@ impl Failures {
         self.counted(policy).last = why;
     }
 
-    /// Returns the backoff delay before the next attempt.
-    pub(super) fn next_delay(&mut self, policy: &RestartPolicy, random: u64) -> Duration {
-        self.counted(policy).backoff.next_delay(random)
+    /// Begins the backoff before the next attempt, and returns its end.
+    pub(super) fn back_off(
+        &mut self,
+        policy: &RestartPolicy,
+        now: Timestamp,
+        random: u64,
+    ) -> Timestamp {
+        let counted = self.counted(policy);
+        *counted.backoff_end.insert(now + counted.backoff.next_delay(random))
+    }
+
+    pub(super) fn backoff_end(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.backoff_end
     }
 
     pub(in crate::node) fn restarts(&self) -> u32 {

@@ -78,7 +78,8 @@ impl FailureHistory {
     /// Returns the failure history of a removed instance, if it has any.
     pub(super) fn of(local: Local) -> Option<Box<Self>> {
         let Local { version, failures, phase, is_on_probation: was_on_probation, .. } = local;
-        let waits = Some(phase).filter(|it| it.retries_at().is_some());
+        let backoff = failures.backoff_end().map(|until| Phase::Backoff { until });
+        let waits = Some(phase).filter(|it| it.retries_at().is_some()).or(backoff);
         (!failures.is_clear()).then(|| {
             Box::new(Self { version, failures, waits, was_elsewhere: false, was_on_probation })
         })

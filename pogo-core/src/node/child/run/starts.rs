@@ -21,7 +21,7 @@ use crate::{
         child::{Child, ChildView, Effect, MemberFacts, state, stop},
         cluster::Crashes,
         history::History,
-        wire::Report,
+        wire::{Offer, Report},
     },
     record::{Stage, Stamp, Version},
 };
@@ -38,20 +38,22 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
     local.is_on_probation = child.needs_probation(released);
     let mut waits = former.and_then(|former| former.apply_to(&mut local, now));
     let mut excessive = false;
-    if let Some(report) = released.filter(|_| !is_mutated("release forgets failures")) {
+    // A member that forwards an orphan has not run it, so it may not know its failures or its latest state.
+    let handover = released.filter(|it| !it.offer().is_some_and(Offer::is_forwarding));
+    if let Some(report) = handover.filter(|_| !is_mutated("release forgets failures")) {
         local.failures.inherit(report, policy, now);
         excessive = local.failures.is_excessive(policy);
         // Resume the local backoff only if the child also failed on the previous holder.
         waits = waits.filter(|_| report.failures > 0);
     }
-    let may_have_state =
-        child.may_have_state(member.session) || member.state_quorum(spec).is_some();
+    let is_orphan = handover.is_none() && child.local().is_none();
     let crashes = &child.detail().crashes;
     let needs = Needs {
         report: !is_mutated("start before its report is told"),
         spent: child.is_temporary() && !is_mutated("temporary start is not marked first"),
         claim: member.config.is_strict(spec) && !child.detail().claim.is_confirmed(),
-        state: may_have_state && !is_mutated("handed-over state is not read"),
+        state: child.must_read_first(member, is_orphan)
+            && !is_mutated("handed-over state is not read"),
         crashes: crashes.against(version) > 0 && !crashes.is_recorded(),
     };
     if crashes.are_too_many(version, member.members.name(member.boot)) {
@@ -102,13 +104,16 @@ pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
 /// Prepares another attempt of the local instance.
 pub(super) fn prepare_again(view: &mut ChildView<'_>) {
     let (child, session) = (&*view.child, view.member.session);
+    // A backoff or quarantine may have postponed the first attempt.
+    let is_first = child.local().is_some_and(|it| it.attempt == 0);
     let needs = Needs {
-        // A quarantine for member crashes may have postponed the first attempt.
         spent: child.is_temporary() && child.desired().is_some_and(|it| it.spent_by().is_none()),
         // A retry can crash the member too, so report it first. During an outage, restart without waiting.
         report: session.is_live() && session.health == Health::Healthy,
         claim: lacks_claim(view),
-        state: child.must_read_again() || child.may_have_unread_state(session),
+        state: child.must_read_again()
+            || child.may_have_unread_state(session)
+            || (is_first && child.must_read_first(view.member, true)),
         crashes: false,
     };
     await_needs(view, needs, "retrying");

@@ -16,7 +16,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Output, StateUsage,
-        child::{Child, ChildView, Effect, Local},
+        child::{Child, ChildView, Effect, Local, MemberFacts},
         cluster::Session,
         history::{Content, Step, Writer},
         outbox::Lookup,
@@ -45,6 +45,21 @@ impl Child {
         self.released_state().max(self.unused_state()).is_some()
             || self.may_have_unread_state(session)
             || self.is_completion_unpublished()
+    }
+
+    /// Returns whether the first attempt of an instance must read the state record.
+    ///
+    /// A store's feed may lag behind the first state of an orphan. Its writer is a failed holder, or a member that also
+    /// considers itself the owner (R6).
+    pub(in crate::node::child) fn must_read_first(
+        &self,
+        member: &MemberFacts<'_>,
+        is_orphan: bool,
+    ) -> bool {
+        let may_have_writer = is_orphan && (self.has_run || !member.members.have_agreed());
+        self.may_have_state(member.session)
+            || (may_have_writer && member.session.has_compare_and_set())
+            || self.live_spec().is_some_and(|(spec, _)| member.state_quorum(spec).is_some())
     }
 
     /// Returns whether a store may have state that its feed has not delivered, or has only summarized.

@@ -90,11 +90,13 @@ impl Fixture {
         if self.has_store {
             capabilities.compare_and_set = Guarantee::Linearizable;
         }
+        let mut members = Members::new(self.boot);
+        members.try_settle(self.now.mono);
         let member = &MemberFacts {
             boot: self.boot,
             now: self.now,
             config: &self.config,
-            members: &Members::new(self.boot),
+            members: &members,
             pools: &Pools::default(),
             session: &Session {
                 capabilities: Some(capabilities),

@@ -46,3 +46,14 @@ fn finished_run_is_reported_until_its_completion_is_stored() {
     it.with(|view| responses::on_written(view, write, &put.record));
     assert!(matches!(it.phase(), Phase::Done { until: Some(_) }));
 }
+
+#[test]
+fn first_attempt_reads_the_state_after_a_resumed_backoff() {
+    let (mut it, run) = Fixture::running();
+    it.exit(run, ExitReason::Failed("error".into()), None);
+    it.with(|view| run::remove(view, DropReason::Superseded));
+    it.with(run::prepare);
+    assert!(matches!(it.phase(), Phase::Backoff { .. }));
+    it.with(run::retry);
+    assert!(it.has(|it| matches!(it, Effect::ReadState(_))));
+}
