@@ -117,18 +117,22 @@ impl BoundedMovement {
         !started.owned && decided > last_gain.max(last_cordon(picture)) + in_flight
     }
 
+    /// Returns whether a failed instance may have left an orphan. That needs a fault, a lost quorum (R17), or a new spec
+    /// that its member has seen before the starter (R21).
+    fn may_be_dropped(&self, child: &ChildId, last: &Instance, picture: &Picture) -> bool {
+        let was_below = |size| self.shrunk.range(..size as usize).any(|(_, at)| *at >= last.held);
+        !self.knowledge.is_stable_since(last.held, picture)
+            || matches!(last.exclusivity, Exclusivity::Quorum { size } if was_below(size.get()))
+            || self.changed.get(child).is_some_and(|at| *at >= last.since)
+    }
+
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {
         if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        // A balanced orphan need not return to its last holder. A failed instance leaves an orphan only after a fault,
-        // if its member has lost its quorum (R17), or if its member has seen a new spec before the starter (R21).
+        // A balanced orphan need not return to its last holder.
         let is_orphan = last.stopping.map_or_else(
-            || {
-                !self.knowledge.is_stable_since(last.held, picture)
-|| matches!(last.exclusivity, Exclusivity::Quorum { size } if self.shrunk.range(..size.get() as usize).any(|(_, at)| *at >= last.held))
- || self.changed.get(&started.child).is_some_and(|at| *at >= last.since)
-            },
+            || self.may_be_dropped(&started.child, last, picture),
             |reason| reason != "moving",
         );
         if (is_orphan && self.options.balances(&started.child))
@@ -190,7 +194,12 @@ impl Law for BoundedMovement {
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);
         let last = picture.last.get(&started.child);
-        let restarts = picture.is_restart(&started.child, started.boot);
+        // A state that is too large to store keeps the child on its member, also if a resume overtakes a pause (R30).
+        let is_retained = |it: &Instance| {
+            it.boot == started.boot && it.plan.huge && it.stopping == Some("paused")
+        };
+        let restarts = picture.is_restart(&started.child, started.boot)
+            || (started.inherited.is_some() && last.is_some_and(is_retained));
         if !restarts && self.is_not_owner(now, started, picture) {
             return self.broken(
                 child,

@@ -314,6 +314,8 @@ impl Law for HandedOver {
                 let mut states = history.states.iter_mut();
                 if let Some(state) = states.find(|state| Some(state.number) == number) {
                     state.used = given.map(|(one, _)| (one.boot, now));
+                    // Only this run has the state now, and only checkpoints survive its crash.
+                    state.is_lost |= state.is_unstored;
                 }
             }
             Fact::HandoverLost { host, child } => {

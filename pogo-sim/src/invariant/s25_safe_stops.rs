@@ -183,6 +183,12 @@ impl Law for SafeStops {
             Fact::Started(it) if !it.plan.start_first && !picture.of(&it.child).is_empty() => {
                 self.on_failure(&it.child);
             }
+            // The other instance may have ended before its duplicate started.
+            Fact::StopAsked { child, reason: "superseded", .. }
+                if self.options.view_settle < picture.delay =>
+            {
+                self.on_failure(child)
+            }
             Fact::Disturbed(STORE_SPACE) => self.has_seen_full_store = true,
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
             // "other" is the stop of an instance that missed its start timeout.

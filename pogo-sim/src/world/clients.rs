@@ -367,7 +367,9 @@ impl World {
 
     pub(super) fn replied(&mut self, host: &MemberName, id: RequestId, reply: &Reply) {
         self.record(Fact::Replied { host: host.clone(), request: id, what: brief(reply) });
-        let Some(call) = self.clients.calls.remove(&id) else { return };
+        // A list continues on an abandoned member, but no change of that member reaches the others.
+        let is_expected = self.hosts.get(host).is_some_and(|it| !it.is_abandoned);
+        let Some(call) = self.clients.calls.remove(&id).filter(|_| is_expected) else { return };
         if let Reply::Drained(drained) = reply {
             let (moved, stopped) = (drained.moved.clone(), drained.stopped.clone());
             let left_behind = drained.left_behind.clone();
