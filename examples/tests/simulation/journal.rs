@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use pogo::{
-    Exit,
+    ChildKinds, Exit,
     entity::{Context, Entity, Handlers, Reply},
 };
-use pogo_sim::kit::{Alarm, Contents, Entities};
+use pogo_sim::kit::{Alarm, Contents, Entities, FaultTest};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -48,13 +48,17 @@ impl Journal {
 impl Entity for Journal {
     const KIND: &str = "journal";
     const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-    type Shared = ();
+    /// Whether the alarm handler fails.
+    type Shared = bool;
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {
         on.write("append", Self::append).read("entries", Self::entries)
     }
 
     async fn alarm(&mut self, cx: &mut Context<Self>) -> Exit {
+        if *cx.shared() {
+            return Err("the handler is broken".into());
+        }
         match self.alarms.last_mut() {
             Some((_, handled @ None)) => *handled = Some(cx.now()),
             // No alarm is pending. The checker reports this entry, which no client has sent.
@@ -62,4 +66,12 @@ impl Entity for Journal {
         }
         Ok(())
     }
+}
+
+#[test]
+fn failing_alarm_handler_is_found_without_a_record_of_alarms() {
+    let entries = Entities::new(|it, n| it.write(Journal::append, n), |it: Journal| it.entries);
+    let test = FaultTest::new(2, || ChildKinds::default().kind(Journal::kind(true)));
+    let error = test.clients(entries).run().unwrap_err();
+    assert!(error.to_string().contains("an alarm has been due"), "{error}");
 }

@@ -52,7 +52,7 @@ fn run(seed: u64) -> Result<FaultReport, Box<dyn Error>> {
     let kinds = move || {
         ChildKinds::default()
             .kind(Wallet::kind(()))?
-            .kind(Journal::kind(()))?
+            .kind(Journal::kind(false))?
             .kind(Session)?
             .kind(ServiceMonitor { probe: Box::new(|_| Box::pin(async { true })) })?
             .kind(Report { outbox: outbox.clone() })?
@@ -119,6 +119,7 @@ fn rare_cases_keep_their_guarantees() {
         (3293, "the clock is set back while an alarm is delivered"),
         (100_718, "a strict child has run elsewhere while this member waited for its claim"),
         (103_092, "an owner forwards a child whose idle mark is on its way"),
+        (206_467, "the release of the first quorum child overtakes its spec"),
     ] {
         run(seed).expect(case);
     }

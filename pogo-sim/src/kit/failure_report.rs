@@ -56,7 +56,7 @@ fn seconds(at: Timestamp) -> f64 {
 
 fn line(fact: &Fact) -> Option<String> {
     Some(match fact {
-        Fact::Started(it) => format!("{} starts the child, run {:?}", it.host, it.run),
+        Fact::Started(it) => format!("{} starts the child", it.host),
         Fact::Ready { host, .. } => format!("the child is ready on {host}"),
         Fact::StopAsked { host, reason, .. } => format!("{host} asks the child to stop: {reason}"),
         Fact::Exited { host, how, .. } => format!("the child exits on {host}: {how}"),
