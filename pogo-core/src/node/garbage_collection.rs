@@ -44,7 +44,8 @@ pub(super) struct Collector {
     unreadable: BTreeSet<ChildId>,
     /// Since when the backend has been healthy and all members have supported collection.
     possible_since: Option<Timestamp>,
-    is_waiting: bool,
+    /// The keys of the request in flight whose removal the feed has not reported yet.
+    in_flight: Option<BTreeSet<Key>>,
 }
 
 /// When a child was first seen to have ended.
@@ -60,8 +61,8 @@ struct Sighting {
 }
 
 impl Collector {
-    pub(super) const fn end_request(&mut self) {
-        self.is_waiting = false;
+    pub(super) fn end_request(&mut self) {
+        self.in_flight = None;
     }
 
     pub(super) fn note_unreadable(&mut self, key: &Key) {
@@ -91,7 +92,7 @@ impl Node {
     /// Scans the next children and asks the backend to remove their expired records.
     pub(super) fn collect_garbage(&mut self) {
         let may_collect = self.may_collect();
-        if !self.session.is_live() || self.collector.is_waiting {
+        if !self.session.is_live() || self.collector.in_flight.is_some() {
             return;
         }
         if self.collector.unscanned == 0 {
@@ -140,7 +141,7 @@ impl Node {
             }
         }
         if !batch.is_empty() {
-            self.collector.is_waiting = true;
+            self.collector.in_flight = Some(batch.iter().map(|(key, _)| key.clone()).collect());
             self.send_request(Open::Collect(batch.clone()), MembershipRequest::Collect(batch));
         }
     }
@@ -228,10 +229,11 @@ impl Node {
         batch: Vec<(Key, Stamp)>,
         remaining: Vec<Option<Record>>,
     ) {
-        self.collector.end_request();
+        // If the feed was faster, a restore may have written the same record again since.
+        let unreported = self.collector.in_flight.take().unwrap_or_default();
         let has_progressed = remaining.iter().any(Option::is_none);
         for ((key, stamp), record) in batch.into_iter().zip(remaining) {
-            if record.is_none() {
+            if record.is_none() && unreported.contains(&key) {
                 self.drop_if_unchanged(&key, stamp);
             }
         }
@@ -243,6 +245,9 @@ impl Node {
     /// Handles a removal in the feed. The response to a later write can overtake that event, so a
     /// record that is not garbage is forgotten only if a read confirms its absence.
     pub(super) fn on_shared_gone(&mut self, key: Key) {
+        if let Some(keys) = &mut self.collector.in_flight {
+            keys.remove(&key);
+        }
         if let Ok(SharedKey::Spec(id)) = SharedKey::parse(&key)
             && self.children.get(&id).is_some_and(|it| self.is_over(it) && !is_stopped(it))
         {
