@@ -117,6 +117,12 @@ impl Writer {
         self.acknowledged.is_some()
     }
 
+    /// Returns whether the last entry counts a checkpoint that the instance has neither inherited nor had acknowledged.
+    pub(in crate::node) fn counts_unconfirmed_checkpoint(&self) -> bool {
+        let confirmed = self.acknowledged.unwrap_or(self.inherited);
+        self.tip.as_ref().is_some_and(|it| it.history.position.checkpoints > confirmed)
+    }
+
     /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint or alarm that
     /// it does not know, of a completion, of an operator's decision, and of any entry of a later life.
     pub(in crate::node) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {

@@ -49,14 +49,16 @@ impl Child {
 
     /// Returns whether the first attempt of an instance must read the state record.
     ///
-    /// A store's feed may lag behind the first state of an orphan. Its writer is a failed holder, or a member that also
+    /// A store's feed may lag behind the first state of an orphan. Its writer is a former holder, or a member that also
     /// considers itself the owner (R6).
     pub(in crate::node::child) fn must_read_first(
         &self,
         member: &MemberFacts<'_>,
         is_orphan: bool,
     ) -> bool {
-        let may_have_writer = is_orphan && (self.has_run || !member.members.have_agreed());
+        let was_paused = self.activation().toggled_at.is_some();
+        let may_have_writer =
+            is_orphan && (self.has_run || was_paused || !member.members.have_agreed());
         self.may_have_state(member.session)
             || (may_have_writer && member.session.has_compare_and_set())
             || self.live_spec().is_some_and(|(spec, _)| member.state_quorum(spec).is_some())
@@ -164,7 +166,9 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     }
     progress.checkpoint =
         inheritance.state.clone().filter(|_| content == Some(Content::Checkpoint));
-    progress.must_consume = is_behind || has_failed_write || content == Some(Content::Handover);
+    // A failed checkpoint may stay. An empty entry after it would have its rank, and could replace a successor's checkpoint.
+    let has_failed_handover = has_failed_write && !progress.writer.counts_unconfirmed_checkpoint();
+    progress.must_consume = is_behind || has_failed_handover || content == Some(Content::Handover);
     (progress.is_outdated, progress.usage, progress.quorum_deadline) = (false, None, None);
     let was_behind = std::mem::replace(&mut progress.is_behind, is_behind);
     if std::mem::take(&mut progress.awaits_operator) {
