@@ -18,7 +18,7 @@ pub(super) struct Release {
     pub(super) withdrawn: Option<Timestamp>,
 }
 
-/// The latest release of each child between each pair of processes.
+/// The releases of each child. A recipient may have used an earlier one and never see the latest.
 #[derive(Debug, Default)]
 pub(super) struct Releases(BTreeMap<ChildId, Vec<Release>>);
 
@@ -33,7 +33,6 @@ impl Releases {
             open.withdrawn = Some(now);
         }
         if let Some(to) = *released_to {
-            releases.retain(|it| (it.by, it.to) != (*by, to));
             releases.push(Release { by: *by, to, published: now, withdrawn: None });
         }
     }

@@ -186,10 +186,10 @@ impl Law for BoundedMovement {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.changed.extend(picture.changes_by(fact).iter().map(|(child, _)| (child.clone(), now)));
         if let Fact::Stopped { host } = fact {
-            self.shrunk.insert(
-                picture.hosts.iter().filter(|(name, it)| *name != host && it.synced).count(),
-                now,
-            );
+            // A cordoned member may have been forgotten, and then counts towards no quorum (R17).
+            let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
+            let voters = others.filter(|(name, _)| !picture.cordoned.contains_key(*name));
+            self.shrunk.insert(voters.count(), now);
         }
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);

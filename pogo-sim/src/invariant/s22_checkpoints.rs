@@ -42,6 +42,8 @@ struct Writer {
     started: Timestamp,
     inherited: Option<u64>,
     is_superseded: bool,
+    /// When it last changed its alarm, which writes its state again (R35).
+    alarm_changed: Option<Timestamp>,
     /// When each state was written, by number.
     states: BTreeMap<u64, Timestamp>,
     acked: Vec<(u64, AckedWrite)>,
@@ -140,6 +142,17 @@ impl Checkpoints {
             let may_have_missed =
                 |at: Timestamp| at <= self.last_loss && self.last_loss <= writer.started;
             if inherited.is_none() && history.reset.is_some_and(may_have_missed) {
+                continue;
+            }
+            // A duplicate that has written the inherited state again has forked the history, and may win a tie (R9).
+            let has_forked = |it: &Writer| {
+                !it.is_exclusive
+                    && it.boot != writer.boot
+                    && it.inherited == *inherited
+                    && it.alarm_changed > Some(writer.started)
+            };
+            let may_tie = self.backend != BackendKind::Store && writer.acked.len() == 1;
+            if may_tie && inherited.is_some() && history.writers.iter().any(has_forked) {
                 continue;
             }
             let is_newer = |state: u64| {
@@ -262,6 +275,7 @@ impl Law for Checkpoints {
                     started: now,
                     inherited: started.inherited,
                     is_superseded: false,
+                    alarm_changed: None,
                     states: BTreeMap::new(),
                     acked: Vec::new(),
                 });
@@ -298,6 +312,11 @@ impl Law for Checkpoints {
             Observation::CheckpointAcked(checkpoint) => {
                 self.check_ack(checkpoint, picture)?;
                 self.record_ack(now, checkpoint, picture);
+            }
+            Observation::AlarmRequested { child, boot, .. } => {
+                if let Some(writer) = self.writer(child, |it| it.boot == *boot) {
+                    writer.alarm_changed = Some(now);
+                }
             }
             Observation::StartedEmpty(child) => {
                 self.histories.entry(child.clone()).or_default().reset.get_or_insert(now);

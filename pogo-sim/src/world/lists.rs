@@ -81,6 +81,11 @@ impl World {
         let spec = |id: &ChildId| self.options.with_rule(plan.spec(id.clone(), kind.clone()));
         let specs: Vec<_> = children.iter().map(spec).collect();
         let call = (self.process(&host)?.0, revision);
+        // Any member that knows the manifest may prune a child, even if this call writes nothing (R34).
+        for (child, _) in self.lists.changes(Some(revision)).into_iter().filter(|it| it.1.is_none())
+        {
+            self.observe(&Observation::Pruning(child));
+        }
         self.lists.calls.push(call.clone());
         let apply =
             async move |member: Supervisor<()>| member.apply_set(SET, revision.into(), specs).await;
