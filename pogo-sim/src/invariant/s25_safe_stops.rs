@@ -187,7 +187,7 @@ impl Law for SafeStops {
             Fact::StopAsked { child, reason: "superseded", .. }
                 if self.options.view_settle < picture.delay =>
             {
-                self.on_failure(child)
+                self.on_failure(child);
             }
             Fact::Disturbed(STORE_SPACE) => self.has_seen_full_store = true,
             Fact::Ready { child, .. } => drop(self.moving.remove(child)),
