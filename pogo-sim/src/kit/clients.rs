@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 
 use pogo_core::{
@@ -140,8 +140,7 @@ impl Client {
         }
     }
 
-    /// Records the stored state, its alarm and the forks without waking the child.
-    /// If its checkpoint is missing, lets it start empty.
+    /// Records the stored state and the forks without waking the child. If its checkpoint is missing, lets it start empty.
     pub(super) async fn inspect(&mut self, target: &Target) -> Result<(), String> {
         let member = self.member().await;
         let (current, forks) = match member.child_state(&target.id).await {
@@ -158,11 +157,8 @@ impl Client {
         };
         let decode =
             |it: StateVersion| target.workload.decode(it.state.get()).map_err(|it| it.to_string());
-        let explanation = member.explain(&target.id).await.map_err(|it| it.to_string())?;
-        let alarm = explanation.and_then(|it| it.alarm_at_ms).map(Duration::from_millis);
         let mut history = target.history();
         history.last = current.map(decode).transpose()?.unwrap_or_default();
-        history.last.alarms.extend(alarm.map(|it| (UNIX_EPOCH + it, None)));
         history.forks = forks.into_iter().map(decode).collect::<Result<_, _>>()?;
         Ok(())
     }

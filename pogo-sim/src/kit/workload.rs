@@ -1,6 +1,9 @@
 //! Describes how the clients of a fault test use one kind of child.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -164,11 +167,13 @@ impl<E: Entity> Workload for Entities<E> {
         #[derive(Deserialize)]
         struct Checkpoint<E> {
             state: Option<E>,
+            /// The due time in milliseconds since the Unix epoch. Retries of the handler do not change it.
+            alarm: Option<u64>,
         }
-        Ok(serde_json::from_str::<Checkpoint<E>>(json)?
-            .state
-            .map(&self.contents)
-            .unwrap_or_default())
+        let Checkpoint { state, alarm } = serde_json::from_str(json)?;
+        let mut contents = state.map(&self.contents).unwrap_or_default();
+        contents.alarms.extend(alarm.map(|it| (UNIX_EPOCH + Duration::from_millis(it), None)));
+        Ok(contents)
     }
 }
 
