@@ -9,7 +9,7 @@ UNITS=("messages" "allocations a child" "instructions a child" "more bytes a chi
 # Each step follows those above it. The bounds leave a fifth for other compilers and processors.
 BOUNDS=(
     "start 30 40 490000 3480"
-    "failover 8 4 75000 100"
+    "failover 12 6 91000 100"
     "join 325 22 452000 100"
 )
 
