@@ -35,6 +35,10 @@ impl Offers {
         }
     }
 
+    pub(super) fn insert(&mut self, child: &ChildId, now: Timestamp) {
+        self.0.insert(child.clone(), now);
+    }
+
     pub(super) fn has_since(&self, child: &ChildId, since: Timestamp) -> bool {
         self.0.get(child).is_some_and(|at| since <= *at + DRIFT)
     }

@@ -190,6 +190,13 @@ impl Law for BoundedMovement {
             let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
             let voters = others.filter(|(name, _)| !picture.cordoned.contains_key(*name));
             self.shrunk.insert(voters.count(), now);
+            // A leaving holder offers its children (R21). A partition can delay that offer until another member has started one.
+            for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {
+                if !self.knowledge.is_connected_since(now, picture) && self.options.balances(child)
+                {
+                    self.offers.insert(child, now);
+                }
+            }
         }
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);
