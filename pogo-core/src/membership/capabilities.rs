@@ -1,6 +1,6 @@
 //! The guarantees of a backend. A supervisor refuses to start if its settings need stronger ones.
 
-use std::{fmt, time::Duration};
+use std::{fmt, num::NonZeroU32, time::Duration};
 
 /// The consistency level of a backend operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,6 +66,8 @@ pub struct Capabilities {
     /// Whether the backend implements [`put_to_quorum`](super::SharedRecords::put_to_quorum) and
     /// [`get_from_quorum`](super::SharedRecords::get_from_quorum).
     pub quorum_records: bool,
+    /// The quorum size with which the backend is configured, as with `quorum=N` in a gossip URL. Entities use it.
+    pub quorum: Option<NonZeroU32>,
 }
 
 impl Capabilities {
@@ -84,6 +86,7 @@ impl Capabilities {
             drain_timeout: Duration::from_secs(10),
             collects: false,
             quorum_records: false,
+            quorum: None,
         }
     }
 }

@@ -281,6 +281,17 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     /// Returns [`MembershipError`] if the read fails.
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError>;
 
+    /// Like [`get`](Self::get), but returns only the stamps. A member uses them to confirm that a child's state is current.
+    ///
+    /// The default reads the whole records. Override it if the backend can avoid transferring their values.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError`] if the read fails.
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        let records = self.get(keys).await?;
+        Ok(records.into_iter().map(|it| it.map(|record| record.stamp)).collect())
+    }
+
     /// Like [`put`](Self::put), but succeeds only if at least `_size` members have the records, including this one.
     ///
     /// Implement this and set [`Capabilities::quorum_records`] if each member has its own replica. The default suits a

@@ -55,6 +55,7 @@ impl HubConfig {
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             collects: true,
             quorum_records: true,
+            quorum: None,
             ..Capabilities::least(self.detection, self.view_settle)
         }
     }
