@@ -34,8 +34,10 @@ impl<E: Entity> EntityRef<E> {
             let reason = format!("two of its handlers have the name {name:?}");
             return Err(StartChildError::Args { kind: spec.kind, reason });
         }
-        let existing = member.child_ref(spec.id.clone());
-        Ok(Self { creating: member.on_demand_with(spec)?, existing, handlers })
+        let mode = spec.exclusivity;
+        let existing = member.child_ref(spec.id.clone()).of_entity(E::CONSISTENCY, mode);
+        let creating = member.on_demand_with(spec)?.of_entity(E::CONSISTENCY, mode);
+        Ok(Self { creating, existing, handlers })
     }
 
     /// Returns the id of the entity's child, for example to pause or terminate it.
@@ -65,7 +67,13 @@ impl<E: Entity> EntityRef<E> {
             || format!("`{}` is not listed in `Entity::handlers`", std::any::type_name::<H>());
         let request = self.handlers.by_function::<H>().ok_or_else(unlisted).and_then(|handler| {
             let (args, _) = round_trip(&args, "the argument", VALUE_BYTES)?;
-            Ok(Request { name: handler.name.into(), args, key: None, trace: Caller::default() })
+            Ok(Request {
+                name: handler.name.into(),
+                args,
+                key: None,
+                stale: false,
+                trace: Caller::default(),
+            })
         });
         let child = if is_write { &self.creating } else { &self.existing };
         Call { child, request, is_write, within: DEFAULT_TIMEOUT, types: PhantomData }
@@ -98,6 +106,16 @@ impl<E: Entity, R: Json, X: Json> Call<'_, E, R, X> {
                 Err(format!("its key has {} bytes, but needs 1 to {KEY_BYTES}", key.len()));
         } else if let Ok(request) = &mut self.request {
             request.key = Some(key);
+        }
+        self
+    }
+
+    /// Lets a read return an outdated value instead of waiting for the backend. A write ignores this.
+    ///
+    /// The read sees the state that the instance has last stored. It still needs a running instance that this member can reach.
+    pub const fn stale(mut self) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.stale = !self.is_write;
         }
         self
     }

@@ -1,25 +1,49 @@
-//! Group commit: stores the finished turns, and releases each reply once everything that it depends on is stored.
+//! Group commit and the gate: stores the finished turns, and releases each reply once it is known to be true.
 //!
-//! One write is in flight at a time. It covers every turn that finished before it was sent.
+//! One write is in flight at a time. It covers every turn that finished before it was sent, and proves that this instance
+//! is current. If those turns have changed nothing, a confirmation takes its place.
 
 use std::{mem, pin::pin, time::SystemTime};
 
-use futures_util::future::{BoxFuture, OptionFuture};
-use pogo_core::runtime::{CheckpointError, ChildContext, ChildError, Exit, ReplyTo};
+use futures_util::future::{BoxFuture, OptionFuture, TryFutureExt};
+use pogo_core::{
+    mutant::is_mutated,
+    runtime::{CheckpointError, ChildContext, ChildError, Exit, ReplyTo},
+    spec::limits,
+};
 
 use crate::{
-    Entity, Response, Stored,
+    Consistency, Entity, Response, Stored,
     stored::{Contents, Time, VALIDATED},
 };
 
 const SPARE_REPLIES: usize = 4;
 
-type Replies = Vec<(ReplyTo<Response>, Response)>;
+/// What a response is based on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Basis {
+    /// The draft, so the response fails if that is refused.
+    Draft,
+    /// A write that is already stored.
+    Stored,
+}
 
-/// The write in flight, and the replies that wait for it.
+/// What has changed the draft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Request,
+    /// Such a write does not count when two histories are ranked.
+    Alarm,
+}
+
+type Replies = Vec<(ReplyTo<Response>, Response, Basis)>;
+
+/// The write or confirmation in flight, and the replies that wait for it.
 struct Write {
-    result: BoxFuture<'static, Result<Contents, CheckpointError>>,
-    /// The child's alarm after the write.
+    /// Resolves to the stored contents, or to `None` for a confirmation.
+    result: BoxFuture<'static, Result<Option<Contents>, CheckpointError>>,
+    has_changes: bool,
+    /// The child's alarm afterwards.
     wake: Option<Time>,
     replies: Replies,
 }
@@ -38,7 +62,7 @@ pub(crate) struct Commits<E> {
     pub(crate) draft: Contents,
     /// Whether the draft has changes that no write covers yet.
     is_dirty: bool,
-    /// The replies that depend on those changes.
+    /// The replies that wait for the next write or confirmation.
     waiting: Replies,
     write: Option<Write>,
     /// The child's stored alarm. It is earlier than necessary if a handler has postponed the entity's alarm.
@@ -72,8 +96,31 @@ impl<E: Entity> Commits<E> {
         }
     }
 
-    pub(crate) const fn waiting(&self) -> usize {
-        self.waiting.len()
+    /// Returns whether so many replies wait that further requests should stay in the mailbox.
+    pub(crate) fn is_full(&mut self) -> bool {
+        if self.waiting.len() >= limits::CALLS_WAITING && !self.is_dirty {
+            // During an outage, the reads that have timed out must not block stale reads.
+            self.waiting.retain(|(to, ..)| to.is_wanted());
+        }
+        self.waiting.len() >= limits::CALLS_WAITING
+    }
+
+    /// Returns whether this instance may answer from its stored state without asking the backend.
+    fn is_gate_open(&self) -> bool {
+        E::CONSISTENCY == Consistency::Available
+            || self.child.is_confirmed()
+            || is_mutated("gate is open")
+    }
+
+    /// Returns a future that succeeds if this instance is current now, or at a later time.
+    pub(crate) fn pass_gate(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<E> {
+        let child = (!self.is_gate_open()).then(|| self.child.clone());
+        async move {
+            match child {
+                Some(child) => child.confirm().await,
+                None => Ok(()),
+            }
+        }
     }
 
     /// Returns whether the draft's alarm is one whose handler has failed.
@@ -92,12 +139,15 @@ impl<E: Entity> Commits<E> {
         self.is_dirty = true;
     }
 
-    /// Sends a response that depends on the draft, as soon as that is stored.
-    pub(crate) fn reply(&mut self, to: ReplyTo<Response>, response: Response) {
-        match &mut self.write {
-            _ if self.is_dirty => self.waiting.push((to, response)),
-            Some(write) => write.replies.push((to, response)),
-            None => to.send(response),
+    /// Sends a response as soon as its basis is stored, and this instance is known to be current.
+    pub(crate) fn reply(&mut self, to: ReplyTo<Response>, response: Response, basis: Basis) {
+        // The write in flight is no proof, because it was sent before the request arrived.
+        if (self.is_dirty && basis == Basis::Draft) || !self.is_gate_open() {
+            self.waiting.push((to, response, basis));
+        } else if let Some(write) = self.write.as_mut().filter(|_| basis == Basis::Draft) {
+            write.replies.push((to, response, basis));
+        } else {
+            to.send(response);
         }
     }
 
@@ -121,7 +171,7 @@ impl<E: Entity> Commits<E> {
         }
     }
 
-    /// Waits until the draft is stored or refused.
+    /// Waits until the draft is stored or refused, and all replies are sent.
     pub(crate) async fn flush(&mut self) -> Exit {
         loop {
             self.begin_write();
@@ -136,6 +186,8 @@ impl<E: Entity> Commits<E> {
     pub(crate) async fn replace_alarm(&mut self) -> Exit {
         self.is_wake_spent = true;
         if self.is_dirty {
+            // The loop has flushed before the alarm's turn, so no client has a part in this write.
+            self.store_draft(Cause::Alarm);
             return self.flush().await;
         }
         let wake = self.wake_time();
@@ -150,51 +202,84 @@ impl<E: Entity> Commits<E> {
     }
 
     fn begin_write(&mut self) {
-        if self.write.is_some() || !mem::take(&mut self.is_dirty) {
+        if self.write.is_some() {
             return;
         }
+        if self.is_dirty {
+            self.store_draft(Cause::Request);
+        } else if !self.waiting.is_empty() {
+            let result = Box::pin(self.pass_gate().map_ok(|()| None));
+            self.write = Some(Write {
+                result,
+                has_changes: false,
+                wake: self.wake,
+                replies: mem::take(&mut self.waiting),
+            });
+        }
+    }
+
+    fn store_draft(&mut self, cause: Cause) {
+        self.is_dirty = false;
         let needed = self.wake_time();
         // An early wake is harmless, so a postponed alarm stays as it is.
         let is_early_enough = self.wake.is_some() == needed.is_some() && self.wake <= needed;
         let keeps_alarm = is_early_enough && !self.is_wake_spent;
-        let (child, stored) = (self.child.clone(), Stored::new(self.draft.clone()));
+        let child = self.child.clone();
+        let stored = Stored::new(self.draft.clone());
         let result = Box::pin(VALIDATED.scope((), async move {
-            if keeps_alarm {
-                child.checkpoint(&stored).await?;
-            } else {
-                child.checkpoint_with_alarm(&stored, needed.map(SystemTime::from)).await?;
+            let alarm = needed.map(SystemTime::from);
+            match cause {
+                Cause::Alarm => child.checkpoint_unranked(&stored, alarm).await?,
+                Cause::Request if keeps_alarm => child.checkpoint(&stored).await?,
+                Cause::Request => child.checkpoint_with_alarm(&stored, alarm).await?,
             }
-            Ok(stored.contents)
+            Ok(Some(stored.contents))
         }));
         let wake = if keeps_alarm { self.wake } else { needed };
-        self.write = Some(Write { result, wake, replies: mem::take(&mut self.waiting) });
+        self.write =
+            Some(Write { result, has_changes: true, wake, replies: mem::take(&mut self.waiting) });
     }
 
-    fn end_write(&mut self, result: Result<Contents, CheckpointError>) -> Exit {
-        let Some(Write { wake, mut replies, .. }) = self.write.take() else { return Ok(()) };
-        let error = match result {
-            Ok(contents) => {
-                (self.stored, self.wake, self.is_wake_spent) = (contents, wake, false);
-                for (to, response) in replies.drain(..) {
-                    to.send(response);
-                }
-                if self.waiting.is_empty() {
-                    // Reuse the allocation, but do not keep that of a burst.
-                    replies.shrink_to(SPARE_REPLIES);
-                    self.waiting = replies;
-                }
-                return Ok(());
+    fn end_write(&mut self, result: Result<Option<Contents>, CheckpointError>) -> Exit {
+        let Some(mut write) = self.write.take() else { return Ok(()) };
+        match result {
+            Ok(Some(contents)) => {
+                self.stored = contents;
+                self.wake = write.wake;
+                self.is_wake_spent = false;
             }
-            Err(error) => error,
-        };
-        // The later turns have built on the write.
-        let reason = error.to_string();
-        for (to, _) in replies.into_iter().chain(mem::take(&mut self.waiting)) {
-            let response =
-                if error.may_have_applied() { Response::Unknown } else { Response::try_again };
-            to.send(response(reason.clone()));
+            Ok(None) => {}
+            Err(error) => return self.fail(write, error),
         }
-        (self.draft, self.is_dirty, self.refusal) = (self.stored.clone(), false, Some(reason));
-        if matches!(error, CheckpointError::Refused { .. }) { Ok(()) } else { Err(error.into()) }
+        for (to, response, _) in write.replies.drain(..) {
+            to.send(response);
+        }
+        if self.waiting.is_empty() {
+            // Reuse the allocation, but do not keep that of a burst.
+            write.replies.shrink_to(SPARE_REPLIES);
+            self.waiting = write.replies;
+        }
+        Ok(())
+    }
+
+    /// Discards the draft, including the later turns that have built on `write`.
+    fn fail(&mut self, write: Write, error: CheckpointError) -> Exit {
+        let reason = error.to_string();
+        let is_refused = matches!(error, CheckpointError::Refused { .. });
+        let may_have_applied = write.has_changes && error.may_have_applied();
+        for (to, response, basis) in write.replies.into_iter().chain(mem::take(&mut self.waiting)) {
+            match basis {
+                // A full store refuses writes, but can still confirm this instance.
+                Basis::Stored if write.has_changes && is_refused => {
+                    self.waiting.push((to, response, basis))
+                }
+                Basis::Draft if !may_have_applied => to.send(Response::try_again(reason.clone())),
+                Basis::Stored | Basis::Draft => to.send(Response::Unknown(reason.clone())),
+            }
+        }
+        self.draft = self.stored.clone();
+        self.is_dirty = false;
+        self.refusal = Some(reason);
+        if is_refused { Ok(()) } else { Err(error.into()) }
     }
 }

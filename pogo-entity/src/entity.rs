@@ -8,8 +8,8 @@ use std::{
 
 use pogo_core::{
     id::IdError,
-    node::{MissingState, StartChildError},
-    runtime::{Callable, Child, ChildContext, Exit, Supervisor},
+    node::{Consistency, MissingState, StartChildError},
+    runtime::{Callable, Child, ChildContext, EntitySettings, Exit, Supervisor},
     spec::{ChildSpec, SpecError},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -23,6 +23,9 @@ use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run, stored
 pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name of the kind. An entity is the child `KIND/name`.
     const KIND: &'static str;
+
+    /// Whether the entity must be linearizable, or may fork to stay available. By default, the backend's URL decides.
+    const CONSISTENCY: Consistency = Consistency::Deployment;
 
     /// How long an entity stays in memory without a request.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -105,6 +108,10 @@ impl<E: Entity> Child for EntityKind<E> {
 
     fn on_missing_state(&self) -> Option<MissingState> {
         E::ON_MISSING_STATE
+    }
+
+    fn entity_settings(&self) -> Option<EntitySettings> {
+        Some(EntitySettings::new(E::CONSISTENCY, E::configure))
     }
 
     async fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> Exit {

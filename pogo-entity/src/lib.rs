@@ -58,7 +58,9 @@
 //! * A handler works on a draft. If it returns an error or panics, none of its changes are stored.
 //! * A reply is sent once everything that it depends on is stored. Requests that wait together share one write.
 //! * The state and the [alarm](Context::set_alarm) are stored atomically.
-//! * A read never writes, and never creates the entity.
+//! * An outdated instance gives no answer and runs no alarm handler. On gossip and libp2p, that needs `quorum=N` in the
+//!   URL; see [`Consistency`].
+//! * A read never changes or creates the entity.
 //! * A write with a [key](Call::key) is applied at most once, however often it is sent.
 //!
 //! # Outside effects
@@ -108,6 +110,8 @@ mod run;
 mod stored;
 mod trace;
 mod wire;
+
+pub use pogo_core::node::Consistency;
 
 pub use self::{
     call::{Call, EntityRef},

@@ -19,7 +19,7 @@ use tracing::Instrument;
 
 use crate::{
     Context, Entity, EntityKind, LOG, Request, Response, Stored,
-    commits::{Commits, Retry},
+    commits::{Basis, Commits, Retry},
     handlers::Handler,
     keys::Key,
     stored::{Contents, OVERHEAD_BYTES, Time},
@@ -107,7 +107,7 @@ impl<'a, E: Entity> Runner<'a, E> {
 
     async fn serve(&mut self, child: &ChildContext<Stored<E>>) -> Exit {
         loop {
-            if self.commits.waiting() >= limits::CALLS_WAITING {
+            if self.commits.is_full() {
                 // Further requests stay in the mailbox, which is bounded.
                 self.commits.flush().await?;
             }
@@ -157,10 +157,14 @@ impl<'a, E: Entity> Runner<'a, E> {
             to.send(Response::try_again(reason));
             return Ok(());
         };
+        if request.stale && !handler.is_write {
+            to.send(self.read_stored(handler, request).await?);
+            return Ok(());
+        }
         let key = Key::of(request).filter(|_| handler.is_write);
         // A key that is stored does not depend on the draft, which may still be refused.
         if let Some(response) = key.and_then(|it| self.commits.stored.keys.repeat(it, self.now())) {
-            to.send(response);
+            self.commits.reply(to, response, Basis::Stored);
             return Ok(());
         }
         let response = match self.respond_without_turn(handler, key) {
@@ -170,9 +174,31 @@ impl<'a, E: Entity> Runner<'a, E> {
         if is_mutated("reply precedes its commit") {
             to.send(response);
         } else {
-            self.commits.reply(to, response);
+            self.commits.reply(to, response, Basis::Draft);
         }
         Ok(())
+    }
+
+    /// Runs a read handler on the stored state, so that its response need not wait for the backend.
+    async fn read_stored(
+        &mut self,
+        handler: &Handler<E>,
+        request: &Request,
+    ) -> Result<Response, ChildError> {
+        let Some(json) = self.commits.stored.state.clone() else { return Ok(Response::Missing) };
+        let cx = &mut self.cx;
+        cx.alarm = self.commits.stored.alarm;
+        let span = request.trace.span(cx.id(), handler.name);
+        let turn = async move {
+            match serde_json::from_str(json.get()) {
+                Ok(mut state) => (handler.code)(&mut state, &request.args, cx).await,
+                Err(error) => Response::invalid(error.to_string()),
+            }
+        };
+        let result =
+            self.commits.during(AssertUnwindSafe(turn).catch_unwind().instrument(span)).await?;
+        Ok(result
+            .unwrap_or_else(|panic| Response::invalid(self.report_panic(handler.name, &*panic))))
     }
 
     fn respond_without_turn(&mut self, handler: &Handler<E>, key: Option<Key>) -> Option<Response> {
@@ -268,7 +294,9 @@ impl<'a, E: Entity> Runner<'a, E> {
     async fn on_alarm(&mut self) -> Exit {
         self.commits.flush().await?;
         let is_due = self.commits.wake_time() <= Some(self.now());
-        if let Some(alarm) = self.commits.draft.alarm.filter(|_| is_due) {
+        if let Some(alarm) = self.commits.draft.alarm.filter(|_| is_due)
+            && self.commits.pass_gate().await.is_ok()
+        {
             let (state, cx) = (self.begin_turn(None), &mut self.cx);
             let span = tracing::info_span!(target: LOG, "alarm", entity = %cx.id());
             let turn = async move {

@@ -21,6 +21,9 @@ pub struct Request {
     pub(crate) args: Raw,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
+    /// Whether the caller of a read accepts an outdated value.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) stale: bool,
     #[serde(default, skip_serializing_if = "Caller::is_untraced")]
     pub(crate) trace: Caller,
 }

@@ -34,6 +34,9 @@ pub struct ClusterStatus {
     pub problems: Vec<Problem>,
     /// The number of further children that need attention.
     pub omitted: usize,
+    /// Advice about the configuration. It does not affect `healthy`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<String>,
 }
 
 /// A member or child that needs attention.
@@ -113,6 +116,7 @@ impl ClusterStatus {
             children: count(statuses.map(str::to_owned)),
             problems,
             omitted,
+            notices: Vec::new(),
         }
     }
 
@@ -280,10 +284,12 @@ pub(super) async fn show(
     // A parser's message can quote a secret in the file.
     let redact =
         |error| if access == Access::All { error } else { "see the member's log".to_owned() };
-    let status = ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
-        .with_services(Services::read(supervisor, &children).await?.problems)
-        .with_reload_error(&members, api.reload_error().map(redact))
-        .with_storage(&members, metrics.storage);
+    let mut status =
+        ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
+            .with_services(Services::read(supervisor, &children).await?.problems)
+            .with_reload_error(&members, api.reload_error().map(redact))
+            .with_storage(&members, metrics.storage);
+    status.notices.extend(supervisor.fork_notice().await?);
     Ok(Json(
         status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),
     ))

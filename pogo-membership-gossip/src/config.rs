@@ -1,6 +1,6 @@
 //! The settings of the gossip backend.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf};
 
 use pogo_core::backend::NoHostPort;
 
@@ -38,6 +38,7 @@ pub struct GossipConfig {
     pub(crate) advertise: Option<HostPort>,
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
+    pub(crate) quorum: Option<NonZeroU32>,
 }
 
 /// Invalid or conflicting gossip settings.
@@ -90,6 +91,7 @@ impl GossipConfig {
             advertise: None,
             form: Form::Alone,
             data: None,
+            quorum: None,
         }
     }
 
@@ -175,6 +177,13 @@ impl GossipConfig {
     #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
+        self
+    }
+
+    /// Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters, and 3 for five.
+    #[must_use]
+    pub const fn quorum(mut self, size: NonZeroU32) -> Self {
+        self.quorum = Some(size);
         self
     }
 

@@ -97,7 +97,9 @@ impl Membership for GossipMembership {
     }
 
     fn capabilities(&self) -> Capabilities {
-        driver::capabilities(&self.config.timing, self.config.data.as_ref())
+        let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
+        capabilities.quorum = self.config.quorum;
+        capabilities
     }
 
     fn waits_for_others(&self) -> bool {

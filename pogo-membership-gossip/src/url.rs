@@ -37,6 +37,7 @@ use crate::{
 /// | `advertise=HOST:PORT` | The address that other members connect to. Default: detected automatically. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
+/// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
 ///
 /// # Examples
 ///
@@ -104,6 +105,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let plaintext = url.choice("plaintext", &[("yes", true)])?;
     let data = url.take("data");
     let legacy_handshake = url.choice("legacy_handshake", &[("yes", true), ("no", false)])?;
+    config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     // Report misspelled parameters before trying to read the key file.
     url.finish()?;
 

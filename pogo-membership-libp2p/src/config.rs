@@ -1,6 +1,6 @@
 //! The settings of the libp2p backend.
 
-use std::{path::PathBuf, time::Duration};
+use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
 use libp2p::Multiaddr;
 use pogo_gossip::{
@@ -47,6 +47,7 @@ pub struct Libp2pConfig {
     pub(crate) timing: Timing,
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
+    pub(crate) quorum: Option<NonZeroU32>,
 }
 
 /// Invalid or conflicting libp2p settings.
@@ -113,6 +114,7 @@ impl Libp2pConfig {
             timing: if is_local { Self::LOCAL } else { Timing::LAN },
             form: Form::Alone,
             data: None,
+            quorum: None,
         })
     }
 
@@ -229,6 +231,13 @@ impl Libp2pConfig {
     #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
+        self
+    }
+
+    /// Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters, and 3 for five.
+    #[must_use]
+    pub const fn quorum(mut self, size: NonZeroU32) -> Self {
+        self.quorum = Some(size);
         self
     }
 

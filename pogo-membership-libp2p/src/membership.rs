@@ -122,7 +122,9 @@ impl Membership for Libp2pMembership {
     }
 
     fn capabilities(&self) -> Capabilities {
-        driver::capabilities(&self.config.timing, self.config.data.as_ref())
+        let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
+        capabilities.quorum = self.config.quorum;
+        capabilities
     }
 
     fn waits_for_others(&self) -> bool {

@@ -36,6 +36,7 @@ use crate::{
 /// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
 /// | `form=alone`, `never` | Whether to form a new cluster if no peer responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
+/// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
 #[derive(Debug)]
 pub struct Libp2pOnly;
 
@@ -90,6 +91,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let open = url.choice("open", &[("yes", true)])?;
     let mdns = url.choice("mdns", &[("yes", true)])?;
+    config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
     // Report misspelled parameters before trying to read any file.
     url.finish()?;
 

@@ -24,7 +24,9 @@ pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
 
 fn to_text(status: &ClusterStatus) -> String {
     let (members, children) = (counts(&status.members), counts(&status.children));
-    let summary = format!("members:  {members}\nchildren: {children}\n\n");
+    let notices: Vec<_> =
+        status.notices.iter().map(|it| format!("notice:   {}\n", printable(it))).collect();
+    let summary = format!("members:  {members}\nchildren: {children}\n{}\n", notices.concat());
     let heading = match status.problems.len().saturating_add(status.omitted) {
         0 => return summary + "nothing needs attention\n",
         1 => "1 problem needs attention".to_owned(),

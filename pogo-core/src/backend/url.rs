@@ -173,6 +173,22 @@ impl BackendUrl {
         seconds.map(Duration::from_secs).map(Some).ok_or_else(otherwise)
     }
 
+    /// Extracts a whole number from 1 to `max`.
+    ///
+    /// # Errors
+    /// Returns [`BackendError::Setting`] for any other value.
+    pub fn positive(
+        &mut self,
+        parameter: &'static str,
+        max: u32,
+    ) -> Result<Option<std::num::NonZeroU32>, BackendError> {
+        let Some(given) = self.take(parameter) else { return Ok(None) };
+        let number = given.parse().ok().filter(|it: &std::num::NonZeroU32| it.get() <= max);
+        let why =
+            || format!("invalid `{parameter}` {given:?}: expected a whole number from 1 to {max}");
+        number.map(Some).ok_or_else(|| BackendError::setting(&self.scheme, &why()))
+    }
+
     /// Splits a comma-separated host list, allowing spaces and a trailing comma.
     ///
     /// # Errors

@@ -68,6 +68,8 @@ pub struct Capabilities {
     pub quorum_records: bool,
     /// The quorum size with which the backend is configured, as with `quorum=N` in a gossip URL. Entities use it.
     pub quorum: Option<NonZeroU32>,
+    /// The quorum size that selects the one side of a partition that has the claims. Only `memory://` has such a side.
+    pub(crate) primary_side: Option<NonZeroU32>,
 }
 
 impl Capabilities {
@@ -87,6 +89,7 @@ impl Capabilities {
             collects: false,
             quorum_records: false,
             quorum: None,
+            primary_side: None,
         }
     }
 }

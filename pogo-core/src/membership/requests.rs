@@ -37,6 +37,8 @@ pub enum MembershipRequest {
     PutToQuorum(Vec<Put>, NonZeroU32),
     /// [`SharedRecords::get_from_quorum`].
     GetFromQuorum(Vec<Key>, NonZeroU32),
+    /// [`SharedRecords::stamps`].
+    Stamps(Vec<Key>),
 }
 
 /// The response to a [`MembershipRequest`].
@@ -56,6 +58,8 @@ pub enum Answer {
     Failed(MembershipError),
     /// The response to `Epoch`.
     Epoch(Option<TokenEpoch>),
+    /// The response to `Stamps`: one stamp per key, in order.
+    Stamps(Vec<Option<Stamp>>),
 }
 
 impl Answer {

@@ -1,8 +1,11 @@
 //! Configuration of the in-memory backend.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{num::NonZeroU32, ops::RangeInclusive, time::Duration};
 
 use crate::membership::{Capabilities, Durability, Guarantee};
+
+/// The quorum size of a request that only the side with the claims may execute, as if a store were on that side.
+pub(super) const PRIMARY_SIDE: NonZeroU32 = NonZeroU32::MAX;
 
 /// The capabilities and timing of the in-memory backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +58,7 @@ impl HubConfig {
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             collects: true,
             quorum_records: true,
-            quorum: None,
+            primary_side: if self.compare_and_set { Some(PRIMARY_SIDE) } else { None },
             ..Capabilities::least(self.detection, self.view_settle)
         }
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{
     NAME,
+    config::PRIMARY_SIDE,
     feed::Channel,
     hub::{Hub, ToAuthor},
     joining::unavailable,
@@ -30,6 +31,10 @@ impl Hub {
             MembershipRequest::Publish(batch) => self.publish(at, session, batch),
             MembershipRequest::Put(puts) => self.put(at, session, puts),
             MembershipRequest::Get(keys) => self.read(session, keys),
+            MembershipRequest::Stamps(keys) => {
+                let table = self.sides.table(self.open_session(session)?.side);
+                Ok(Answer::Stamps(keys.iter().map(|key| Some(table.get(key)?.stamp)).collect()))
+            }
             MembershipRequest::PutToQuorum(puts, size) => {
                 self.check_quorum(session, *size)?;
                 self.put(at, session, puts)
@@ -92,7 +97,7 @@ impl Hub {
         self.sessions.get(&session).ok_or(MembershipError::SessionEnded)
     }
 
-    /// Fails during a partition if the session's side has fewer than `quorum` members.
+    /// Fails during a partition if the session's side lacks the quorum.
     fn check_quorum(
         &self,
         session: SessionId,
@@ -100,7 +105,12 @@ impl Hub {
     ) -> Result<(), MembershipError> {
         let side = self.open_session(session)?.side;
         let members = self.sessions.values().filter(|it| it.side == side && !it.dead).count();
-        if self.sides.is_divided() && members < quorum.get() as usize {
+        let has_quorum = if quorum == PRIMARY_SIDE {
+            side == self.sides.authority
+        } else {
+            members >= quorum.get() as usize
+        };
+        if self.sides.is_divided() && !has_quorum {
             return Err(unavailable("the quorum is on the other side of a partition"));
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 use super::AllowList;
 use crate::{
     id::{Kind, SetName},
-    membership::MemberMetadata,
+    membership::{Capabilities, Guarantee, MemberMetadata},
     placement::MaxLoad,
     spec::{ChildSpec, Exclusivity},
 };
@@ -59,6 +59,34 @@ pub struct Config {
     pub missing_state: BTreeMap<Kind, MissingState>,
     /// The digest of the list that this member declares for each set (R36).
     pub declared_lists: BTreeMap<SetName, u64>,
+    /// The kinds of entities that this member runs (R38).
+    #[doc(hidden)]
+    pub entities: BTreeMap<Kind, EntityMode>,
+}
+
+/// What a kind of entity requires if members cannot reach each other.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Consistency {
+    /// The entity is linearizable on a store, and on gossip or libp2p with `quorum=N`. Otherwise its state can fork,
+    /// and the log and `pogo status` say so.
+    #[default]
+    Deployment,
+    /// Like `Deployment`, but a member on which the state could fork refuses to start.
+    Linearizable,
+    /// An isolated instance keeps answering from its own state, which can fork. This suits presence and rate limits.
+    Available,
+}
+
+/// What the code of an entity says about its mode.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntityMode {
+    /// The value of `Entity::CONSISTENCY`.
+    pub consistency: Consistency,
+    /// The mode that `Entity::configure` names.
+    pub exclusivity: Option<Exclusivity>,
 }
 
 /// What a child does if it has had a checkpoint and none can be found, for example after a store has lost data.
@@ -96,6 +124,7 @@ impl Default for Config {
             retention: Duration::from_secs(24 * 60 * 60),
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),
+            entities: BTreeMap::new(),
         }
     }
 }
@@ -149,8 +178,39 @@ impl Default for RestartPolicy {
 }
 
 impl Config {
+    /// Returns whether children of this kind answer only from state that is known to be current (R38).
+    pub(super) fn is_gated(&self, kind: &Kind) -> bool {
+        self.entities.get(kind).is_some_and(|it| it.consistency != Consistency::Available)
+    }
+
+    /// Returns the mode that the spec of an entity should name, if the cluster is configured with `quorum`.
+    pub(crate) fn mode_of(
+        &self,
+        entity: EntityMode,
+        quorum: Option<NonZeroU32>,
+    ) -> Option<Exclusivity> {
+        let follows_backend = entity.consistency != Consistency::Available
+            && self.exclusivity == Exclusivity::Available;
+        let of_backend =
+            quorum.filter(|_| follows_backend).map(|size| Exclusivity::Quorum { size });
+        entity.exclusivity.or(of_backend)
+    }
+
+    /// Returns whether a partition can fork the state of these entities.
+    pub(crate) fn may_fork(&self, entity: EntityMode, backend: &Capabilities) -> bool {
+        let mode = self.mode_of(entity, backend.quorum).unwrap_or(self.exclusivity);
+        backend.compare_and_set == Guarantee::None && mode == Exclusivity::Available
+    }
+
     pub(super) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
         spec.exclusivity.unwrap_or(self.exclusivity)
+    }
+
+    /// Returns what a child does if its checkpoint is missing (R9).
+    pub(super) fn on_missing_state(&self, spec: &ChildSpec) -> MissingState {
+        let is_available = self.exclusivity_of(spec) == Exclusivity::Available;
+        let default = if is_available { MissingState::StartEmpty } else { MissingState::Wait };
+        self.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
 
     pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {

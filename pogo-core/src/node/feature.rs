@@ -61,6 +61,17 @@ features! {
     Alarms => "alarms",
     /// Alarms and completions are entries in a child's history, so an outdated instance cannot replace or end newer state.
     FencedCompletion => "fenced-completion",
+    /// Entities answer only from current state, and a returning member does not overwrite a store's checkpoint.
+    GatedEntities => "gated-entities",
+    /// The writes of entities have tickets, and entities have an outbox.
+    EntityDelivery => "entity-delivery",
+}
+
+impl Feature {
+    /// Returns the feature's bit in a set of features.
+    pub(crate) const fn bit(self) -> u64 {
+        1 << self as u64
+    }
 }
 
 impl std::fmt::Display for Feature {

@@ -210,6 +210,29 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
+    /// A run asks whether its state is still the latest. The node responds as to [`Input::ChildKeeps`].
+    ChildConfirms {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The request's number, from the sequence of the run's checkpoints.
+        number: u64,
+    },
+    /// Like [`Input::ChildKeepsWithAlarm`], but no client has caused the change. In available mode, it therefore does
+    /// not count when two histories are ranked.
+    ChildKeepsUnranked {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The checkpoint's sequence number within the run.
+        number: u64,
+        /// The state, which replaces the previous checkpoint.
+        state: Bytes,
+        /// The change, which replaces the previous alarm.
+        change: AlarmChange,
+    },
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.

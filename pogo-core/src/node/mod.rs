@@ -29,6 +29,7 @@ mod cluster;
 mod decision;
 mod dispatch;
 mod disruption;
+mod entities;
 mod feature;
 mod garbage_collection;
 mod history;
@@ -71,7 +72,7 @@ use self::{
 pub use self::{
     child::AlarmChange,
     cluster::{AllowList, AllowListError, is_long_enough_a_lease, lease_margin},
-    config::{Config, MissingState, RestartPolicy},
+    config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
     feature::Feature,
@@ -91,12 +92,13 @@ pub use self::{
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
     child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
-    cluster::http_text,
+    cluster::{grace, http_text},
     wire::{alarm_key, fuzz as record_fuzz},
 };
 #[doc(hidden)]
 pub use self::{
     cluster::AllowList as Only,
+    config::EntityMode,
     history::{after_state_merge, is_commit, is_completion},
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored},
@@ -255,6 +257,14 @@ impl Node {
                 self.with_child(&child, |view| {
                     state::on_checkpoint(view, run, number, state, Some(change));
                 });
+            }
+            Input::ChildKeepsUnranked { child, run, number, state, change } => {
+                self.with_child(&child, |view| {
+                    state::on_unranked_checkpoint(view, run, number, state, change);
+                });
+            }
+            Input::ChildConfirms { child, run, number } => {
+                self.with_child(&child, |view| state::on_confirm(view, run, number));
             }
             Input::ChildUsesState { child, run, usage } => {
                 self.with_child(&child, |view| state::on_usage(view, run, usage));

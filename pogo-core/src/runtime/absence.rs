@@ -8,7 +8,7 @@ use super::{Stopped, Supervisor, declared::DeclaredSet, dispatcher::Command, sup
 use crate::{
     id::ChildId,
     membership::{Answer, MembershipError, MembershipRequest},
-    node::{Inspect, SavedChild},
+    node::{EntityMode, Inspect, SavedChild},
     spec::Exclusivity,
 };
 
@@ -34,20 +34,25 @@ pub(super) async fn check(
     commands: UnboundedSender<Command>,
     declared: Vec<Arc<DeclaredSet>>,
     id: ChildId,
+    entity: Option<EntityMode>,
 ) -> Result<Absence, Stopped> {
     let child = id.clone();
     let local = read(&commands, move |node| {
         let doubt = node.isolation().map(|it| format!("it may exist, but {it}"));
         let doubt = doubt.or_else(|| declared.iter().find_map(|it| it.wait_of(&child, node)));
-        (doubt, node.has_store(), node.mode_of_unknown_children())
+        let quorum =
+            entity.and_then(|it| node.quorum_of(it)).map(|size| Exclusivity::Quorum { size });
+        (doubt, node.has_store(), quorum.or_else(|| node.mode_of_unknown_children()))
     });
-    let [_, spec] = SavedChild::keys(&id);
+    let [state, spec] = SavedChild::keys(&id);
     let send = |request| ask(&commands, |reply| Command::Backend(request, reply));
     let answer = match local.await? {
         (Some(doubt), ..) => return Ok(Absence::Unknown(doubt)),
         // This member keeps its quorum for a while after a partition, in which the other side can create the child.
         (_, _, Some(Exclusivity::Quorum { size })) => {
-            send(MembershipRequest::GetFromQuorum(vec![spec], size)).await?
+            // A quorum acknowledges each state, but not the spec.
+            let keys = [spec].into_iter().chain(entity.map(|_| state)).collect();
+            send(MembershipRequest::GetFromQuorum(keys, size)).await?
         }
         (_, false, _) => return Ok(Absence::Presumed),
         (_, true, mode) => {
@@ -69,9 +74,12 @@ pub(super) async fn check(
             Absence::Unknown(format!("{UNCONFIRMED}: {error}"))
         });
     };
-    let stored = records.into_iter().flatten().next().map(|it| it.stamp);
+    let mut records = records.into_iter();
+    let stored = records.next().flatten().map(|it| it.stamp);
+    let state = records.next().flatten();
     read(&commands, move |node| {
-        let is_current = stored <= node.record(&id).map(|(stamp, _)| stamp);
+        let is_current = stored <= node.record(&id).map(|(stamp, _)| stamp)
+            && !state.is_some_and(|it| node.is_live_state(&id, &it));
         if is_current && node.child(&id).is_none() { Absence::Confirmed } else { Absence::Arriving }
     })
     .await
@@ -104,7 +112,7 @@ impl<B> Supervisor<B> {
             while self.lookup(id).await?.is_none() {
                 let (commands, declared) =
                     (self.inner.commands.clone(), self.inner.declared.clone());
-                match check(commands, declared, id.clone()).await? {
+                match check(commands, declared, id.clone(), None).await? {
                     Absence::Confirmed | Absence::Presumed => break,
                     Absence::Arriving => sleep(CONFIRMATION_TIMEOUT / 100).await?,
                     Absence::Unknown(reason) => return Ok(Some(reason)),

@@ -28,7 +28,7 @@ use crate::{
     backend::{self, Backend, Backends, Naming},
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice},
-    node::{AllowList, Config, RestartPolicy, http_text, is_long_enough_a_lease},
+    node::{AllowList, Config, Consistency, RestartPolicy, http_text, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
@@ -494,6 +494,7 @@ impl<B: Backends> Builder<B> {
         }
         self.advertise(&kinds)?;
         self.config.missing_state = kinds.missing_state();
+        self.config.entities = kinds.entities();
         Ok(kinds)
     }
 
@@ -551,6 +552,13 @@ impl<B: Backends> Builder<B> {
             Guarantee::None => false,
         };
         let (backend, capabilities) = (membership.name(), membership.capabilities());
+        for (kind, entity) in &self.config.entities {
+            if entity.consistency == Consistency::Linearizable
+                && self.config.may_fork(*entity, &capabilities)
+            {
+                return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
+            }
+        }
         let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
         let wanted = std::iter::once(self.config.exclusivity)
             .chain(children.filter_map(|child| child.exclusivity));

@@ -15,6 +15,11 @@ pub(super) struct Checkpoints {
     /// The requests that a caller waits for, with their results.
     open: BTreeMap<u64, Option<Result<(), CheckpointError>>>,
     handover: Option<Handover>,
+    /// The requests without a result that only confirm the state.
+    confirmations: Vec<u64>,
+    has_checkpoint: bool,
+    /// Whether the latest result shows that every successor will find the run's state.
+    pub(super) is_confirmed: bool,
 }
 
 #[derive(Debug)]
@@ -31,14 +36,26 @@ impl Checkpoints {
     pub(super) fn begin(&mut self) -> u64 {
         self.last += 1;
         self.open.insert(self.last, None);
+        self.has_checkpoint = true;
         if let Some(handover) = &mut self.handover {
             handover.later += 1;
         }
         self.last
     }
 
+    /// Like [`begin`](Self::begin), for a request that replaces no state.
+    pub(super) fn begin_confirmation(&mut self) -> u64 {
+        self.last += 1;
+        self.open.insert(self.last, None);
+        self.confirmations.push(self.last);
+        self.last
+    }
+
     pub(super) fn finish(&mut self, number: u64, result: Result<(), CheckpointError>) {
-        if let Some(handover) = self.handover.as_mut().filter(|it| it.after < number)
+        self.is_confirmed = result.is_ok();
+        if let Some(index) = self.confirmations.iter().position(|it| *it == number) {
+            self.confirmations.swap_remove(index);
+        } else if let Some(handover) = self.handover.as_mut().filter(|it| it.after < number)
             && matches!(result, Err(CheckpointError::Refused { .. }))
         {
             handover.later = handover.later.saturating_sub(1);
@@ -50,7 +67,7 @@ impl Checkpoints {
 
     /// Returns whether the run has requested a checkpoint or set a handover.
     pub(super) const fn has_written(&self) -> bool {
-        self.last > 0 || self.handover.is_some()
+        self.has_checkpoint || self.handover.is_some()
     }
 
     pub(super) fn hand_over(&mut self, state: Bytes) {

@@ -4,7 +4,7 @@ use std::{error::Error, fmt::Display, future::Future};
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::context::ChildContext;
+use super::{EntitySettings, context::ChildContext};
 use crate::{
     id::{ChildId, Kind},
     node::{AllowList, MissingState},
@@ -76,12 +76,18 @@ pub trait Child: Send + Sync + 'static {
         None
     }
 
-    /// Returns what a child of this kind does if it has had a checkpoint and none can be found.
+    /// Returns what a child of this kind does if its latest checkpoint cannot be found.
     ///
     /// With the default, `None`, a strict or quorum child waits until a snapshot is restored or an operator
     /// [lets it start empty](super::Supervisor::choose_state). An available child starts, and
     /// [`ChildContext::has_lost_state`] is true.
     fn on_missing_state(&self) -> Option<MissingState> {
+        None
+    }
+
+    /// Returns the settings of the kind, if its children are entities.
+    #[doc(hidden)]
+    fn entity_settings(&self) -> Option<EntitySettings> {
         None
     }
 

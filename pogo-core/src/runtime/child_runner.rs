@@ -22,13 +22,14 @@ use super::{
     fence::{Fence, Lease, ManualLease},
     kind::{Closure, Kinds, Typed},
     manual_driver::ManualDriver,
+    quorum_fences::QuorumFences,
     run::Notice,
     runs::Runs,
 };
 use crate::{
     id::{IdError, Kind, MemberName, RunId},
     membership::Incoming,
-    node::{Config, Input, MissingState, Output, StartChild, StopReason},
+    node::{Config, EntityMode, Input, Inspect, MissingState, Output, StartChild, StopReason},
     spec::{ChildSpec, Shutdown},
     time::{Clock, Timestamp, WallTime},
 };
@@ -67,6 +68,12 @@ impl ChildKinds {
         self.0.missing_state()
     }
 
+    /// Returns the value of [`Config::entities`] for these kinds.
+    #[doc(hidden)]
+    pub fn entities(&self) -> std::collections::BTreeMap<Kind, EntityMode> {
+        self.0.entities()
+    }
+
     /// Returns the names of the registered kinds.
     pub fn names(&self) -> impl Iterator<Item = &Kind> {
         self.0.names()
@@ -97,12 +104,13 @@ pub struct ChildRunner {
     sets: Vec<(Arc<DeclaredSet>, u64)>,
 }
 
-/// The lease state used to fence strict runs.
+/// The lease state used to fence strict and quorum runs.
 struct Leases {
     clock: Arc<dyn Clock>,
     ttl: Duration,
     /// The number and lease of the most recent session.
     last: Option<(u64, Arc<ManualLease>)>,
+    quorums: QuorumFences,
 }
 
 impl fmt::Debug for Leases {
@@ -123,7 +131,8 @@ impl ChildRunner {
     /// Leases last for `ttl`. All timestamps passed to the runner must come from `clock`.
     #[must_use]
     pub fn with_leases(mut self, clock: Arc<dyn Clock>, ttl: Duration) -> Self {
-        self.leases = Some(Leases { clock, ttl, last: None });
+        let quorums = QuorumFences::new(Arc::clone(&clock));
+        self.leases = Some(Leases { clock, ttl, last: None, quorums });
         self
     }
 
@@ -172,6 +181,14 @@ impl ChildRunner {
         lease.renew(until);
     }
 
+    /// Gives quorum runs the deadlines that `node` knows. Call it after each input, before executing the outputs. `convert`
+    /// translates a time of the node to the clock of [`with_leases`](Self::with_leases).
+    pub fn renew_quorums(&mut self, node: Inspect<'_>, convert: impl Fn(Timestamp) -> Timestamp) {
+        if let Some(leases) = &mut self.leases {
+            leases.quorums.renew(node, convert, || self.runs.close_past_fences());
+        }
+    }
+
     /// Simulates suspending or resuming the process. No run is polled while paused.
     pub fn set_paused(&self, is_paused: bool) {
         if is_paused { self.runs.gate().close() } else { self.runs.gate().open() }
@@ -180,11 +197,12 @@ impl ChildRunner {
     /// Executes [`Output::StartChild`].
     pub fn start(&mut self, member: MemberName, start: StartChild) {
         let strict = self.leases.as_ref().filter(|_| start.token.is_some());
-        let fence = strict.map(|Leases { clock, ttl, last }| {
+        let fence = strict.map(|Leases { clock, ttl, last, .. }| {
             let lease =
                 last.as_ref().map(|(_, lease)| Arc::<ManualLease>::clone(lease) as Arc<dyn Lease>);
             Fence::over(lease, Arc::clone(clock), *ttl)
         });
+        let fence = fence.or_else(|| self.leases.as_ref()?.quorums.fence(&start.spec));
         self.runs.start(member, start, fence);
         self.runs.launch();
     }

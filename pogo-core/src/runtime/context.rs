@@ -302,7 +302,7 @@ impl<S> ChildContext<S> {
     /// When this reaches zero, the child's future is dropped without being polled again. Code
     /// between two await points cannot be interrupted, so protect it with the fencing token.
     pub fn valid_for(&self) -> Option<Duration> {
-        self.run.fence.as_ref().map(Fence::valid_for)
+        self.run.lease_fence().map(Fence::valid_for)
     }
 
     /// Returns the time left for a strict or quorum child without another renewal, or `None` if it has no deadline.

@@ -14,7 +14,7 @@ pub(super) const KILL: Duration = Duration::from_millis(100);
 /// Aborts the process if `run` is past its deadline, and otherwise returns the deadline. Returns
 /// `None` if the run is not strict or has exited.
 pub(super) fn enforce(run: &Run) -> Option<Timestamp> {
-    let fence = run.fence.as_ref().filter(|_| !run.is_over())?;
+    let fence = run.lease_fence().filter(|_| !run.is_over())?;
     if fence.is_past() {
         let child = &run.start.child;
         tracing::error!(

@@ -11,6 +11,7 @@ use tokio::{
 
 use super::{
     calls::{PendingStream, Router},
+    entity_support::SharedFacts,
     events::{Observers, Subscription},
     fifo_watch,
     filter::SharedFilter,
@@ -23,8 +24,8 @@ use crate::{
     id::{ChildId, MemberId, MemberName, RequestId},
     membership::Answer,
     node::{
-        ChildInfo, Contact, Event, Input, Inspect, MemberView, MembershipRequest, Node, Reply,
-        Request, Signal,
+        ChildInfo, Contact, EntityMode, Event, Input, Inspect, MemberView, MembershipRequest, Node,
+        Reply, Request, Signal,
     },
     spec::ChildSpec,
     time::Timestamp,
@@ -34,6 +35,8 @@ use crate::{
 pub(super) enum Command {
     /// Passes a client request to the node.
     Client(Request, oneshot::Sender<Reply>),
+    /// Wakes an entity, or creates it in the mode that the cluster's settings give it.
+    WakeEntity(Arc<ChildSpec>, EntityMode, oneshot::Sender<Reply>),
     /// Passes a request to the backend session, to save or restore a snapshot.
     Backend(MembershipRequest, oneshot::Sender<Answer>),
     /// Runs a closure with read-only access to the node.
@@ -81,6 +84,7 @@ pub(super) enum Action {
 /// The pending requests and the subscriptions of one supervisor's handles.
 pub(super) struct Dispatcher {
     pub(super) router: Arc<Router>,
+    pub(super) facts: Arc<SharedFacts>,
     pub(super) observers: Observers,
     pub(super) signals: SignalWatchers,
     /// Whether the node is ready. Dropping it tells the handles that the supervisor has stopped.
@@ -95,6 +99,7 @@ impl Dispatcher {
     pub(super) fn new(router: Arc<Router>) -> Self {
         Self {
             router,
+            facts: Arc::default(),
             observers: Observers::new(),
             signals: SignalWatchers::default(),
             ready: fifo_watch::Sender::new(false),
@@ -115,10 +120,18 @@ impl Dispatcher {
     ) -> Option<Action> {
         let inspect = node.inspect();
         match command {
-            Command::Client(request, reply) => {
-                self.last = self.last.next();
-                self.replies.insert(self.last, reply);
-                return Some(Action::Input(Input::Client(self.last, request)));
+            Command::Client(request, reply) => return Some(self.submit(request, reply)),
+            // The caller asks again.
+            Command::WakeEntity(_, _, reply) if !inspect.knows_entity_modes() => {
+                drop(reply.send(Reply::Restarted(Ok(false))));
+            }
+            Command::WakeEntity(mut spec, entity, reply) => {
+                let mode = inspect.mode_of_new(entity);
+                if mode != spec.exclusivity {
+                    Arc::make_mut(&mut spec).exclusivity = mode;
+                }
+                let request = Request::Activate { id: spec.id.clone(), spec: Some(spec) };
+                return Some(self.submit(request, reply));
             }
             Command::AllowLists(update) => return update.check(node).map(Action::Input),
             Command::Shutdown => return Some(Action::Input(Input::Shutdown)),
@@ -155,6 +168,12 @@ impl Dispatcher {
         None
     }
 
+    fn submit(&mut self, request: Request, reply: oneshot::Sender<Reply>) -> Action {
+        self.last = self.last.next();
+        self.replies.insert(self.last, reply);
+        Action::Input(Input::Client(self.last, request))
+    }
+
     /// Returns the node's input for any backend response. If a handle has made the request, it gets the response.
     pub(super) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
         self.direct.route(id, answer)
@@ -171,6 +190,9 @@ impl Dispatcher {
     }
 
     pub(super) fn observe(&mut self, now: Timestamp, event: Event, node: Inspect<'_>) {
+        if matches!(event, Event::Member(_) | Event::MemberGone { .. }) {
+            self.facts.refresh(node);
+        }
         self.router.observe(&event);
         self.collector.note(now, &event, node);
         self.observers.publish(event, node);

@@ -21,6 +21,7 @@ use super::{
     fence::Fence,
     fifo_watch,
     problem_log::{ProblemLog, Topic},
+    quorum_fences::QuorumFences,
     run::Notice,
     runs::Runs,
     session::{SessionInput, SessionManager},
@@ -48,6 +49,7 @@ pub(super) struct Driver {
     pub(super) me: MemberId,
     pub(super) sessions: SessionManager,
     pub(super) runs: Runs,
+    pub(super) quorums: QuorumFences,
     /// The listener for calls from other members, if the backend supports streams.
     pub(super) listener: Option<Listener>,
     /// Yields the node's leave request once incoming calls have been drained.
@@ -207,7 +209,12 @@ impl Driver {
     }
 
     fn on_command(&mut self, command: Command) -> bool {
-        if matches!(command, Command::Connect(..) | Command::Client(Request::Activate { .. }, _)) {
+        if matches!(
+            command,
+            Command::Connect(..)
+                | Command::WakeEntity(..)
+                | Command::Client(Request::Activate { .. }, _)
+        ) {
             self.warn_if_calls_fail();
         }
         let now = self.clock.now().mono;
@@ -226,6 +233,7 @@ impl Driver {
                 metrics.backend_requests = self.sessions.times().clone();
                 metrics.storage = self.sessions.presence().and_then(|it| it.storage());
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
+                metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
                 drop(reply.send(*metrics));
             }
@@ -251,6 +259,7 @@ impl Driver {
         let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
         let clock = || Arc::<SystemClock>::clone(&self.clock);
         let fence = ttl.map(|ttl| Fence::new(self.sessions.presence(), clock(), ttl));
+        let fence = fence.or_else(|| self.quorums.fence(&start.spec));
         self.runs.start(self.me.name.clone(), start, fence);
     }
 
@@ -286,6 +295,7 @@ impl Driver {
     fn handle(&mut self, input: Input) -> bool {
         let now = self.clock.now();
         self.node.handle(now, input);
+        self.quorums.renew(self.node.inspect(), |at| at, || self.runs.close_past_fences());
         let mut stopped = false;
         while let Some(output) = self.node.poll_output() {
             stopped |= self.execute(now, output);

@@ -19,6 +19,7 @@ use super::{
     fifo_watch,
     kind::Kinds,
     problem_log::ProblemLog,
+    quorum_fences::QuorumFences,
     runs::Runs,
     session::{Joiner, SessionManager},
     supervisor::{Inner, Supervisor},
@@ -122,16 +123,18 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         clock: None,
         drain_timeout: capabilities.drain_timeout,
         declared: plan.sets,
-        shuts_down_on_drop: false,
+        facts: Arc::clone(&dispatcher.facts),
+        detached: None,
     };
     let supervisor = Supervisor::new(Arc::new(inner.clone()));
+    inner.detached = Some(Arc::clone(&supervisor.inner));
     for set in &inner.declared {
         tokio::spawn(Arc::clone(set).maintain(supervisor.clone(), seed));
     }
     let runs = runs.with_supervisor(supervisor);
-    inner.shuts_down_on_drop = true;
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
+        quorums: QuorumFences::new(Arc::<SystemClock>::clone(&plan.clock)),
         clock: plan.clock,
         capabilities,
         me,

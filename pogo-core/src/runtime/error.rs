@@ -108,6 +108,17 @@ pub enum StartError {
         /// The error of the last attempt, if it finished.
         last: Option<MembershipError>,
     },
+    /// A kind of entity must be linearizable, but would run in available mode without a store.
+    #[error(
+        "entities of the kind {kind:?} must be linearizable, which needs quorum mode on {backend}: add `quorum=N` to the \
+         URL (1 for a single member, 2 for three members), and do not make them available in `configure`"
+    )]
+    NeedsQuorum {
+        /// The kind.
+        kind: Kind,
+        /// The backend's name.
+        backend: &'static str,
+    },
 }
 
 impl fmt::Debug for StartError {

@@ -1,15 +1,15 @@
-//! Self-fencing: prevents a strict run from executing once another member may hold its lock (R16).
+//! Self-fencing: prevents a strict or quorum run from executing once another member may have started it (R16, R17).
 //!
-//! Every poll of a strict child or of its tasks checks the lease deadline first. After the deadline
+//! Every poll of such a child or of its tasks checks the deadline first. After the deadline
 //! the future is dropped instead, even if the process was paused and the child was never asked to
-//! stop. Only the lease of the session in which the run started counts.
+//! stop. Only the lease of the session in which a strict run started counts.
 
 use std::{
     fmt,
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
     time::Duration,
@@ -35,7 +35,7 @@ impl Lease for SessionLease {
     }
 }
 
-/// A lease that is renewed explicitly, for manually driven nodes.
+/// A lease that is renewed explicitly, for a quorum or a manually driven node.
 #[derive(Debug, Default)]
 pub(super) struct ManualLease(AtomicU64);
 
@@ -51,15 +51,26 @@ impl Lease for ManualLease {
     }
 }
 
-/// The deadline until which a strict run may be polled. Cloning it is cheap.
+/// The deadline until which a run may be polled. Cloning it is cheap.
 #[derive(Clone)]
 pub(super) struct Fence(Arc<Inner>);
+
+/// The distance between the expiry of the lease and the deadline of the run.
+#[derive(Clone, Copy)]
+enum Offset {
+    /// A strict run must have ended this long before the expiry.
+    Margin(Duration),
+    /// A quorum run has this long after the expiry to stop.
+    Grace(Duration),
+}
 
 struct Inner {
     /// The lease. If there is none, the run is never polled.
     lease: Option<Arc<dyn Lease>>,
     clock: Arc<dyn Clock>,
-    margin: Duration,
+    offset: Offset,
+    /// Whether renewals no longer count.
+    is_closed: AtomicBool,
     /// The latest known expiry in nanoseconds. It is cached because a session that has ended
     /// reports none.
     last: AtomicU64,
@@ -80,8 +91,22 @@ impl Fence {
         clock: Arc<dyn Clock>,
         ttl: Duration,
     ) -> Self {
-        let last = AtomicU64::new(0);
-        let fence = Self(Arc::new(Inner { lease, clock, margin: lease_margin(ttl), last }));
+        Self::around(lease, clock, Offset::Margin(lease_margin(ttl)))
+    }
+
+    /// Returns the fence of a quorum run, which has `grace` to stop after its quorum has expired.
+    pub(super) fn of_quorum(
+        quorum: Arc<ManualLease>,
+        clock: Arc<dyn Clock>,
+        grace: Duration,
+    ) -> Self {
+        Self::around(Some(quorum), clock, Offset::Grace(grace))
+    }
+
+    fn around(lease: Option<Arc<dyn Lease>>, clock: Arc<dyn Clock>, offset: Offset) -> Self {
+        let is_closed = AtomicBool::new(false);
+        let fence =
+            Self(Arc::new(Inner { lease, clock, offset, is_closed, last: AtomicU64::new(0) }));
         // Cache the expiry now, in case the session ends before the first poll.
         fence.deadline();
         fence
@@ -90,9 +115,24 @@ impl Fence {
     /// Returns the time from which the run is no longer polled. Each lease renewal extends it.
     pub(super) fn deadline(&self) -> Timestamp {
         let lease = self.0.lease.as_ref().and_then(|lease| lease.deadline());
+        let lease = lease.filter(|_| !self.0.is_closed.load(Ordering::Acquire));
         let reported = lease.map_or(0, Timestamp::as_nanos);
         let known = self.0.last.fetch_max(reported, Ordering::AcqRel).max(reported);
-        Timestamp::from_nanos(known).earlier_by(self.0.margin)
+        match self.0.offset {
+            Offset::Margin(margin) => Timestamp::from_nanos(known).earlier_by(margin),
+            Offset::Grace(grace) => Timestamp::from_nanos(known) + grace,
+        }
+    }
+
+    pub(super) fn is_of_lease(&self) -> bool {
+        matches!(self.0.offset, Offset::Margin(_))
+    }
+
+    /// Keeps a later renewal from reviving a run whose deadline has passed.
+    pub(super) fn close_if_past(&self) {
+        if self.is_past() {
+            self.0.is_closed.store(true, Ordering::Release);
+        }
     }
 
     /// Returns how long the run may continue without another renewal.

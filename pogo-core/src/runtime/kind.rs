@@ -13,13 +13,14 @@ use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 
 use super::{
+    EntitySettings,
     child::{Child, Exit},
     context::ChildContext,
     run::{Run, error_text},
 };
 use crate::{
     id::Kind,
-    node::{AllowList, MissingState, StartChildError},
+    node::{AllowList, EntityMode, MissingState, StartChildError},
     spec::{Args, ChildSpec},
 };
 
@@ -38,6 +39,10 @@ pub(super) trait Runnable: Send + Sync {
 
     /// Returns what a child does if its checkpoint is missing, or `None` for the default of its mode.
     fn on_missing_state(&self) -> Option<MissingState> {
+        None
+    }
+
+    fn entity_settings(&self) -> Option<EntitySettings> {
         None
     }
 
@@ -73,6 +78,14 @@ impl Kinds {
         self.0
             .iter()
             .filter_map(|(kind, code)| Some((kind.clone(), code.on_missing_state()?)))
+            .collect()
+    }
+
+    /// Returns the modes of the kinds that are entities (R38).
+    pub(super) fn entities(&self) -> BTreeMap<Kind, EntityMode> {
+        self.0
+            .iter()
+            .filter_map(|(kind, code)| Some((kind.clone(), code.entity_settings()?.mode(kind))))
             .collect()
     }
 
@@ -115,6 +128,10 @@ impl<C: Child> Runnable for Typed<C> {
 
     fn on_missing_state(&self) -> Option<MissingState> {
         self.0.on_missing_state()
+    }
+
+    fn entity_settings(&self) -> Option<EntitySettings> {
+        self.0.entity_settings()
     }
 
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {

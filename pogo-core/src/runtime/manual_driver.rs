@@ -82,7 +82,8 @@ impl ManualDriver {
             clock,
             drain_timeout: DRAIN_TIMEOUT,
             declared,
-            shuts_down_on_drop: false,
+            facts: Arc::clone(&dispatcher.facts),
+            detached: None,
         }));
         for (set, seed) in sets {
             runtime.spawn(Arc::clone(set).maintain(supervisor.clone(), *seed));

@@ -57,6 +57,8 @@ pub struct Metrics {
     pub tasks_failed: u64,
     /// Casts that this member accepted, but that the child never read.
     pub casts_dropped: u64,
+    /// Messages of entities on this member that failed, and whose result no handler received.
+    pub dead_letters: u64,
     /// Duplicate instances on this member that were superseded by another instance.
     pub superseded: u64,
     /// Member failures observed by this member.
@@ -266,6 +268,11 @@ impl Metrics {
             ),
             ("pogo_members_failed_total", "Member failures observed.", self.members_failed),
             ("pogo_casts_dropped_total", "Casts dropped on this member.", self.casts_dropped),
+            (
+                "pogo_dead_letters_total",
+                "Failed messages that no handler received.",
+                self.dead_letters,
+            ),
             (
                 "pogo_tasks_failed_total",
                 "Subtasks that failed without failing their run.",

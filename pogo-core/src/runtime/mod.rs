@@ -33,6 +33,7 @@ mod dispatcher;
 mod driver;
 mod driver_startup;
 mod eligibility;
+mod entity_support;
 mod error;
 mod event_queue;
 mod events;
@@ -47,6 +48,7 @@ mod metrics;
 mod pause;
 mod preflight;
 mod problem_log;
+mod quorum_fences;
 mod registry;
 mod run;
 mod run_condition;
@@ -68,6 +70,8 @@ pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
 // The name in 0.2.0.
 #[doc(hidden)]
 pub use self::context::CheckpointError as KeepError;
+#[doc(hidden)]
+pub use self::entity_support::EntitySettings;
 #[doc(hidden)]
 pub use self::filter::{EventFilter, EventFilter as Sieve};
 #[doc(hidden)]

@@ -29,6 +29,7 @@ pub(super) enum Topic {
     CastsDropped,
     Hung,
     InitialDiffers,
+    DeadLetter,
 }
 
 impl Topic {
@@ -59,6 +60,10 @@ impl Topic {
             Self::InitialDiffers => (
                 "the spec of an initial child was ignored",
                 "the specs of more initial children were ignored",
+            ),
+            Self::DeadLetter => (
+                "a message failed, and no handler receives its result",
+                "more messages failed, and no handler receives their results",
             ),
             Self::CastsDropped => ("casts were dropped", "more casts were dropped"),
         }

@@ -60,6 +60,10 @@ pub(super) enum Notice {
     Health(RunId, Option<String>),
     /// The child requested a checkpoint, with a sequence number and perhaps a change to its alarm.
     Checkpoint(RunId, u64, Bytes, Option<AlarmChange>),
+    /// Like `Checkpoint`, but no client has caused it.
+    UnrankedCheckpoint(RunId, u64, Bytes, AlarmChange),
+    /// The child asks whether its state is the latest, with a sequence number.
+    Confirm(RunId, u64),
     /// How the child uses its state.
     UsesState(RunId, StateUsage),
     /// The child requested a busy guard, with a sequence number.
@@ -95,7 +99,7 @@ pub(super) enum Notice {
 pub(super) struct Run {
     pub(super) start: StartChild,
     pub(super) member: MemberName,
-    /// The lease deadline check, for strict runs only.
+    /// The deadline check of a strict or quorum run.
     pub(super) fence: Option<Fence>,
     /// Suspends polling while a process pause is simulated.
     pub(super) gate: Arc<Gate>,
@@ -245,8 +249,12 @@ impl Run {
         self.control().is_over
     }
 
-    /// Returns whether the run may still reply to calls: it has not exited and, if strict, its
-    /// lease is valid.
+    /// Returns the fence of a strict run.
+    pub(super) fn lease_fence(&self) -> Option<&Fence> {
+        self.fence.as_ref().filter(|it| it.is_of_lease())
+    }
+
+    /// Returns whether the run may still reply to calls: it has not exited, and its deadline has not passed.
     pub(super) fn may_reply(&self) -> bool {
         !self.is_over() && !self.fence.as_ref().is_some_and(Fence::is_past)
     }
@@ -376,10 +384,18 @@ impl Run {
         state: Bytes,
         alarm: Option<AlarmChange>,
     ) -> checkpoints::Request<'_> {
+        self.request_write(|number| Notice::Checkpoint(self.start.run, number, state, alarm))
+    }
+
+    /// Sends the notice of a checkpoint, given its sequence number.
+    pub(super) fn request_write(
+        &self,
+        notice: impl FnOnce(u64) -> Notice,
+    ) -> checkpoints::Request<'_> {
         let mut control = self.control();
         let number = control.states().checkpoints.begin();
         // Send while holding the lock, so that sequence numbers arrive in order.
-        self.notify(Notice::Checkpoint(self.start.run, number, state, alarm));
+        self.notify(notice(number));
         checkpoints::Request { run: self, number }
     }
 

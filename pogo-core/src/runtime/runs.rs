@@ -137,6 +137,12 @@ impl Runs {
         }
     }
 
+    /// Keeps a quorum that this member regains from reviving the runs that other members may have replaced.
+    pub(super) fn close_past_fences(&self) {
+        let fences = self.live.values().filter_map(|it| it.run.fence.as_ref());
+        fences.filter(|it| !it.is_of_lease()).for_each(Fence::close_if_past);
+    }
+
     /// Executes a check, or an output for a run that has started. Returns any other output.
     pub(super) fn execute(&mut self, now: Timestamp, output: Output) -> Option<Output> {
         match output {
@@ -312,6 +318,7 @@ impl Runs {
     }
 
     /// Handles a notice from a run and returns the resulting node input, if any.
+    #[expect(clippy::too_many_lines, reason = "it has one short arm for each notice")]
     pub(super) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
         let child_of = |run| Some(self.live.get(&run)?.run.start.child.clone());
         Some(match notice {
@@ -329,6 +336,12 @@ impl Runs {
             }
             Notice::Checkpoint(run, number, state, None) => {
                 Input::ChildKeeps { child: child_of(run)?, run, number, state }
+            }
+            Notice::UnrankedCheckpoint(run, number, state, change) => {
+                Input::ChildKeepsUnranked { child: child_of(run)?, run, number, state, change }
+            }
+            Notice::Confirm(run, number) => {
+                Input::ChildConfirms { child: child_of(run)?, run, number }
             }
             Notice::UsesState(run, usage) => {
                 Input::ChildUsesState { child: child_of(run)?, run, usage }
@@ -443,14 +456,14 @@ impl Live {
     /// Returns when to abort a stopping run: at the end of its grace period, or just before its
     /// current lease deadline if that is earlier.
     fn bound(&self) -> Timestamp {
-        let fence = self.run.fence.as_ref();
+        let fence = self.run.lease_fence();
         let deadline = fence.map_or(Timestamp::MAX, |it| it.deadline().earlier_by(KILL));
         self.stops_until.min(deadline)
     }
 
     /// Returns how long an aborted or ended run may take to exit before it counts as stuck.
     fn stuck_timeout(&self, now: Timestamp) -> Duration {
-        let fence = self.run.fence.as_ref();
+        let fence = self.run.lease_fence();
         fence.map_or(STUCK_AFTER, |fence| fence.deadline().since(now).clamp(KILL, STUCK_AFTER))
     }
 }
@@ -464,7 +477,7 @@ impl Drop for Runs {
             // alive.
             self.registry.end(&live.run);
         }
-        let strict = |live: &Live| live.run.fence.is_some().then(|| Arc::clone(&live.run));
+        let strict = |live: &Live| live.run.lease_fence().is_some().then(|| Arc::clone(&live.run));
         let strict: Vec<_> = self.live.values().filter_map(strict).collect();
         if self.abort_past_deadline && !strict.is_empty() {
             outlive_driver(strict);

@@ -330,6 +330,7 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         | MembershipRequest::Leave => true,
         MembershipRequest::Put(_)
         | MembershipRequest::Get(_)
+        | MembershipRequest::Stamps(_)
         | MembershipRequest::PutToQuorum(..)
         | MembershipRequest::GetFromQuorum(..)
         | MembershipRequest::Collect(_)
@@ -359,6 +360,7 @@ fn execute(
             (MembershipRequest::Leave, _) => presence.leave().await.map(|()| Answer::Done),
             (MembershipRequest::Put(batch), _) => records.put(batch).await.map(Answer::Put),
             (MembershipRequest::Get(keys), _) => records.get(&keys).await.map(Answer::Got),
+            (MembershipRequest::Stamps(keys), _) => records.stamps(&keys).await.map(Answer::Stamps),
             (MembershipRequest::PutToQuorum(batch, size), _) => {
                 records.put_to_quorum(batch, size).await.map(Answer::Put)
             }

@@ -43,10 +43,8 @@ impl StopDeadline {
         let response = supervisor.inner.ask(|reply| Command::StopDeadline(spec, reply));
         let Some(Self { stop_in, kill_in }) = response.await? else { return Ok(None) };
         // The driver may have rejoined. A strict run is bound to the lease of the session that it started in.
-        let limit = run
-            .fence
-            .as_ref()
-            .map_or(Duration::MAX, |fence| fence.valid_for().saturating_sub(KILL));
+        let limit =
+            run.lease_fence().map_or(Duration::MAX, |fence| fence.valid_for().saturating_sub(KILL));
         Ok(Some(Self { stop_in: stop_in.min(limit), kill_in: kill_in.min(limit) }))
     }
 }

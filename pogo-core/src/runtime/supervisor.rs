@@ -6,7 +6,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     SystemClock, alarm::MemberClock, builder::Builder, calls::Router, declared::DeclaredSet,
-    dispatcher::Command, error::Stopped, events::Events, fifo_watch, kind::Kinds, metrics::Metrics,
+    dispatcher::Command, entity_support::SharedFacts, error::Stopped, events::Events, fifo_watch,
+    kind::Kinds, metrics::Metrics,
 };
 use crate::{
     LOG,
@@ -93,13 +94,14 @@ pub(super) struct Inner {
     pub(super) clock: Option<MemberClock>,
     pub(super) drain_timeout: Duration,
     pub(super) declared: Vec<Arc<DeclaredSet>>,
-    /// True for the application's handles, and false for those of children.
-    pub(super) shuts_down_on_drop: bool,
+    pub(super) facts: Arc<SharedFacts>,
+    /// In the application's handles, the handle that children get. Only the former keep the member alive.
+    pub(super) detached: Option<Arc<Self>>,
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if self.shuts_down_on_drop {
+        if self.detached.is_some() {
             // Sending fails only if the driver has already exited.
             drop(self.commands.send(Command::Shutdown));
         }

@@ -183,6 +183,9 @@ pub struct Settings<C> {
     pub cluster: ClusterName,
 }
 
+/// The largest `quorum` in a URL. All its voters fit into a full mesh.
+pub const MAX_QUORUM: u32 = 25;
+
 /// Returns the capabilities of a gossip-based backend. `data` is its data directory, if any.
 pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabilities {
     let mut capabilities = Capabilities::least(timing.detection, timing.view_settle);

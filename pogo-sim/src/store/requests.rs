@@ -38,6 +38,9 @@ impl Server {
             MembershipRequest::Get(keys) => {
                 Answer::Got(keys.iter().map(|key| self.record(key).cloned()).collect())
             }
+            MembershipRequest::Stamps(keys) => {
+                Answer::Stamps(keys.iter().map(|key| Some(self.record(key)?.stamp)).collect())
+            }
             MembershipRequest::Collect(batch) => self.collect(at, batch),
             MembershipRequest::Acquire(keys) => self.acquire(at, session, id, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),

@@ -229,5 +229,8 @@ impl StoreModel {
 
 /// Returns whether a request needs free space in the store. A leave only deletes data.
 const fn is_write(request: &MembershipRequest) -> bool {
-    !matches!(request, MembershipRequest::Get(_) | MembershipRequest::Leave)
+    !matches!(
+        request,
+        MembershipRequest::Get(_) | MembershipRequest::Stamps(_) | MembershipRequest::Leave
+    )
 }

@@ -221,6 +221,7 @@ impl World {
         }
         let Some(Host { starts, up: Some(up), .. }) = self.hosts.get_mut(name) else { return };
         up.node.handle(clock, input);
+        up.renew_quorums(now);
         up.has_changed = true;
         let is_draining = |it: &MemberView| it.is_me && it.status == MemberStatus::Draining;
         let drain =

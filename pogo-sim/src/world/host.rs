@@ -191,6 +191,15 @@ impl RunningProcess {
         self.handles.as_ref().is_some_and(|it| !it.tasks.is_empty())
     }
 
+    /// Passes the node's quorum deadlines to the real children, in simulation time.
+    pub(super) fn renew_quorums(&mut self, now: Timestamp) {
+        let Some(real) = &mut self.real else { return };
+        real.renew_quorums(self.node.inspect(), |until| {
+            let is_ahead = until > self.clock.local_time(now);
+            if is_ahead { self.clock.world_time(until, now) } else { Timestamp::ZERO }
+        });
+    }
+
     /// Returns the node's next timer deadline, in simulation time.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let local = self.node.poll_timeout()?;

@@ -1,4 +1,4 @@
-//! An operator who lets a child start empty if it waits for a checkpoint that no member has (R9).
+//! An operator who accepts the loss if a child waits for a checkpoint that no member has (R9).
 
 use std::time::Duration;
 
@@ -34,8 +34,11 @@ impl World {
         }
         self.observe(&Observation::StartedEmpty(child.clone()));
         let (host, child, id) = (process.host.clone(), child.clone(), child.clone());
-        let choose =
-            async move |member: Supervisor<()>| member.choose_state(&id, StateChoice::Empty).await;
+        let choose = async move |member: Supervisor<()>| {
+            let has_older = member.child_state(&id).await.is_ok_and(|it| !it.is_missing);
+            let choice = if has_older { StateChoice::Current } else { StateChoice::Empty };
+            member.choose_state(&id, choice).await
+        };
         self.run_task(&process.host, choose, move |world, _| world.alert_operator(&host, &child));
     }
 }

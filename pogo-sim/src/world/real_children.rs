@@ -61,6 +61,7 @@ impl Application {
         // The test kit has validated the kinds and the lists.
         let kinds = (self.kinds)().unwrap_or_default();
         (config.missing_state, config.check_moves) = (kinds.missing_state(), true);
+        config.entities = kinds.entities();
         let clock = Arc::new(SharedClock::since(self.began, clock));
         let mut runner = ChildRunner::new(kinds, self.runtime.clone())
             .with_leases(Arc::<SharedClock>::clone(&clock), ttl);
@@ -197,6 +198,7 @@ impl World {
             Input::ChildHandledAlarm { .. } => "handled alarm",
             Input::ChildFound { .. } => "status",
             Input::ChildKeeps { .. } => "keeps",
+            Input::ChildConfirms { .. } => "confirms",
             Input::ChildUsesState { .. } => "uses state",
             Input::ChildBusy { .. } => "busy",
             Input::ChildRequests { .. } => "requests",

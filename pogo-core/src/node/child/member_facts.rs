@@ -6,7 +6,7 @@ use crate::{
     id::BootId,
     membership::Health,
     node::{
-        Config,
+        Config, Feature,
         cluster::{Leaving, Liveness, Members, Pools, Requirement, Session, grace, requirement},
         disruption::Disruptions,
         outbox::Outbox,
@@ -71,10 +71,19 @@ impl MemberFacts<'_> {
         self.session.capabilities.as_ref()?.quorum_records.then_some(size)
     }
 
-    /// Returns whether the backend orders all writes of a record, even during a partition.
-    pub(super) fn has_central_store(&self) -> bool {
-        self.session.has_compare_and_set()
-            && self.session.capabilities.as_ref().is_some_and(|it| !it.quorum_records)
+    /// Returns the quorum size that keeps the state of `spec` on one side of a partition of `memory://` (R38).
+    pub(super) fn primary_side(&self, spec: &ChildSpec) -> Option<NonZeroU32> {
+        let primary = self.session.capabilities.as_ref()?.primary_side?;
+        (self.config.is_gated(&spec.kind) && self.state_quorum(spec).is_none()).then_some(primary)
+    }
+
+    /// Returns whether a store's checkpoint of `spec` stays if it has diverged from this member's copy. An older
+    /// member would write its own copy back anyway (R9).
+    pub(super) fn defers_to_store(&self, spec: &ChildSpec) -> bool {
+        self.session.has_central_store()
+            && (self.config.exclusivity_of(spec) != Exclusivity::Available
+                || self.config.is_gated(&spec.kind))
+            && self.members.all_support(Feature::GatedEntities)
     }
 
     /// Returns an error message if `state` is too large to store.

@@ -9,7 +9,7 @@ use crate::{
 impl Member {
     /// Returns whether the member has announced `feature`.
     pub(in crate::node) fn supports(&self, feature: Feature) -> bool {
-        self.record.as_ref().is_some_and(|record| record.features.contains(feature.name()))
+        self.features & feature.bit() != 0
     }
 
     /// Returns whether the member's features are known. The metadata record precedes the view, so

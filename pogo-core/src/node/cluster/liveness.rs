@@ -144,7 +144,7 @@ pub(in crate::node) fn requirement(
 }
 
 /// Returns how long a child may take to stop.
-pub(in crate::node) const fn grace(shutdown: Shutdown) -> Duration {
+pub(crate) const fn grace(shutdown: Shutdown) -> Duration {
     match shutdown {
         Shutdown::Grace(grace) => grace,
         Shutdown::Immediate => Duration::ZERO,

@@ -14,7 +14,7 @@ use crate::{
     membership::{MemberInfo, MemberStatus},
     mutant::is_mutated,
     node::{
-        Exclusion, MemberView, PendingReason,
+        Exclusion, Feature, MemberView, PendingReason,
         wire::{FailuresRecord, MetadataRecord, ViewRecord},
     },
     spec::ChildSpec,
@@ -30,6 +30,8 @@ pub(in crate::node) struct Member {
     pub(in crate::node) info: MemberInfo,
     /// The member's metadata record. Releases before 0.2.0 publish none.
     pub(in crate::node) record: Option<Arc<MetadataRecord>>,
+    /// The features in that record, as a set of bits.
+    pub(super) features: u64,
     /// The member's allow-lists (R28).
     pub(super) allowed: Allowed,
     /// The member failures that the member knows of.
@@ -52,6 +54,7 @@ impl Member {
         Self {
             info,
             record: None,
+            features: 0,
             allowed,
             failures: FailuresRecord::default(),
             is_forgotten: false,
@@ -321,6 +324,8 @@ impl Members {
     ) -> ViewChange {
         let Some(member) = self.by_boot.get_mut(&boot) else { return ViewChange::None };
         let is_changed = member.allowed.apply(&record);
+        let features = Feature::ALL.iter().filter(|it| record.features.contains(it.name()));
+        member.features = features.map(|it| it.bit()).sum();
         member.record = Some(record);
         if !is_changed {
             return ViewChange::None;

@@ -12,6 +12,7 @@ mod session;
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
+pub(crate) use self::liveness::grace;
 pub use self::{
     allow_list::{AllowList, AllowListError},
     liveness::{is_long_enough_a_lease, lease_margin},
@@ -19,7 +20,7 @@ pub use self::{
 pub(in crate::node) use self::{
     crash_attribution::Crashes,
     eligible_members::{PoolId, Pools},
-    liveness::{Liveness, Requirement, grace, requirement},
+    liveness::{Liveness, Requirement, requirement},
     members::{Member, Members, ViewChange},
     session::{Leaving, Session, SessionState},
 };

@@ -1,6 +1,6 @@
 //! The state of this member's backend session.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU32};
 
 use crate::{
     id::{MemberId, MemberName},
@@ -109,6 +109,17 @@ impl Session {
 
     pub(in crate::node) const fn is_cordoned(&self) -> bool {
         self.cordons % 2 == 1
+    }
+
+    /// Returns the value of `quorum=N` in this member's URL.
+    pub(in crate::node) fn configured_quorum(&self) -> Option<NonZeroU32> {
+        self.capabilities.as_ref()?.quorum
+    }
+
+    /// Returns whether the backend orders all writes of a record, even during a partition.
+    pub(in crate::node) fn has_central_store(&self) -> bool {
+        self.has_compare_and_set()
+            && self.capabilities.as_ref().is_some_and(|it| !it.quorum_records)
     }
 
     pub(in crate::node) fn has_compare_and_set(&self) -> bool {

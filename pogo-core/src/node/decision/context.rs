@@ -10,10 +10,10 @@ use crate::{
     id::BootId,
     membership::MemberStatus,
     node::{
-        Config, MissingState, Node, PendingReason,
+        Config, Node, PendingReason,
         balance::Balancer,
         child::{Child, Local, Needs, Phase, RemoteReport},
-        cluster::{Leaving, Members, Requirement, requirement},
+        cluster::{Leaving, Members, Requirement, Session, requirement},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -26,6 +26,7 @@ pub(in crate::node) struct PlanContext<'a> {
     pub(super) now: Timestamp,
     pub(super) config: &'a Config,
     pub(super) members: &'a Members,
+    pub(super) session: &'a Session,
     /// Why this member cannot start children that have no holder, if there is a reason (R6, R12,
     /// R22).
     pub(in crate::node) orphan_gate: Option<PendingReason>,
@@ -56,13 +57,6 @@ impl PlanContext<'_> {
         needs.report &=
             !(self.is_read_only && self.config.exclusivity_of(spec) == Exclusivity::Available);
         needs.is_met()
-    }
-
-    /// Returns what a child does if its checkpoint is missing (R9).
-    pub(super) fn on_missing_state(&self, spec: &ChildSpec) -> MissingState {
-        let is_available = self.config.exclusivity_of(spec) == Exclusivity::Available;
-        let default = if is_available { MissingState::StartEmpty } else { MissingState::Wait };
-        self.config.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
 
     /// Returns whether a member meets the requirements of the child's spec, ignoring cordons.
@@ -191,6 +185,7 @@ impl Node {
             now: self.now.mono,
             config: &self.config,
             members: &self.members,
+            session: &self.session,
             orphan_gate: takeover_gate.clone().or_else(|| self.orphan_gate()),
             takeover_gate,
             balancer: &self.balancer,

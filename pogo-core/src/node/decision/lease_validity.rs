@@ -116,6 +116,19 @@ impl Validity {
     }
 }
 
+#[cfg(feature = "runtime")]
+impl crate::node::Inspect<'_> {
+    /// Returns each quorum size in use, with the time until which this member is known to have that quorum.
+    pub(crate) fn quorum_deadlines(self) -> impl Iterator<Item = (NonZeroU32, Timestamp)> {
+        self.node().validity.quorums.iter().map(|(size, until)| (*size, *until))
+    }
+
+    /// Returns the mode of children whose spec names none.
+    pub(crate) const fn default_exclusivity(self) -> Exclusivity {
+        self.node().config.exclusivity
+    }
+}
+
 impl Node {
     /// Returns when a run of `spec` must begin to stop unless `contact` is renewed, and its grace period from then on.
     /// Returns `None` if the run has no deadline. Without `contact`, uses the values that were read last.
@@ -145,10 +158,15 @@ impl Node {
         }
     }
 
-    /// Starts tracking the quorum that `spec` requires, if any. The first quorum makes the session
-    /// probe all members.
+    /// Starts tracking the quorum that `spec` requires, if any.
     pub(in crate::node) fn note_quorum(&mut self, spec: &ChildSpec) {
-        let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) else { return };
+        if let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) {
+            self.track_quorum(size);
+        }
+    }
+
+    /// Starts tracking a quorum. The first one makes the session probe all members.
+    pub(in crate::node) fn track_quorum(&mut self, size: NonZeroU32) {
         if self.validity.quorums.contains_key(&size) {
             return;
         }

@@ -374,8 +374,10 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
         if until > context.now {
             return Step::WaitUntil(until);
         }
-        if inheritance.state.is_none()
-            && context.on_missing_state(local.spec()) == MissingState::Wait
+        // Without a store, the announced entry may be one that no quorum has acknowledged.
+        let is_rolled_back = context.session.has_central_store();
+        if (inheritance.state.is_none() || is_rolled_back)
+            && context.config.on_missing_state(local.spec()) == MissingState::Wait
         {
             return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }

@@ -190,6 +190,21 @@ impl Entry {
         Some(record_of(self.version, self.value.clone().or_else(encoded)?))
     }
 
+    /// Records that an earlier life has ended at `end`, if the writer did not know that. Returns whether the entry has changed.
+    pub(super) fn learn_end(&mut self, end: Option<SpecPosition>) -> bool {
+        let life = self.history.life;
+        if end <= life.after
+            || end >= Some(life.at)
+            || !self.is_complete()
+            || self.history.is_legacy()
+        {
+            return false;
+        }
+        self.history.life.after = end;
+        let value = self.encode(self.state().unwrap_or_default(), None);
+        value.map(|it| self.set_value(it)).is_ok()
+    }
+
     /// Raises the stamp if that is necessary to replace the record with the version `stored`.
     pub(super) fn raise_above(&mut self, stored: Option<Version>) {
         if let Some(stored) = stored.filter(|it| *it >= self.version) {

@@ -1,6 +1,6 @@
 //! Applies the order of histories to a backend that merges replicas by stamp.
 
-use super::{Delivery, Entry, entry::deleted_until, replica::is_fork};
+use super::{Delivery, Entry, SpecPosition, entry::deleted_until, replica::is_fork};
 use crate::{
     node::wire::{SharedKey, fork_key},
     record::{Key, Record},
@@ -11,26 +11,44 @@ use crate::{
 ///
 /// If `replaced` has the winning history, that is `replaced` with a higher stamp. If it has lost to a fork, it is the
 /// record that retains it. The replica may be the only one that has the state, so it cannot leave this to a member.
+///
+/// An entry that outlasts the tombstone of an earlier life takes over the end of that life. Nothing else would keep an old
+/// disk from bringing back a longer history.
 pub fn after_state_merge(
     key: &Key,
     replaced: &Record,
     stored: &Record,
     now: WallTime,
 ) -> Option<(Key, Record)> {
-    let mut old = Entry::read(replaced)?;
     // The records and tombstones of an older release do not say whether a stop preceded them.
     let new = Entry::read(stored).filter(|it| !it.history.is_legacy());
-    let is_winner = match &new {
+    let old = Entry::read(replaced);
+    let write_back = |mut entry: Entry| {
+        entry.raise_above(Some(stored.stamp.version));
+        Some((key.clone(), entry.to_record()?))
+    };
+    let is_winner = |old: &Entry| match &new {
         Some(new) => old.history.replaces(&new.history),
         None => {
-            !old.history.is_legacy() && old.history.life.at > deleted_until(stored.stamp.version)?
+            let end = deleted_until(stored.stamp.version);
+            !old.history.is_legacy() && end.is_some_and(|it| old.history.life.at > it)
         }
     };
-    if is_winner {
-        old.raise_above(Some(stored.stamp.version));
-        return Some((key.clone(), old.to_record()?));
+    if old.as_ref().is_some_and(is_winner) {
+        let mut old = old?;
+        old.learn_end(end_in(stored, new.as_ref()));
+        return write_back(old);
     }
-    new.filter(|it| is_fork(&old, it))?;
+    let mut new = new?;
+    let end = end_in(replaced, old.as_ref());
+    let Some(old) = old.filter(|it| is_fork(it, &new)) else {
+        return if new.learn_end(end) { write_back(new) } else { None };
+    };
     let SharedKey::State(id) = SharedKey::parse(key).ok()? else { return None };
     Some((fork_key(&id, old.history.branch), Delivery::UNREPORTED.record(&old, None, now)?))
+}
+
+/// Returns the latest end of a life that a record names. `entry` is its decoded value.
+fn end_in(record: &Record, entry: Option<&Entry>) -> Option<SpecPosition> {
+    entry.map_or_else(|| deleted_until(record.stamp.version), |it| it.history.life.after)
 }

@@ -38,6 +38,8 @@ mod restore;
 mod tests;
 mod writer;
 
+#[cfg(feature = "runtime")]
+pub(super) use self::operator::accept;
 pub(super) use self::{
     entry::{Alarm, Content, Entry},
     fork::Delivery,

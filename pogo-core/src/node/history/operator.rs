@@ -42,3 +42,19 @@ pub(in crate::node) fn decide(
     };
     Entry::new(kind, content, history, state, chosen.and_then(|it| it.alarm), hlc).ok()?.to_record()
 }
+
+/// Returns the entry with which an operator accepts the checkpoint `current`, although the newer entry `announced` was lost.
+/// It has the rank of `current`.
+#[cfg(feature = "runtime")]
+pub(in crate::node) fn accept(current: &Entry, author: BootId, announced: u64) -> Option<Record> {
+    let History { life, position, .. } = current.history;
+    let sequence = position.sequence.max(announced).saturating_add(1);
+    let hlc = current.version.hlc;
+    let branch = Branch::new(author, &[hlc, sequence]);
+    let history = current.history.descendant(life, Position { sequence, ..position }, branch);
+    let kind = current.kind.clone();
+    let mut entry =
+        Entry::new(kind, current.content, history, current.state()?, current.alarm, hlc).ok()?;
+    entry.raise_above(Some(current.version));
+    entry.to_record()
+}

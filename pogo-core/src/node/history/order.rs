@@ -17,6 +17,9 @@ const REMEMBERED_BRANCHES: usize = 16;
 pub(in crate::node) struct Branch(pub(super) u32);
 
 impl Branch {
+    /// The branch of every marker of a missing checkpoint.
+    pub(super) const OF_MARKER: Self = Self(0);
+
     /// Derives a branch from its writer and numbers that the writer has not used together for this child.
     pub(super) fn new(writer: BootId, numbers: &[u64]) -> Self {
         let writer = writer.bits().to_le_bytes();
@@ -204,6 +207,14 @@ impl History {
         !self.is_completion
             && !self.contains(completion)
             && self.replaces(&Self { is_completion: true, ..completion.clone() })
+    }
+
+    /// Returns whether both entries have a known common ancestor, and neither descends from the other.
+    pub(super) fn is_sibling_of(&self, other: &Self) -> bool {
+        let mut branches = self.ancestors.iter().map(|it| it.0).chain([self.branch]);
+        self.has_diverged_from(other)
+            && other.has_diverged_from(self)
+            && branches.any(|it| it != Branch::OF_MARKER && other.reaches(it, 0))
     }
 
     /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.

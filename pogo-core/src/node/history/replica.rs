@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use super::{
-    Branch, Content, Entry, History, Life,
+    Branch, Content, Entry, History, Life, SpecPosition,
     entry::{deleted_until, deletion_of, live},
     order::Position,
 };
@@ -25,6 +25,8 @@ pub(in crate::node) struct Observer {
     pub(in crate::node) is_live: bool,
     /// Whether the member keeps the values that it receives.
     pub(in crate::node) keeps_value: bool,
+    /// Whether the stored checkpoint stays if it [has continued](has_continued) without this member's copy.
+    pub(in crate::node) defers_to_store: bool,
 }
 
 /// What a start would inherit now.
@@ -70,14 +72,9 @@ impl Replica {
         self.head.as_ref().filter(|it| !life.excludes(it.history.life))
     }
 
-    /// Returns whether the stored record is the tombstone that a completion of exactly this spec version has left.
-    pub(in crate::node) fn is_completed(&self, life: Life) -> bool {
-        self.stamp.and_then(|it| deleted_until(it.version)) == Some(life.at)
-    }
-
-    /// Returns whether the stored record is the tombstone of a life.
-    pub(in crate::node) fn is_deleted(&self) -> bool {
-        self.stamp.is_some_and(|it| deleted_until(it.version).is_some())
+    /// Returns the end of a life, if the stored record is the tombstone of one.
+    pub(in crate::node) fn deleted_until(&self) -> Option<SpecPosition> {
+        deleted_until(self.stamp?.version)
     }
 
     /// Returns whether the backend may have state of any life for the child.
@@ -154,7 +151,10 @@ impl Replica {
             return None;
         }
         let is_stale = !is_current(&entry);
-        let entry_wins = !is_stale && entry.history.replaces(&head.history);
+        let (stored, copy) = if is_stored { (&entry, &head) } else { (&head, &entry) };
+        let store_wins = observer.defers_to_store && has_continued(stored, copy);
+        let entry_wins =
+            !is_stale && if store_wins { is_stored } else { entry.history.replaces(&head.history) };
         // The record of an older release does not say whether a stop preceded it.
         let may_write_back = head.is_complete()
             && (is_stale || !entry.history.is_legacy() || outlasts(&head, observer));
@@ -269,6 +269,15 @@ impl Replica {
         (self.waived, self.lost) = (self.waived.max(self.announced), None);
     }
 
+    /// Stops waiting for an entry that has lost to the head, although an idle mark may announce it. Returns whether it has.
+    pub(in crate::node) fn waive_fork(&mut self, fork: &History) -> bool {
+        let has_lost = self.head.as_ref().is_some_and(|it| it.history.is_sibling_of(fork));
+        if has_lost {
+            self.waived = self.waived.max(fork.position.sequence);
+        }
+        has_lost
+    }
+
     /// Returns the sequence number of an announced entry that has not been found.
     fn awaited(&self) -> Option<StateSequence> {
         Some(StateSequence::new(self.announced)).filter(|it| self.lacks(*it))
@@ -313,6 +322,14 @@ impl Replica {
     }
 }
 
+/// Returns whether the checkpoint `stored` has diverged from `copy` after a common ancestor. Clients have then seen the
+/// store's history, as after the promotion of a Redis replica, however long that of the copy is.
+fn has_continued(stored: &Entry, copy: &Entry) -> bool {
+    stored.content == Content::Checkpoint
+        && stored.history.is_sibling_of(&copy.history)
+        && stored.history.position.decisions >= copy.history.position.decisions
+}
+
 /// Returns whether this member can write `head` back over a record that says nothing about lives.
 fn outlasts(head: &Entry, Observer { life, is_live, .. }: Observer) -> bool {
     is_live && head.is_complete() && life.continues(head.history.life)
@@ -326,7 +343,7 @@ pub(super) fn is_fork(loser: &Entry, winner: &Entry) -> bool {
 /// Returns the entry that tells every member, including later ones, that the checkpoint `lost` existed.
 fn missing_marker(lost: &Entry) -> Option<Entry> {
     let life = lost.history.life;
-    let history = History::root(life, Position::default(), Branch(0));
+    let history = History::root(life, Position::default(), Branch::OF_MARKER);
     Entry::new(lost.kind.clone(), Content::Missing, history, Bytes::new(), None, life.first_clock())
         .ok()
 }

@@ -152,6 +152,7 @@ impl Writer {
         // If the spec's tombstone has been collected, only the state's shows that an earlier life has ended.
         let tombstone = stored.map(|it| it.version).filter(|it| it.is_of_tombstone());
         let end = tombstone.map(|it| deleted_until(it).unwrap_or_else(|| SpecPosition::of(it)));
+        let end = end.max(replica.head(life).and_then(|it| it.history.life.after));
         life.after = life.after.max(end.filter(|it| *it < life.at));
         let content = match step {
             Step::Checkpoint => Content::Checkpoint,

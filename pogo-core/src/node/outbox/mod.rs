@@ -335,6 +335,7 @@ impl Outbox {
         let keys = reads.iter().map(|(key, _)| key.clone()).collect();
         let request = match lane.quorum {
             Some(size) => MembershipRequest::GetFromQuorum(keys, size),
+            None if lane.class == Class::Stamp => MembershipRequest::Stamps(keys),
             None => MembershipRequest::Get(keys),
         };
         Some((Open::Get(reads), request, (lane, bytes)))
@@ -381,7 +382,7 @@ fn next_of<T>(
         let requests = match lane.class {
             // The window of changes already bounds these, and a rollback must be sent before its request times out (R3).
             Class::Client => usize::MAX,
-            Class::Wake | Class::Small => small_requests,
+            Class::Wake | Class::Small | Class::Stamp => small_requests,
             Class::StartMarker | Class::Bulk => REQUESTS,
         };
         Some((*lane, window.next_request(len, requests)?))

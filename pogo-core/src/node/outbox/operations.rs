@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use crate::{
-    id::{ChildId, RequestId, StateSequence},
+    id::{ChildId, RequestId, RunId, StateSequence},
     membership::Put,
     record::Stamp,
     time::Timestamp,
@@ -27,6 +27,8 @@ pub(super) enum Class {
     /// A call is waiting for a child to be woken or created. These arrive one by one, and in large numbers.
     Wake,
     Small,
+    /// Reads of stamps, which are a request of their own.
+    Stamp,
     /// Without compare-and-set, a temporary child's start marker waits for every member (R5).
     StartMarker,
     Bulk,
@@ -147,6 +149,8 @@ pub(in crate::node) enum Lookup {
     Value(usize),
     /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
     Gone(Stamp),
+    /// The stamp of a state record, for the confirmation `number` of a run (R38).
+    Stamp { id: ChildId, run: RunId, number: u64, quorum: Option<NonZeroU32> },
 }
 
 impl Lookup {
@@ -157,6 +161,7 @@ impl Lookup {
                 (Lane { quorum, class: Class::of_size(bytes) }, bytes)
             }
             Self::Value(bytes) => (Lane { quorum: None, class: Class::of_size(bytes) }, bytes),
+            Self::Stamp { quorum, .. } => (Lane { quorum, class: Class::Stamp }, 0),
             Self::Change(_) => (Lane { quorum: None, class: Class::Client }, 0),
             Self::Gone(_) => (Lane { quorum: None, class: Class::Small }, 0),
         }
@@ -166,7 +171,7 @@ impl Lookup {
     pub(in crate::node) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
-            Self::State { .. } | Self::Value(_) | Self::Gone(_) => None,
+            Self::State { .. } | Self::Value(_) | Self::Gone(_) | Self::Stamp { .. } => None,
         }
     }
 }

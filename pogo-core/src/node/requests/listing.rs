@@ -143,6 +143,20 @@ impl<'a> Inspect<'a> {
         self.0.members.all_support(feature)
     }
 
+    /// Returns the features that no live member is known to lack, or none before the first snapshot has been read.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn common_features(self) -> impl Iterator<Item = crate::node::Feature> {
+        let members = &self.0.members;
+        let is_informed = self.0.session.is_live() || self.0.session.settled_once;
+        let all = crate::node::Feature::ALL.iter().copied();
+        all.filter(move |it| is_informed && members.all_support(*it))
+    }
+
+    #[cfg(feature = "runtime")]
+    pub(crate) const fn capabilities(self) -> Option<&'a crate::membership::Capabilities> {
+        self.0.session.capabilities.as_ref()
+    }
+
     /// Returns the number of known ids, including terminated children.
     #[cfg(feature = "runtime")]
     pub(crate) fn known(self) -> usize {

@@ -7,6 +7,7 @@ use crate::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
+        entities,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -113,6 +114,9 @@ impl Node {
         }
         if !self.signals.is_empty() {
             self.publisher.signals_changed();
+        }
+        if let Some(size) = entities::cluster_quorum(self) {
+            self.track_quorum(size);
         }
         self.begin_settling();
         self.try_settle();

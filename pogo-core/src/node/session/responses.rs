@@ -47,6 +47,13 @@ impl Node {
                     self.on_found(&key, lookup, record);
                 }
             }
+            (Open::Get(batch), Answer::Stamps(stamps)) => {
+                for ((_, lookup), stamp) in batch.into_iter().zip(stamps) {
+                    if let Lookup::Stamp { id, run, number, .. } = lookup {
+                        self.with_child(&id, |view| state::on_stamp_read(view, run, number, stamp));
+                    }
+                }
+            }
             (Open::Collect(batch), Answer::Got(remaining)) => self.on_collected(batch, remaining),
             (Open::Acquire(ids), Answer::Acquired(outcomes)) => {
                 for (id, outcome) in ids.into_iter().zip(outcomes) {
@@ -188,7 +195,10 @@ impl Node {
                 batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
                 batch.retain(|(_, lookup)| match lookup {
                     Lookup::Change(id) => !self.on_change_unreadable(id),
-                    Lookup::State { .. } | Lookup::Value(_) | Lookup::Gone(_) => true,
+                    Lookup::State { .. }
+                    | Lookup::Value(_)
+                    | Lookup::Gone(_)
+                    | Lookup::Stamp { .. } => true,
                 });
                 for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
                     self.note_request_failure(request, error);
@@ -245,6 +255,10 @@ impl Node {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
             Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
             Lookup::Value(_) | Lookup::Gone(_) => {}
+            Lookup::Stamp { id, run, number, .. } => {
+                let stamp = record.map(|it| it.stamp);
+                self.with_child(&id, |view| state::on_stamp_read(view, run, number, stamp));
+            }
             Lookup::State { id, read, .. } => {
                 self.with_child(&id, |view| responses::on_state_read(view, read, record));
             }

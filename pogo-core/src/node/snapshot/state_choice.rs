@@ -93,12 +93,22 @@ pub(crate) struct FoundStates {
 }
 
 impl Inspect<'_> {
+    /// Like [`state_query`](Self::state_query), but only for a child that would wait for a checkpoint that is lost.
+    pub(crate) fn rollback_query(self, id: &ChildId) -> Option<StateQuery> {
+        let child = self.node().children.get(id)?;
+        let setting = self.node().config.on_missing_state(child.live_spec()?.0);
+        let query = self.state_query(id).filter(|_| setting == crate::node::MissingState::Wait)?;
+        let sequence = child.state_head().map(|it| it.history.sequence().get());
+        (query.is_lost || query.idle > sequence).then_some(query)
+    }
+
     /// Returns `None` if the child does not exist or has ended.
     pub(crate) fn state_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;
         let kind = child.live_spec()?.0.kind.clone();
         let is_lost = child.stored().replica().is_some_and(|it| it.is_lost(child.life(), &kind))
-            || self.child(id).is_some_and(|it| it.waits_for.as_deref() == Some(STATE_IS_MISSING));
+            // Older releases report only the beginning of this text.
+            || self.child(id).and_then(|it| it.waits_for).is_some_and(|it| STATE_IS_MISSING.starts_with(&it));
         Some(StateQuery {
             id: id.clone(),
             kind,
@@ -150,9 +160,21 @@ impl FoundStates {
 
     fn is_missing(&self) -> bool {
         let content = self.current.as_ref().map(|it| it.content);
+        content == Some(Content::Missing)
+            || (self.is_behind() && content != Some(Content::Checkpoint))
+    }
+
+    fn is_behind(&self) -> bool {
         let sequence = self.current.as_ref().map(|it| it.history.sequence().get());
-        let is_behind = self.query.is_lost || self.query.idle > sequence;
-        content == Some(Content::Missing) || (is_behind && content != Some(Content::Checkpoint))
+        self.query.is_lost || self.query.idle > sequence
+    }
+
+    /// Returns the write that lets a waiting child continue from the stored checkpoint, if a newer one was lost.
+    pub(crate) fn accept_rollback(&self) -> Option<Put> {
+        let current = self.current.as_ref().filter(|it| it.content == Content::Checkpoint);
+        let current = current.filter(|_| self.is_behind())?;
+        let record = history::accept(current, self.query.boot, self.query.announced)?;
+        Some(Put { key: state_key(&self.query.id), record, expect: Expect::Exactly(self.stored?) })
     }
 
     /// Returns the writes that apply `choice`, in order. If a conditional one fails, the rest must not be sent.
@@ -175,8 +197,16 @@ impl FoundStates {
                         .to_owned(),
                 );
             }
-            StateChoice::Current => return Ok(self.forks.iter().map(deletion).collect()),
+            StateChoice::Current => {
+                let deletions = self.forks.iter().map(deletion);
+                return Ok(self.accept_rollback().into_iter().chain(deletions).collect());
+            }
             StateChoice::Empty if self.is_missing() => None,
+            StateChoice::Empty if self.is_behind() => {
+                return Err(
+                    "an older checkpoint remains; choose `current` to continue from it".to_owned()
+                );
+            }
             StateChoice::Empty => {
                 return Err("its checkpoint is not missing; to delete its state, stop it and start it again".to_owned());
             }

@@ -316,6 +316,11 @@ impl TestNode {
             MembershipRequest::PutToQuorum(batch, _) => {
                 return self.answer(MembershipRequest::Put(batch));
             }
+            MembershipRequest::Stamps(keys) => {
+                let answer = self.answer(MembershipRequest::Get(keys));
+                let Answer::Got(records) = answer else { return answer };
+                Answer::Stamps(records.into_iter().map(|it| Some(it?.stamp)).collect())
+            }
             MembershipRequest::GetFromQuorum(keys, size) => {
                 self.read_quorums.push(size.get());
                 return self.answer(MembershipRequest::Get(keys));

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     id::{BootId, Kind},
-    node::{AllowList, Feature, Node, cluster::ViewChange, wire::MetadataRecord},
+    node::{AllowList, Feature, Node, cluster::ViewChange, entities, wire::MetadataRecord},
 };
 
 impl Node {
@@ -17,6 +17,8 @@ impl Node {
             http: self.config.http.clone(),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
+            quorum: self.session.configured_quorum(),
+            may_fork: entities::forking_kinds(&self.config, &self.session),
             allow: allow_lists.map(|(kind, only)| only.to_record(kind)).collect(),
         }
     }

@@ -1,6 +1,9 @@
 //! The record in which a member describes itself (R28).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +34,12 @@ pub(in crate::node) struct MetadataRecord {
     /// The digest of the list that the member declares for each set (R36).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::node) lists: BTreeMap<SetName, u64>,
+    /// The quorum size with which the member's backend is configured (R38).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) quorum: Option<NonZeroU32>,
+    /// The kinds of entities that can fork on this member, although their code does not ask for that.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::node) may_fork: BTreeSet<Kind>,
 }
 
 /// The values that a member allows for one argument of a kind.

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, MemberName},
-    node::{ChildInfo, Reply, Request},
+    node::{ChildInfo, Consistency, EntityMode, Reply, Request},
     runtime::{
         absence::{self, Absence},
         declared::DeclaredSet,
@@ -29,6 +29,7 @@ use crate::{
         fifo_watch,
         supervisor::{Supervisor, ask},
     },
+    spec::ChildSpec,
 };
 
 /// Timeout of a call unless the caller sets one.
@@ -109,6 +110,23 @@ impl<B> Supervisor<B> {
     ) -> Result<Replied<Box<RawValue>>, CallError> {
         self.inner.router.send(id.into(), &Untyped(request), within).await
     }
+
+    /// Like [`call_json`](Self::call_json), but creates the entity `spec` if it does not exist.
+    ///
+    /// # Errors
+    /// Returns [`CallError`] if there is no reply.
+    #[doc(hidden)]
+    pub async fn call_json_on_demand(
+        &self,
+        spec: &Arc<ChildSpec>,
+        consistency: Consistency,
+        request: &RawValue,
+        within: Duration,
+    ) -> Result<Replied<Box<RawValue>>, CallError> {
+        let entity = Some(EntityMode { consistency, exclusivity: spec.exclusivity });
+        let target = Target { id: &spec.id, spec: Some(spec), entity };
+        self.inner.router.send(target, &Untyped(request), within).await
+    }
 }
 
 /// A call that has not been sent yet. Await it to send the request.
@@ -188,14 +206,22 @@ impl Directory for DriverDirectory {
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 
-    fn request(&self, request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
-        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Client(request, reply)));
+    fn wake(&self, target: Target<'_>) -> BoxFuture<'static, Result<Reply, Stopped>> {
+        let spec = target.spec.cloned();
+        let id = target.id.clone();
+        let entity = target.entity;
+        let command = move |reply| match (spec, entity) {
+            (Some(spec), Some(entity)) => Command::WakeEntity(spec, entity, reply),
+            (spec, _) => Command::Client(Request::Activate { id, spec }, reply),
+        };
+        let response = self.0.upgrade().map(|it| ask(&it, command));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 
-    fn absence(&self, child: &ChildId) -> BoxFuture<'static, Result<Absence, Stopped>> {
-        let (commands, declared, child) = (self.0.upgrade(), self.1.clone(), child.clone());
-        Box::pin(async { absence::check(commands.ok_or(Stopped)?, declared, child).await })
+    fn absence(&self, target: Target<'_>) -> BoxFuture<'static, Result<Absence, Stopped>> {
+        let check = |it| absence::check(it, self.1.clone(), target.id.clone(), target.entity);
+        let check = self.0.upgrade().map(check);
+        Box::pin(async { check.ok_or(Stopped)?.await })
     }
 
     fn has_owner(&self, child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {

@@ -5,7 +5,12 @@ use std::{fmt, marker::PhantomData, sync::Arc};
 use super::{
     CallError, Callable, Calling, api::DEFAULT_TIMEOUT, request::Cast, router::Router, wake::Target,
 };
-use crate::{id::ChildId, node::StartChildError, runtime::Supervisor, spec::ChildSpec};
+use crate::{
+    id::ChildId,
+    node::{Consistency, EntityMode, StartChildError},
+    runtime::Supervisor,
+    spec::{ChildSpec, Exclusivity},
+};
 
 /// A typed reference to a child on any member. It is cheap to create and to clone.
 ///
@@ -27,6 +32,7 @@ pub struct ChildRef<C> {
     router: Arc<Router>,
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
+    entity: Option<EntityMode>,
     kind: PhantomData<fn() -> C>,
 }
 
@@ -35,7 +41,13 @@ impl<B> Supervisor<B> {
     ///
     /// For a single request, prefer [`call`](Self::call).
     pub fn child_ref<C: Callable>(&self, id: ChildId) -> ChildRef<C> {
-        ChildRef { router: Arc::clone(&self.inner.router), id, spec: None, kind: PhantomData }
+        ChildRef {
+            router: Arc::clone(&self.inner.router),
+            id,
+            spec: None,
+            entity: None,
+            kind: PhantomData,
+        }
     }
 
     /// Returns a reference to the child `<kind>/<name>` whose calls create the child if it does not exist.
@@ -115,8 +127,17 @@ impl<C: Callable> ChildRef<C> {
             .map(|queued| queued.reply)
     }
 
+    /// Marks the child as an entity whose code names the mode `exclusivity`. Unless it accepts forks, it is created in the
+    /// cluster's quorum mode, and only a store or a quorum can confirm its absence.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_entity(self, consistency: Consistency, exclusivity: Option<Exclusivity>) -> Self {
+        let is_gated = consistency != Consistency::Available;
+        Self { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..self }
+    }
+
     const fn target(&self) -> Target<'_> {
-        Target { id: &self.id, spec: self.spec.as_ref() }
+        Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity }
     }
 }
 
@@ -126,6 +147,7 @@ impl<C> Clone for ChildRef<C> {
             router: Arc::clone(&self.router),
             id: self.id.clone(),
             spec: self.spec.clone(),
+            entity: self.entity,
             kind: PhantomData,
         }
     }

@@ -505,7 +505,7 @@ impl<R: Serialize> ReplyTo<R> {
     /// Sends the reply.
     ///
     /// The reply is discarded if the caller has stopped waiting. It is also discarded if the run
-    /// has ended or a strict run's lease has expired, because a successor may already be running.
+    /// has ended or is past its strict or quorum deadline, because a successor may already be running.
     pub fn send(self, reply: R) {
         if !self.ticket.run.may_reply() {
             return;

@@ -29,7 +29,7 @@ use super::{
 use crate::{
     id::{ChildId, FencingToken, Kind, MemberName},
     membership::{DownReason, Health, MemberStatus, MembershipError, Stream},
-    node::{ChildInfo, Event, PendingReason, Reply, Request, Status},
+    node::{ChildInfo, Event, PendingReason, Reply, Status},
     runtime::{
         absence::{Absence, UNCONFIRMED},
         error::Stopped,
@@ -60,13 +60,13 @@ pub type PendingStream = BoxFuture<'static, Result<Stream, MembershipError>>;
 pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
     fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<ChildStatus, Stopped>>;
 
-    /// Passes a client request to the node. A `ClusterView` accepts none.
-    fn request(&self, _request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
+    /// Asks the node to wake or create a child. A `ClusterView` cannot do that.
+    fn wake(&self, _target: Target<'_>) -> BoxFuture<'static, Result<Reply, Stopped>> {
         Box::pin(async { Err(Stopped) })
     }
 
     /// Checks whether a child that this member does not list really does not exist.
-    fn absence(&self, _child: &ChildId) -> BoxFuture<'static, Result<Absence, Stopped>> {
+    fn absence(&self, _target: Target<'_>) -> BoxFuture<'static, Result<Absence, Stopped>> {
         Box::pin(async { Ok(Absence::Presumed) })
     }
 
@@ -89,7 +89,7 @@ pub(in crate::runtime) struct Router {
     pub(super) directory: Box<dyn Directory>,
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
-    timer: CallTimer,
+    pub(in crate::runtime) timer: CallTimer,
     counter: CallCounter,
     /// Whether this member is draining or shutting down.
     is_leaving: AtomicBool,
@@ -268,7 +268,7 @@ impl Router {
                 }
                 Err(AttemptError::Fatal(error @ CallError::NotFound { .. })) => {
                     if self
-                        .is_absent(id, *absent_since.get_or_insert_with(Instant::now), progress)
+                        .is_absent(target, *absent_since.get_or_insert_with(Instant::now), progress)
                         .await?
                     {
                         return Err(error);
@@ -298,12 +298,12 @@ impl Router {
     /// Returns whether a child that has not been listed `since` then does not exist.
     async fn is_absent(
         &self,
-        id: &ChildId,
+        target: Target<'_>,
         since: Instant,
         progress: &Progress,
     ) -> Result<bool, Stopped> {
         lock(&progress.wait_reason).get_or_insert_with(|| UNCONFIRMED.to_owned());
-        Ok(match self.directory.absence(id).await? {
+        Ok(match self.directory.absence(target).await? {
             Absence::Confirmed => true,
             Absence::Presumed => since.elapsed() >= PROPAGATION_WAIT,
             Absence::Arriving => false,

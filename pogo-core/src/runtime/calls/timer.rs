@@ -28,7 +28,7 @@ impl CallTimer {
     }
 
     /// Returns a future that resolves after `time`.
-    pub(super) fn sleep(&self, time: Duration) -> Sleep {
+    pub(in crate::runtime) fn sleep(&self, time: Duration) -> Sleep {
         let clock = self.0.as_ref().or_else(|| REAL_TIME.get_or_init(start_thread).as_ref());
         // Fall back to the caller's clock if the timer thread could not be started.
         let _clock = clock.map(Handle::enter);

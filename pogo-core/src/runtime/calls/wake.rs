@@ -5,30 +5,31 @@ use std::sync::Arc;
 use super::{CallError, router::Router};
 use crate::{
     id::ChildId,
-    node::{Reply, Request, RequestError, StartChildError},
+    node::{EntityMode, Reply, RequestError, StartChildError},
     runtime::Stopped,
     spec::ChildSpec,
 };
 
 /// The child that a call is addressed to.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Target<'a> {
+pub(in crate::runtime) struct Target<'a> {
     pub(super) id: &'a ChildId,
     /// The spec with which the call creates the child if it does not exist.
     pub(super) spec: Option<&'a Arc<ChildSpec>>,
+    /// The mode of the child, if it is an entity (R38).
+    pub(super) entity: Option<EntityMode>,
 }
 
 impl<'a> From<&'a ChildId> for Target<'a> {
     fn from(id: &'a ChildId) -> Self {
-        Self { id, spec: None }
+        Self { id, spec: None, entity: None }
     }
 }
 
 impl Router {
     /// Requests that the child runs. Only its status shows whether it does.
     pub(super) async fn wake(&self, target: Target<'_>) -> Result<(), CallError> {
-        let request = Request::Activate { id: target.id.clone(), spec: target.spec.cloned() };
-        match error_in(self.directory.request(request).await?) {
+        match error_in(self.directory.wake(target).await?) {
             // After a conflict, the call goes to the child that another member has created.
             None | Some(StartChildError::Conflict { .. }) => Ok(()),
             Some(StartChildError::Request(RequestError::Stopping)) => Err(Stopped.into()),

@@ -308,6 +308,8 @@ impl<B> Supervisor<B> {
         stale.extend(self.retrying(|| self.put_records(&specs)).await?);
         let again: Vec<_> =
             writes.iter().map(|(child, _)| *child).filter(|it| it.has_key_in(&stale)).collect();
+        let restored = writes.iter().map(|(child, _)| child).filter(|it| !it.has_key_in(&stale));
+        self.accept_rollbacks(restored.map(|it| it.id.clone()).collect()).await?;
         report.restored += writes.len() - again.len();
         Ok(again)
     }

@@ -105,6 +105,19 @@ impl<B> Supervisor<B> {
         Err(refused("the child keeps writing checkpoints; pause it and try again".to_owned()))
     }
 
+    /// Lets restored children continue from their saved checkpoints, even if members know that newer ones were lost.
+    pub(super) async fn accept_rollbacks(&self, ids: Vec<ChildId>) -> Result<(), SnapshotError> {
+        let queries = self.read(move |node| {
+            ids.iter().filter_map(|id| node.rollback_query(id)).collect::<Vec<_>>()
+        });
+        for query in queries.await? {
+            let records = self.retrying(|| self.get_records(query.keys())).await?;
+            let put = query.found(records).accept_rollback();
+            self.retrying(|| self.put_records(put.as_slice())).await?;
+        }
+        Ok(())
+    }
+
     async fn read_states(&self, id: &ChildId) -> Result<FoundStates, ChildStateError> {
         self.retrying(|| self.check_synced()).await.map_err(convert)?;
         if let Some(reason) = self.why_unlisted(id).await? {

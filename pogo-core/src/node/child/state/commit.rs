@@ -16,6 +16,7 @@ use crate::{
         child::{ChildView, MemberFacts},
         history::{Alarm, Content, Step},
     },
+    spec::Exclusivity,
 };
 
 /// The response to a commit.
@@ -29,6 +30,11 @@ pub(super) enum Outcome<'a> {
 }
 
 impl Commit {
+    /// Returns a commit that repeats the stored state and alarm.
+    pub(super) const fn unchanged(waiters: Waiters) -> Self {
+        Self { state: None, alarm: None, waiters, is_ranked: false }
+    }
+
     /// Combines this commit with a queued one, so that commits do not pile up during an outage.
     fn after(mut self, mut earlier: Self) -> Self {
         if earlier.waiters.run == self.waiters.run {
@@ -36,6 +42,7 @@ impl Commit {
             self.waiters =
                 Waiters { alarm: self.waiters.alarm.max(earlier.waiters.alarm), ..earlier.waiters };
         }
+        self.is_ranked |= earlier.is_ranked;
         Self { state: self.state.or(earlier.state), alarm: self.alarm.or(earlier.alarm), ..self }
     }
 }
@@ -58,7 +65,22 @@ pub(in crate::node) fn on_checkpoint(
 ) {
     let alarm = change.map(|it| changed_alarm(view, it));
     let waiters = Waiters { run, checkpoints: vec![number], alarm: alarm.map(|_| 0) };
-    submit(view, Commit { state: Some(state), alarm, waiters });
+    submit(view, Commit { state: Some(state), alarm, waiters, is_ranked: true });
+}
+
+/// Commits a checkpoint that no client has caused. An isolated member could otherwise outrank the writes of clients.
+pub(in crate::node) fn on_unranked_checkpoint(
+    view: &mut ChildView<'_>,
+    run: RunId,
+    number: u64,
+    state: Bytes,
+    change: AlarmChange,
+) {
+    let alarm = Some(changed_alarm(view, change));
+    let waiters = Waiters { run, checkpoints: vec![number], alarm: Some(0) };
+    let mode = view.child.local().map(|it| view.member.config.exclusivity_of(it.spec()));
+    let is_ranked = mode != Some(Exclusivity::Available);
+    submit(view, Commit { state: Some(state), alarm, waiters, is_ranked });
 }
 
 /// Commits the alarm change `number` of a run.
@@ -70,7 +92,7 @@ pub(in crate::node) fn on_alarm_change(
 ) {
     let alarm = Some(changed_alarm(view, change));
     let waiters = Waiters { run, checkpoints: Vec::new(), alarm: Some(number) };
-    submit(view, Commit { state: None, alarm, waiters });
+    submit(view, Commit { alarm, ..Commit::unchanged(waiters) });
 }
 
 /// Removes an alarm that a run has handled, unless it has been replaced.
@@ -82,7 +104,7 @@ pub(in crate::node) fn on_alarm_handled(view: &mut ChildView<'_>, run: RunId, nu
 }
 
 /// Writes, queues or refuses a commit.
-fn submit(view: &mut ChildView<'_>, commit: Commit) {
+pub(super) fn submit(view: &mut ChildView<'_>, commit: Commit) {
     let Some(local) = view.child.local_with(commit.waiters.run) else { return };
     if let Some(error) = invalidity(view.member, &commit) {
         return respond(view, &commit.waiters, Outcome::Refused(&error));
@@ -103,7 +125,8 @@ fn invalidity(member: &MemberFacts<'_>, commit: &Commit) -> Option<String> {
     })
 }
 
-fn begin_commit(view: &mut ChildView<'_>, Commit { state, alarm, waiters }: Commit) {
+fn begin_commit(view: &mut ChildView<'_>, commit: Commit) {
+    let Commit { state, alarm, waiters, is_ranked } = commit;
     let Some(local) = view.child.local() else { return };
     if has_ended_elsewhere(view, local) {
         respond(view, &waiters, Outcome::Refused(OUTDATED));
@@ -113,7 +136,10 @@ fn begin_commit(view: &mut ChildView<'_>, Commit { state, alarm, waiters }: Comm
     } else if let Some(reason) = write_refusal(view.member, local) {
         respond(view, &waiters, Outcome::Refused(reason));
     } else {
-        send(view, Write::of_changes(WriteKind::Commit(waiters), state, alarm));
+        send(
+            view,
+            Write { is_ranked, ..Write::of_changes(WriteKind::Commit(waiters), state, alarm) },
+        );
     }
 }
 
@@ -132,7 +158,7 @@ pub(in crate::node::child) fn refuse_queued_commit(view: &mut ChildView<'_>) {
     }
 }
 
-fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
+pub(super) fn respond(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
     let run = waiters.run;
     if waiters.alarm.is_some() {
         withdraw_delivery(view, run);

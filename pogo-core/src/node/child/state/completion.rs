@@ -19,6 +19,7 @@ use super::{
     write::{append_unawaited, observe_own, send_over},
 };
 use crate::{
+    membership::Guarantee,
     mutant::is_mutated,
     node::{
         Feature,
@@ -91,8 +92,13 @@ fn has_seen_history(child: &Child) -> bool {
 
 /// Handles the acknowledgement of the entry. A store has no other branch unless it has lost data, so the life ends there.
 pub(super) fn on_acknowledged(view: &mut ChildView<'_>, completion: History) -> Export {
-    let is_final =
-        view.member.has_central_store() && !view.child.progress().is_some_and(|it| it.is_behind);
+    // Redis can have two primaries, and the other one may have a branch that must survive.
+    let guarantee = view.member.session.capabilities.as_ref().map(|it| it.compare_and_set);
+    let may_have_rival = guarantee == Some(Guarantee::BestEffort)
+        && view.child.local().is_some_and(|it| view.member.defers_to_store(it.spec()));
+    let is_final = view.member.session.has_central_store()
+        && !may_have_rival
+        && !view.child.progress().is_some_and(|it| it.is_behind);
     Export::Completed((!is_final).then(|| Arc::new(completion)))
 }
 

@@ -4,7 +4,7 @@ use crate::{
     id::BootId,
     node::{
         child::{ChildView, Local, MemberFacts, StopCause},
-        history::Writer,
+        history::{Replica, Writer},
         register::Desired,
     },
     spec::{Exclusivity, Handover},
@@ -50,13 +50,16 @@ pub(super) fn allows_concurrent_writers(member: &MemberFacts<'_>, local: &Local)
 /// Returns whether another instance has completed the child, or has outdated `local` before the child's life ended.
 pub(super) fn has_ended_elsewhere(view: &ChildView<'_>, local: &Local) -> bool {
     let child = &*view.child;
+    // A member that has missed records cannot tell an operator's stop from another instance's completion.
+    let is_gated = view.member.config.is_gated(&local.spec().kind);
     if child.has_outlived(local) {
         let is_complete = |it: &Desired| it.spec().is_none() && it.written_spec().is_some();
-        return local.state.is_outdated() || child.desired().is_some_and(is_complete);
+        return is_gated || local.state.is_outdated() || child.desired().is_some_and(is_complete);
     }
     // A response can deliver the tombstone before the feed delivers the spec record.
-    view.member.session.has_compare_and_set()
-        && child.stored().replica().is_some_and(|it| it.is_completed(child.life_of(local)))
+    let end = child.stored().replica().and_then(Replica::deleted_until);
+    let version = Some(child.life_of(local).at);
+    view.member.session.has_compare_and_set() && (end == version || (is_gated && end > version))
 }
 
 /// Returns why the instance may not write a new checkpoint or alarm, if there is a reason.

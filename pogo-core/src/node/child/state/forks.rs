@@ -112,6 +112,12 @@ fn is_unresolved(child: &Child, fork: &History) -> bool {
 
 /// Delivers a fork that is addressed to this member, or reports one that no member has reported.
 pub(in crate::node) fn on_new_fork(view: &mut ChildView<'_>, fork: &NewFork) {
+    if view.child.live_spec().is_some_and(|(spec, _)| view.member.defers_to_store(spec))
+        && let Some(replica) = view.child.stored_mut().replica_if_any()
+        && replica.waive_fork(&fork.entry.history)
+    {
+        view.push(Effect::Changed);
+    }
     if fork.recipient == Some(view.member.boot) {
         deliver_fork(view, &fork.entry, fork.delivery);
     } else if fork.delivery == Delivery::UNREPORTED

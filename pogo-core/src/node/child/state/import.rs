@@ -27,7 +27,7 @@ use crate::{
 
 /// The reason that a child reports while it waits for its missing checkpoint.
 pub(in crate::node) const STATE_IS_MISSING: &str = "its checkpoint is missing: restore a \
-    snapshot, or let it start empty with `pogo state ID --choose empty`";
+    snapshot, or let it start empty with `pogo state ID --choose empty` (`current` if an older checkpoint remains)";
 
 /// The expected size of a state that was announced and has not been seen.
 const UNSEEN_BYTES: usize = 128 * 1024;

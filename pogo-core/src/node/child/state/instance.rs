@@ -99,6 +99,8 @@ pub(super) struct Write {
     pub(super) sequence: StateSequence,
     /// Whether an attempt may have reached the backend.
     pub(super) may_have_applied: bool,
+    /// Whether a checkpoint counts when two histories are ranked.
+    pub(super) is_ranked: bool,
 }
 
 /// What waits for a write.
@@ -129,6 +131,7 @@ impl Write {
             awaited_copy: None,
             sequence: StateSequence::new(0),
             may_have_applied: false,
+            is_ranked: true,
         }
     }
 }
@@ -139,6 +142,8 @@ pub(super) struct Commit {
     pub(super) state: Option<Bytes>,
     pub(super) alarm: Option<Alarm>,
     pub(super) waiters: Waiters,
+    /// Whether the commit has a state that counts when two histories are ranked.
+    pub(super) is_ranked: bool,
 }
 
 /// The requests of one run that share a write.
@@ -148,6 +153,12 @@ pub(super) struct Waiters {
     pub(super) checkpoints: Vec<u64>,
     /// The number for [`Output::AlarmStored`](crate::node::Output::AlarmStored), if the alarm changes.
     pub(super) alarm: Option<u64>,
+}
+
+impl Waiters {
+    pub(super) fn of_request(run: RunId, number: u64) -> Self {
+        Self { run, checkpoints: vec![number], alarm: None }
+    }
 }
 
 impl InstanceState {

@@ -72,7 +72,7 @@ pub(super) fn observe_stored(
         || view.child.rare().alarm.is_some()
         || !view.child.is_ready();
     view.push(if may_change_status { Effect::Changed } else { Effect::Revisit });
-    let observer = view.child.observer();
+    let observer = view.child.observer(view.member);
     let replica = view.child.stored_mut().replica_mut();
     let is_new = replica.stamp() < Some(stamp);
     if is_new {

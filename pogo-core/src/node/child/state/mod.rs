@@ -10,6 +10,7 @@
 //! | `merge`, `summaries` | Apply received records, and repair the backend |
 //! | `import` | Reads the state before a start |
 //! | `commit`, `export`, `completion` | Append entries during a run, after a stop and at the child's end, all through `write` |
+//! | `confirm` | Proves that a run's state is the latest |
 //! | `undo` | Retains a final state that cannot be stored |
 //! | `forks` | Retains losing state, and delivers it to an instance that merges it |
 //! | `alarm` | Delivers a due alarm, retries it, and reports it when it is overdue |
@@ -20,6 +21,7 @@ mod alarm;
 mod alarm_copy;
 mod commit;
 mod completion;
+mod confirm;
 mod export;
 mod fence;
 mod forks;
@@ -53,8 +55,9 @@ pub(super) use self::{
 };
 pub(in crate::node) use self::{
     alarm_copy::{AlarmCopy, replace_alarm_copy, sweep_alarm_copy},
-    commit::{on_alarm_change, on_alarm_handled, on_checkpoint},
+    commit::{on_alarm_change, on_alarm_handled, on_checkpoint, on_unranked_checkpoint},
     completion::delete_completed,
+    confirm::{on_confirm, on_stamp_read},
     forks::{FORKED, Forks, on_new_fork},
     import::{STATE_IS_MISSING, await_operator, on_usage},
     marks::store_crashes,

@@ -3,7 +3,7 @@
 use crate::{
     id::StateSequence,
     node::{
-        child::{Child, Local},
+        child::{Child, Local, MemberFacts},
         history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
         register::Desired,
         wire::Report,
@@ -13,7 +13,7 @@ use crate::{
 
 /// Why an idle or paused child is unhealthy if the backend has lost its checkpoint.
 pub(crate) const STATE_WAS_LOST: &str = "the backend has lost its checkpoint: restore a snapshot, \
-    or accept the loss with `pogo state ID --choose empty`";
+    or accept the loss with `pogo state ID --choose empty` (`current` if an older checkpoint remains)";
 
 /// This member's knowledge of the record `state/<id>`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +104,9 @@ impl StoredState {
     ///
     /// For a tombstone, that needs no data loss. If it has been collected, the next life begins with low stamps (R19).
     pub(in crate::node) fn roll_back(&mut self, has_lost_data: bool) {
-        if let Some(replica) = self.replica.as_mut().filter(|it| has_lost_data || it.is_deleted()) {
+        if let Some(replica) =
+            self.replica.as_mut().filter(|it| has_lost_data || it.deleted_until().is_some())
+        {
             replica.roll_back();
         }
     }
@@ -133,9 +135,12 @@ impl Child {
         Life { at: SpecPosition::of(local.version()), ..self.life() }
     }
 
-    pub(super) fn observer(&self) -> Observer {
+    pub(super) fn observer(&self, member: &MemberFacts<'_>) -> Observer {
         let keeps_value = self.local().is_some_and(Local::is_instance);
-        Observer { life: self.life(), is_live: self.live_spec().is_some(), keeps_value }
+        let has_copy = self.stored().replica().is_some_and(Replica::has_copy);
+        let spec = self.live_spec().map(|(spec, _)| spec);
+        let defers_to_store = has_copy && spec.is_some_and(|it| member.defers_to_store(it));
+        Observer { life: self.life(), is_live: spec.is_some(), keeps_value, defers_to_store }
     }
 
     /// Returns the newest known entry of the child's current life.

@@ -105,8 +105,10 @@ pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Opti
         (write.state, *content) = state.unwrap_or((Bytes::new(), Content::Empty));
     }
     let quorum = quorum_for(view, write.step);
-    let entry =
-        append(view, (write.state.clone(), write.alarm), (write.step, quorum.is_some()), stored);
+    // An unranked checkpoint has the same position in the history as an alarm change.
+    let is_unranked = write.step == Step::Checkpoint && !write.is_ranked;
+    let step = if is_unranked { Step::Alarm(Content::Checkpoint) } else { write.step };
+    let entry = append(view, (write.state.clone(), write.alarm), (step, quorum.is_some()), stored);
     let Some(entry) = entry else { return };
     let record = if let WriteKind::LegacyFork(to) = write.kind {
         entry.to_legacy_record(to)
@@ -121,6 +123,7 @@ pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Opti
         Expect::Newer
     };
     write.sequence = entry.history.sequence();
+    let quorum = quorum.or_else(|| view.member.primary_side(local.spec()));
     let purpose = ChildWrite::State { sequence: write.sequence, quorum };
     local.state.progress_mut().write = Some(write);
     super::put(view, Put { key: state_key(view.id), record, expect }, purpose);
@@ -156,7 +159,7 @@ pub(in crate::node::child) fn on_failed(
 
 /// Makes an entry of this member its copy, or retains the entry if it has already lost.
 pub(super) fn observe_own(view: &mut ChildView<'_>, entry: Entry) {
-    let observer = view.child.observer();
+    let observer = view.child.observer(view.member);
     let replica = view.child.stored_mut().replica_mut();
     if let Some(loser) = replica.observe_own(entry, observer) {
         retain_fork(view, &loser);

@@ -16,7 +16,8 @@ use crate::{
 
 const FIRST_LIFE: Life = Life { after: None, at: SpecPosition(100, 100) };
 const SECOND_LIFE: Life = Life { after: Some(SpecPosition(101, 101)), at: SpecPosition(102, 102) };
-const OBSERVER: Observer = Observer { life: FIRST_LIFE, is_live: true, keeps_value: true };
+const OBSERVER: Observer =
+    Observer { life: FIRST_LIFE, is_live: true, keeps_value: true, defers_to_store: false };
 
 fn kind() -> Kind {
     Kind::new("k").unwrap()

@@ -121,7 +121,11 @@ impl World {
     }
 
     fn observer(&self, at: usize) -> Observer {
-        Observer { life: self.life(at), is_live: true, keeps_value: self.members[at].run.is_some() }
+        Observer {
+            life: self.life(at),
+            keeps_value: self.members[at].run.is_some(),
+            ..super::OBSERVER
+        }
     }
 
     fn is_store(&self) -> bool {

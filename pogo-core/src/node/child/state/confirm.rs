@@ -1,0 +1,64 @@
+//! Confirms that a run's state is the latest, so that the run may answer from it (R38).
+//!
+//! A commit is always a proof. On a store, a read that finds the instance's own entry is a cheaper one. If the read finds
+//! anything else, a commit without changes decides, so the write path alone handles conflicts.
+
+use super::{
+    commit::{Outcome, respond, submit},
+    fence::{has_ended_elsewhere, write_refusal},
+    instance::{Commit, Waiters},
+};
+use crate::{
+    id::RunId,
+    node::{
+        child::{ChildView, Effect, Local},
+        outbox::Lookup,
+    },
+    record::Stamp,
+};
+
+/// Begins the confirmation `number` of a run.
+pub(in crate::node) fn on_confirm(view: &mut ChildView<'_>, run: RunId, number: u64) {
+    let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
+    // The inherited entry of a quorum child may exist only on a minority. A commit ranks it above any such entry.
+    if view.member.state_quorum(local.spec()).is_some() || is_replaced(view, local) {
+        submit(view, Commit::unchanged(Waiters::of_request(run, number)));
+    } else {
+        let quorum = view.member.primary_side(local.spec());
+        view.push(Effect::ReadState(Lookup::Stamp { id: view.id.clone(), run, number, quorum }));
+    }
+}
+
+/// Handles the stamp that the read of a confirmation has found.
+pub(in crate::node) fn on_stamp_read(
+    view: &mut ChildView<'_>,
+    run: RunId,
+    number: u64,
+    found: Option<Stamp>,
+) {
+    let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
+    let waiters = Waiters::of_request(run, number);
+    if found == view.child.stored().stamp()
+        && is_at_stored(view, local)
+        && !is_replaced(view, local)
+    {
+        respond(view, &waiters, Outcome::Stored);
+    } else {
+        submit(view, Commit::unchanged(waiters));
+    }
+}
+
+fn is_replaced(view: &ChildView<'_>, local: &Local) -> bool {
+    view.child.has_outlived(local)
+        || has_ended_elsewhere(view, local)
+        || write_refusal(view.member, local).is_some()
+}
+
+/// Returns whether the record that this member last saw has the state of `local`.
+fn is_at_stored(view: &ChildView<'_>, local: &Local) -> bool {
+    let progress = local.state.progress();
+    let Some(head) = view.child.state_head() else { return !local.state.has_checkpoint() };
+    // A run can inherit the write that its predecessor on this member has left in flight.
+    progress.is_some_and(|it| it.write.is_none() && it.writer.knows(head))
+        && view.child.stored().stamp().is_some_and(|it| it.version == head.version)
+}

@@ -1,0 +1,76 @@
+//! The mode in which entities run, which follows from their code and from the settings of the members (R38).
+
+use std::{collections::BTreeSet, num::NonZeroU32};
+
+use super::{Config, Inspect, Node, cluster::Session};
+use crate::id::Kind;
+#[cfg(feature = "runtime")]
+use crate::{
+    id::ChildId,
+    node::{EntityMode, child::Child, history::Entry},
+    record::Record,
+    spec::Exclusivity,
+};
+
+/// Returns the kinds of this member that can fork, although their code does not ask for that.
+pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind> {
+    let Some(backend) = &session.capabilities else { return BTreeSet::new() };
+    let unasked = config
+        .entities
+        .iter()
+        .filter(|(kind, it)| config.is_gated(kind) && it.exclusivity.is_none());
+    unasked.filter(|(_, it)| config.may_fork(**it, backend)).map(|(kind, _)| kind.clone()).collect()
+}
+
+/// Returns the quorum size of new entities. While members are restarted with a larger size, the smaller one still applies.
+pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
+    let published = node.members.iter().filter_map(|it| it.record.as_ref()?.quorum);
+    published.chain(node.session.configured_quorum()).min()
+}
+
+impl Inspect<'_> {
+    /// Returns a notice for operators if a partition could fork entities whose code does not accept that.
+    pub fn fork_notice(self) -> Option<String> {
+        let members = &self.node().members;
+        let records = members.iter().filter_map(|it| it.record.as_deref());
+        let kinds: BTreeSet<_> = records.flat_map(|it| &it.may_fork).map(Kind::as_str).collect();
+        (members.len() > 1 && !kinds.is_empty()).then(|| {
+            format!(
+                "a network partition can fork the entities of these kinds and lose acknowledged writes: {}; add \
+                 `quorum=N` to each member's URL (2 for three members), or accept forks with `Consistency::Available`",
+                Vec::from_iter(kinds).join(", ")
+            )
+        })
+    }
+}
+
+#[cfg(feature = "runtime")]
+impl Inspect<'_> {
+    /// Returns whether this member has read the settings of the others, if they can affect the mode of an entity.
+    pub(crate) fn knows_entity_modes(self) -> bool {
+        self.has_store() || self.node().session.is_live()
+    }
+
+    /// Returns the mode that the spec of a new entity names.
+    pub(crate) fn mode_of_new(self, entity: EntityMode) -> Option<Exclusivity> {
+        self.node().config.mode_of(entity, cluster_quorum(self.node()))
+    }
+
+    /// Returns the quorum that has every acknowledged write of such an entity, if the backend has several replicas.
+    pub(crate) fn quorum_of(self, entity: EntityMode) -> Option<NonZeroU32> {
+        let backend = self.node().session.capabilities.as_ref().filter(|it| it.quorum_records)?;
+        match self.mode_of_new(entity).unwrap_or_else(|| self.node().config.exclusivity) {
+            Exclusivity::Quorum { size } => Some(size),
+            Exclusivity::Available | Exclusivity::Strict => backend.primary_side,
+        }
+    }
+
+    /// Returns whether the record `state` has the state of a child that is not known to have been stopped.
+    pub(crate) fn is_live_state(self, id: &ChildId, state: &Record) -> bool {
+        let child = self.node().children.get(id);
+        let life = child.map(Child::life).unwrap_or_default();
+        !child.and_then(Child::desired).is_some_and(super::register::Desired::is_pruned)
+            && Entry::read(state)
+                .is_some_and(|it| it.has_state() && !life.excludes(it.history.life))
+    }
+}
