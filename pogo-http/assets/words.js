@@ -85,6 +85,7 @@ export function exclusion(why) {
     case "joining": return "is joining";
     case "draining": return "is leaving";
     case "cordoned": return "is cordoned";
+    case "non-voter": return "does not vote";
     case "observer": return "has weight 0";
     case "kind-not-offered": return "does not offer the kind";
     case "label-missing": return `lacks the label ${why.label}=${why.value}`;

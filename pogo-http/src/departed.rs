@@ -104,7 +104,7 @@ impl Members {
     }
 
     fn add(&mut self, member: &MemberView) {
-        if !member.is_me {
+        if !member.is_me && member.role != pogo_core::membership::Role::Client {
             self.gone.retain(|(_, departed)| departed.member.id.name != member.id.name);
             self.current.insert(member.id.name.clone(), member.clone());
         }

@@ -7,6 +7,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Health, MemberStatus, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
+    runtime::ModeChange,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -37,6 +38,9 @@ pub struct ClusterStatus {
     /// Advice about the configuration. It does not affect `healthy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
+    /// The kinds of entities that have not completed a change of mode. Each also has a notice.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mode_changes: Vec<ModeChange>,
 }
 
 /// A member or child that needs attention.
@@ -117,6 +121,7 @@ impl ClusterStatus {
             problems,
             omitted,
             notices: Vec::new(),
+            mode_changes: Vec::new(),
         }
     }
 
@@ -290,6 +295,8 @@ pub(super) async fn show(
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage);
     status.notices.extend(supervisor.fork_notice().await?);
+    status.mode_changes = supervisor.mode_changes().await?;
+    status.notices.extend(status.mode_changes.iter().map(ToString::to_string));
     Ok(Json(
         status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),
     ))

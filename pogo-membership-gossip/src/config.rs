@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, num::NonZeroU32, path::PathBuf};
 
-use pogo_core::backend::NoHostPort;
+use pogo_core::{backend::NoHostPort, membership::Role};
 
 use crate::{
     address::HostPort,
@@ -39,6 +39,7 @@ pub struct GossipConfig {
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
+    pub(crate) role: Role,
 }
 
 /// Invalid or conflicting gossip settings.
@@ -92,6 +93,7 @@ impl GossipConfig {
             form: Form::Alone,
             data: None,
             quorum: None,
+            role: Role::Voter,
         }
     }
 
@@ -177,6 +179,13 @@ impl GossipConfig {
     #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
+        self
+    }
+
+    /// Keeps this member out of every quorum, so that it can come and go freely. It runs no quorum children.
+    #[must_use]
+    pub const fn non_voter(mut self) -> Self {
+        self.role = Role::NonVoter;
         self
     }
 

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use async_trait::async_trait;
 use pogo_core::{
     id::ClusterName,
-    membership::{Capabilities, Join, Membership, MembershipError, Session},
+    membership::{Capabilities, Join, Membership, MembershipError, Role, Session},
 };
 
 use crate::{
@@ -100,6 +100,10 @@ impl Membership for GossipMembership {
         let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
         capabilities.quorum = self.config.quorum;
         capabilities
+    }
+
+    fn votes(&self) -> bool {
+        self.config.role == Role::Voter
     }
 
     fn waits_for_others(&self) -> bool {

@@ -38,6 +38,7 @@ use crate::{
 /// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
+/// | `voter=no` | Keeps this member out of every quorum, so that it can come and go freely. |
 ///
 /// # Examples
 ///
@@ -106,6 +107,9 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let data = url.take("data");
     let legacy_handshake = url.choice("legacy_handshake", &[("yes", true), ("no", false)])?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
+    if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
+        config = config.non_voter();
+    }
     // Report misspelled parameters before trying to read the key file.
     url.finish()?;
 

@@ -3,6 +3,7 @@
 use std::{num::NonZeroU32, path::PathBuf, time::Duration};
 
 use libp2p::Multiaddr;
+use pogo_core::membership::Role;
 use pogo_gossip::{
     engine::Form,
     key::{Key, KeyRing},
@@ -48,6 +49,7 @@ pub struct Libp2pConfig {
     pub(crate) form: Form,
     pub(crate) data: Option<PathBuf>,
     pub(crate) quorum: Option<NonZeroU32>,
+    pub(crate) role: Role,
 }
 
 /// Invalid or conflicting libp2p settings.
@@ -115,6 +117,7 @@ impl Libp2pConfig {
             form: Form::Alone,
             data: None,
             quorum: None,
+            role: Role::Voter,
         })
     }
 
@@ -231,6 +234,13 @@ impl Libp2pConfig {
     #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
+        self
+    }
+
+    /// Keeps this member out of every quorum, so that it can come and go freely. It runs no quorum children.
+    #[must_use]
+    pub const fn non_voter(mut self) -> Self {
+        self.role = Role::NonVoter;
         self
     }
 

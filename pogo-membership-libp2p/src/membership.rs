@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use pogo_core::{
     id::ClusterName,
-    membership::{Capabilities, Join, Membership, MembershipError, Session},
+    membership::{Capabilities, Join, Membership, MembershipError, Role, Session},
 };
 use pogo_gossip::{
     driver::{self, Traffic},
@@ -125,6 +125,10 @@ impl Membership for Libp2pMembership {
         let mut capabilities = driver::capabilities(&self.config.timing, self.config.data.as_ref());
         capabilities.quorum = self.config.quorum;
         capabilities
+    }
+
+    fn votes(&self) -> bool {
+        self.config.role == Role::Voter
     }
 
     fn waits_for_others(&self) -> bool {

@@ -37,6 +37,7 @@ use crate::{
 /// | `form=alone`, `never` | Whether to form a new cluster if no peer responds. Default: `alone`. |
 /// | `data=DIR` | Directory that persists shared records across a restart of all members. |
 /// | `quorum=N` | Runs entities in quorum mode, which makes them linearizable. Use 2 for three voters. |
+/// | `voter=no` | Keeps this member out of every quorum, so that it can come and go freely. |
 #[derive(Debug)]
 pub struct Libp2pOnly;
 
@@ -92,6 +93,9 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let open = url.choice("open", &[("yes", true)])?;
     let mdns = url.choice("mdns", &[("yes", true)])?;
     config.quorum = url.positive("quorum", pogo_gossip::driver::MAX_QUORUM)?;
+    if url.choice("voter", &[("yes", true), ("no", false)])? == Some(false) {
+        config = config.non_voter();
+    }
     // Report misspelled parameters before trying to read any file.
     url.finish()?;
 

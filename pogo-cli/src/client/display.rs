@@ -42,7 +42,7 @@ pub(super) fn status(status: &Status) -> String {
     }
 }
 
-/// Formats a member's status, including whether it is cordoned.
+/// Formats a member's status, including whether it is cordoned or does not vote.
 pub(super) fn member_status(member: &MemberView) -> String {
     let cordoned = if member.forgotten {
         ", forgotten"
@@ -53,7 +53,9 @@ pub(super) fn member_status(member: &MemberView) -> String {
     } else {
         ""
     };
-    format!("{}{cordoned}", member.status)
+    let role =
+        if member.role == pogo::Role::Voter { String::new() } else { format!(", {}", member.role) };
+    format!("{}{role}{cordoned}", member.status)
 }
 
 /// Formats the reason why a member is not eligible to run a child.
@@ -62,6 +64,7 @@ pub(super) fn exclusion(exclusion: &Exclusion) -> String {
         Exclusion::Joining => "is joining".to_owned(),
         Exclusion::Draining => "is leaving".to_owned(),
         Exclusion::Cordoned => "is cordoned".to_owned(),
+        Exclusion::NonVoter => "does not vote".to_owned(),
         Exclusion::Observer => "has weight 0".to_owned(),
         Exclusion::KindNotOffered => "does not offer the kind".to_owned(),
         Exclusion::LabelMissing { label, value } => format!("lacks the label {label}={value}"),

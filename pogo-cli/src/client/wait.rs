@@ -29,7 +29,8 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// Run it after each member of a rolling restart, against that member. It waits until all members are active, no
 /// child is starting or moving, and no replica group depends on one member because its other replicas are failing or
-/// have yet to move. Other failing children do not count; `pogo status` lists them.
+/// have yet to move. It also waits for entities that are changing their mode.
+/// Other failing children do not count; `pogo status` lists them.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Exit with code 1 after this long
@@ -84,12 +85,15 @@ fn is_starting(error: &ClientError) -> bool {
 /// Returns a reason why no member should be stopped now.
 async fn obstacle(client: &Client) -> Result<Option<String>, ClientError> {
     client.agent.text("/readyz").await?;
-    let status = client.agent.request(Method::GET, "/v1/status", None).await?;
+    let status: ClusterStatus = client.agent.request(Method::GET, "/v1/status", None).await?;
     let children: Vec<ChildInfo> = client.agent.request(Method::GET, "/v1/children", None).await?;
     let exposed = exposed_replicas(&children);
     let changing = children.iter().find(|it| is_disrupted(it) && problem(it).is_none());
     let unready = changing.or_else(|| exposed.iter().copied().find(|it| !is_ready(it)));
-    if let Some(reason) = member_obstacle(&status).or_else(|| unready.map(describe)) {
+    // A change that some members do not name yet needs the rest of this rolling restart.
+    let mode_change = status.mode_changes.iter().find(|it| it.is_agreed).map(ToString::to_string);
+    if let Some(reason) = member_obstacle(&status).or(mode_change).or_else(|| unready.map(describe))
+    {
         return Ok(Some(reason));
     }
     for child in exposed {

@@ -10,6 +10,7 @@ mod capabilities;
 mod error;
 mod event;
 mod requests;
+mod role;
 #[cfg(feature = "runtime")]
 mod streams;
 mod view_diff;
@@ -31,6 +32,7 @@ pub use self::{
     error::MembershipError,
     event::{DownReason, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate},
     requests::{Answer, Answers, MembershipRequest},
+    role::Role,
     view_diff::{Gone, ViewDiff},
 };
 use crate::{
@@ -57,6 +59,11 @@ pub trait Membership: Debug + Send + Sync + 'static {
     /// [`Guarantee::BestEffort`]. This has the same effect as `Builder::accept_best_effort_claims`.
     fn accepts_best_effort_claims(&self) -> bool {
         false
+    }
+
+    /// Returns whether members that join through this backend count towards quorums. `voter=no` in a URL makes it `false`.
+    fn votes(&self) -> bool {
+        true
     }
 
     /// Returns whether `join` is configured to wait indefinitely for other members. If not, the

@@ -1,16 +1,18 @@
 //! The mode in which entities run, which follows from their code and from the settings of the members (R38).
 
-use std::{collections::BTreeSet, num::NonZeroU32};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+};
 
-use super::{Config, Inspect, Node, cluster::Session};
-use crate::id::Kind;
+use super::{Config, Inspect, Node, cluster::Session, decision::Voters};
 #[cfg(feature = "runtime")]
 use crate::{
     id::ChildId,
     node::{EntityMode, child::Child, history::Entry},
     record::Record,
-    spec::Exclusivity,
 };
+use crate::{id::Kind, spec::Exclusivity};
 
 /// Returns the kinds of this member that can fork, although their code does not ask for that.
 pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind> {
@@ -22,10 +24,20 @@ pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind
     unasked.filter(|(_, it)| config.may_fork(**it, backend)).map(|(kind, _)| kind.clone()).collect()
 }
 
-/// Returns the quorum size of new entities. While members are restarted with a larger size, the smaller one still applies.
+/// Returns the modes that this member's code and URL name for its kinds of entities.
+pub(super) fn own_modes(config: &Config, session: &Session) -> BTreeMap<Kind, Exclusivity> {
+    let mode = |entity| config.mode_of(entity, session.configured_quorum());
+    config.entities.iter().filter_map(|(kind, it)| Some((kind.clone(), mode(*it)?))).collect()
+}
+
+/// Returns the quorum size of new entities. A larger size applies once all voters have it, and a smaller one once the
+/// surplus voters have left (R39).
 pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
-    let published = node.members.iter().filter_map(|it| it.record.as_ref()?.quorum);
-    published.chain(node.session.configured_quorum()).min()
+    let published = node.members.voters().filter_map(|it| it.record.as_ref()?.quorum);
+    let size = published.min().or_else(|| node.session.configured_quorum())?;
+    let voters = Voters { live: node.members.voters().count(), ..node.losses.voters.clone() };
+    let larger = node.validity.quorum_sizes().filter(|it| *it > size);
+    Some([size].into_iter().chain(larger).find(|it| voters.gate(*it).is_none()).unwrap_or(size))
 }
 
 impl Inspect<'_> {
@@ -34,7 +46,7 @@ impl Inspect<'_> {
         let members = &self.node().members;
         let records = members.iter().filter_map(|it| it.record.as_deref());
         let kinds: BTreeSet<_> = records.flat_map(|it| &it.may_fork).map(Kind::as_str).collect();
-        (members.len() > 1 && !kinds.is_empty()).then(|| {
+        (members.serving().nth(1).is_some() && !kinds.is_empty()).then(|| {
             format!(
                 "a network partition can fork the entities of these kinds and lose acknowledged writes: {}; add \
                  `quorum=N` to each member's URL (2 for three members), or accept forks with `Consistency::Available`",
@@ -49,6 +61,11 @@ impl Inspect<'_> {
     /// Returns whether this member has read the settings of the others, if they can affect the mode of an entity.
     pub(crate) fn knows_entity_modes(self) -> bool {
         self.has_store() || self.node().session.is_live()
+    }
+
+    /// Returns whether this member has formed a cluster alone because its seeds did not respond, and has met no other since.
+    pub(crate) const fn has_never_reached_cluster(self) -> bool {
+        self.node().session.may_be_apart && self.node().members.most_seen() < 2
     }
 
     /// Returns the mode that the spec of a new entity names.

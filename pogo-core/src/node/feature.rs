@@ -65,6 +65,8 @@ features! {
     GatedEntities => "gated-entities",
     /// The writes of entities have tickets, and entities have an outbox.
     EntityDelivery => "entity-delivery",
+    /// Non-voters count towards no quorum, and existing entities follow the mode of their kind.
+    Voters => "voters",
 }
 
 impl Feature {

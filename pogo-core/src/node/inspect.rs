@@ -331,6 +331,9 @@ pub struct MemberView {
     /// The names of the features that the member supports. Empty for releases before 0.2.0.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub features: BTreeSet<String>,
+    /// Whether the member votes, and whether it is only a client.
+    #[serde(default)]
+    pub role: crate::membership::Role,
 }
 
 impl MemberView {
@@ -423,6 +426,8 @@ pub enum Exclusion {
         /// The child's value.
         value: String,
     },
+    /// The child needs a quorum, and the member does not vote.
+    NonVoter,
 }
 
 /// A preview of where a member's children would move if it left.

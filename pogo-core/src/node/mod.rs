@@ -34,6 +34,8 @@ mod feature;
 mod garbage_collection;
 mod history;
 mod invariants;
+#[cfg(feature = "runtime")]
+pub(crate) mod mode_changes;
 mod outbox;
 mod register;
 mod requests;
@@ -164,12 +166,12 @@ impl Node {
         let mut timers = Timers::default();
         timers.arm(Timer::Sync, now.mono + config.sync_interval);
         Self {
+            members: Members::new(boot, config.exclusivity),
             config,
             boot,
             generators: Generators::new(seed),
             now,
             session: Session::default(),
-            members: Members::new(boot),
             failures: MemberFailures::default(),
             children: Children::default(),
             forks: ForkTable::default(),
@@ -353,6 +355,9 @@ impl Node {
         let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
         self.timers.arm(Timer::Sync, self.now.mono + pause);
         self.failures.invalidate();
+        if self.session.is_live() {
+            self.track_cluster_quorum();
+        }
         self.sweep();
         self.check_alarms();
         self.collect_garbage();

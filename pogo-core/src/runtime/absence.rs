@@ -39,6 +39,10 @@ pub(super) async fn check(
     let child = id.clone();
     let local = read(&commands, move |node| {
         let doubt = node.isolation().map(|it| format!("it may exist, but {it}"));
+        let is_apart = entity.is_some() && node.has_never_reached_cluster();
+        let doubt = doubt.or_else(|| {
+            is_apart.then(|| "it may exist, but this member has not reached its seeds".to_owned())
+        });
         let doubt = doubt.or_else(|| declared.iter().find_map(|it| it.wait_of(&child, node)));
         let quorum =
             entity.and_then(|it| node.quorum_of(it)).map(|size| Exclusivity::Quorum { size });

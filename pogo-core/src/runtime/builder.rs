@@ -27,7 +27,7 @@ use super::{
 use crate::{
     backend::{self, Backend, Backends, Naming},
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
-    membership::{Guarantee, Join, Membership, NameChoice},
+    membership::{Guarantee, Join, Membership, NameChoice, Role},
     node::{AllowList, Config, Consistency, RestartPolicy, http_text, is_long_enough_a_lease},
     placement::{MaxLoad, MaxLoadError},
     spec::{ChildSpec, Exclusivity, check_labels, limits},
@@ -70,6 +70,7 @@ pub struct Builder<B> {
     join_timeout: Duration,
     request_timeout: Option<Duration>,
     abort_past_deadline: bool,
+    is_client: bool,
     backends: PhantomData<fn() -> B>,
 }
 
@@ -125,6 +126,7 @@ impl<B: Backends> Builder<B> {
             join_timeout: Duration::from_secs(15),
             request_timeout: None,
             abort_past_deadline: false,
+            is_client: false,
             backends: PhantomData,
         }
     }
@@ -164,6 +166,16 @@ impl<B: Backends> Builder<B> {
     /// with weight 0 is an observer and runs no children.
     pub const fn weight(mut self, weight: u16) -> Self {
         self.config.metadata.weight = weight;
+        self
+    }
+
+    /// Makes this process a client, such as a web server or a short-lived program. It can call and manage children,
+    /// but runs none and counts towards no quorum. Its arrival, exit or crash moves no child and needs no cleanup.
+    ///
+    /// [`start`](Self::start) fails if no member is found within the [`join_timeout`](Self::join_timeout). The default
+    /// name is the host name with a random suffix.
+    pub const fn client(mut self) -> Self {
+        self.is_client = true;
         self
     }
 
@@ -395,7 +407,19 @@ impl<B: Backends> Builder<B> {
     /// Dropping the future stops everything that it started.
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
         let plan = self.plan()?;
-        launch(plan).await.map(|inner| Supervisor::new(Arc::new(inner)))
+        let role = plan.config.metadata.role();
+        let backend = plan.joiner.membership.name();
+        let timeout = plan.joiner.join.within;
+        let member = match launch(plan).await {
+            Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
+                return Err(StartError::NoCluster { backend, waited });
+            }
+            inner => Supervisor::new(Arc::new(inner?)),
+        };
+        if role != Role::Voter {
+            super::non_voters::admit(&member, backend, timeout).await?;
+        }
+        Ok(member)
     }
 
     fn plan(mut self) -> Result<Plan, StartError> {
@@ -405,6 +429,8 @@ impl<B: Backends> Builder<B> {
         let sets = self.checked_sets(&kinds)?;
         let scope = Scope::new(self.scope.as_str())?;
         let backend = self.open()?;
+        let role = if backend.membership.votes() { Role::Voter } else { Role::NonVoter };
+        self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
         self.check_exclusivity(&*backend.membership, &sets)?;
         self.config.request_timeout = self
@@ -418,6 +444,11 @@ impl<B: Backends> Builder<B> {
         let name = match (&self.name, backend.name) {
             (Some(name), _) => MemberName::new(name.as_str())?,
             (None, Some(name)) => name,
+            (None, None) if self.is_client => MemberName::new(format!(
+                "{:.40}-client-{:08x}",
+                host_name(),
+                u32::from_le_bytes(random()?)
+            ))?,
             (None, None) => MemberName::new(host_name())?,
         };
         let name = match backend.naming {

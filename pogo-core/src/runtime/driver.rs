@@ -302,7 +302,17 @@ impl Driver {
         }
         self.runs.launch();
         self.dispatcher.publish_readiness(self.node.inspect());
-        stopped
+        stopped || self.leave_if_miscounted()
+    }
+
+    /// Shuts a non-voter down as soon as it sees a member that would count it towards a quorum (R17).
+    fn leave_if_miscounted(&mut self) -> bool {
+        let Some(member) = self.node.inspect().miscounting_member() else { return false };
+        if self.dispatcher.facts.miscounting_member.set(member.clone()).is_err() {
+            return false;
+        }
+        tracing::error!(target: LOG, "leaving the cluster: {}", super::StartError::OlderMember { member });
+        self.handle(Input::Shutdown)
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "`Runs::execute` lists every output")]

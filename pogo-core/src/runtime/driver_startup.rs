@@ -131,6 +131,10 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     for set in &inner.declared {
         tokio::spawn(Arc::clone(set).maintain(supervisor.clone(), seed));
     }
+    if !plan.config.entities.is_empty() {
+        // The task calls `Entity::configure`, and application code must not run on this thread (R24).
+        runs.runtime().spawn(super::mode_changes::maintain(supervisor.clone()));
+    }
     let runs = runs.with_supervisor(supervisor);
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),

@@ -59,6 +59,8 @@ pub(super) struct SharedFacts {
     joined: OnceLock<(BootId, Capabilities)>,
     /// One bit for each feature that no live member lacks.
     features: AtomicU64,
+    /// The older member because of which this non-voter has left.
+    pub(super) miscounting_member: OnceLock<crate::id::MemberName>,
     has_logged_forks: OnceLock<()>,
     extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }

@@ -119,6 +119,26 @@ pub enum StartError {
         /// The backend's name.
         backend: &'static str,
     },
+    /// A client has found no member within `join_timeout`.
+    #[error(
+        "this client found no member via {backend} within {waited:?}: check that the members run, and that the URL, \
+         the cluster name and the scope are theirs"
+    )]
+    NoCluster {
+        /// The backend's name.
+        backend: &'static str,
+        /// How long the client waited.
+        waited: Duration,
+    },
+    /// A non-voter or client has found a member that would count it towards a quorum.
+    #[error(
+        "the member {member} runs Pogo 0.4.0 or earlier, and would count this non-voter towards a quorum: upgrade \
+         all members first"
+    )]
+    OlderMember {
+        /// The name of that member.
+        member: crate::id::MemberName,
+    },
 }
 
 impl fmt::Debug for StartError {

@@ -88,6 +88,9 @@ impl ManualDriver {
         for (set, seed) in sets {
             runtime.spawn(Arc::clone(set).maintain(supervisor.clone(), *seed));
         }
+        if !runs.kinds().entities().is_empty() {
+            runtime.spawn(super::mode_changes::maintain(supervisor.clone()));
+        }
         Self { supervisor, runtime, connect, commands, next: None, dispatcher }
     }
 

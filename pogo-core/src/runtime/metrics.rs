@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, MemberName},
-    membership::{DownReason, Health, MemberStatus, Storage},
+    membership::{DownReason, Health, MemberStatus, Role, Storage},
     node::{Event, ExitReason, Inspect, Status, StopReason},
     time::Timestamp,
 };
@@ -84,6 +84,8 @@ pub(super) struct MetricsCollector {
     counted: Metrics,
     /// The failure time of each member that has not returned.
     missing: BTreeMap<MemberName, Timestamp>,
+    /// The live members that are not missed if they fail, because they do not vote.
+    non_voters: BTreeMap<crate::id::BootId, Role>,
     /// The time at which each previously running child stopped running.
     down_since: FxHashMap<ChildId, Timestamp>,
     /// The time at which each superseded local instance began to overlap with another.
@@ -107,9 +109,16 @@ impl MetricsCollector {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
             self.missing.remove(&member.id.name);
-        } else if let Event::MemberGone { member, reason: DownReason::Failed } = event {
-            counted.members_failed += 1;
-            self.miss(now, member.name.clone());
+            if member.role != Role::Voter {
+                self.non_voters.insert(member.id.boot, member.role);
+            }
+        } else if let Event::MemberGone { member, reason } = event {
+            let role = self.non_voters.remove(&member.boot).unwrap_or_default();
+            let has_failed = *reason == DownReason::Failed;
+            counted.members_failed += u64::from(has_failed && role != Role::Client);
+            if has_failed && role == Role::Voter {
+                self.miss(now, member.name.clone());
+            }
         }
     }
 

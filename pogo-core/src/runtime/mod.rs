@@ -45,6 +45,8 @@ mod kind;
 mod listing;
 mod manual_driver;
 mod metrics;
+mod mode_changes;
+mod non_voters;
 mod pause;
 mod preflight;
 mod problem_log;
@@ -106,6 +108,7 @@ pub use self::{
     stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };
+pub use crate::node::mode_changes::ModeChange;
 pub use crate::node::snapshot::{
     ChildState, ClusterSnapshot, SnapshotFormatError, SnapshotSummary, StateChoice, StateVersion,
 };

@@ -85,7 +85,7 @@ impl<A: Address> Engine<A> {
         }
         let has_others = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed))
             || self.alive().next().is_some();
-        let may_be_alone = self.config.form == Form::Alone;
+        let may_be_alone = self.config.form == Form::Alone && !self.sessions.are_all_clients();
         let keeps_looking = has_others || self.awaits_former_peers(since);
         if may_be_alone && (!keeps_looking || self.now.mono >= until) {
             self.log_missing_former_peers();

@@ -117,7 +117,9 @@ impl<A: Address> Engine<A> {
 
     /// Returns whether this peer should maintain a link to `peer`.
     fn is_neighbour(&self, peer: PeerId) -> bool {
-        if self.is_mesh() {
+        if self.is_mesh()
+            || self.view.chosen_voters(self.config.mesh).is_some_and(|it| it.contains(&peer))
+        {
             return true;
         }
         let mine = self.distance(peer);
@@ -139,7 +141,10 @@ impl<A: Address> Engine<A> {
         let mut all: Vec<_> = self.alive().map(|peer| self.distance(peer)).collect();
         if !self.is_mesh() {
             all.sort_unstable();
-            all.truncate(SPARSE_NEIGHBOURS);
+            // A quorum needs direct links to the voters, however many other members there are.
+            let voters = self.view.chosen_voters(self.config.mesh).unwrap_or_default();
+            let far = all.split_off(SPARSE_NEIGHBOURS.min(all.len()));
+            all.extend(far.into_iter().filter(|(_, peer)| voters.contains(peer)));
         }
         for (_, peer) in all {
             let addr = self.swim.peer(peer).map(|it| it.addr.clone());

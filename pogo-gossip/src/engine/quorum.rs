@@ -7,7 +7,7 @@ use pogo_core::id::Scope;
 use super::Engine;
 use crate::peer::{Address, PeerId};
 
-/// A number of members of one scope.
+/// A number of voters of one scope.
 #[derive(Debug, Clone)]
 pub(super) struct Quorum {
     scope: Scope,
@@ -17,7 +17,7 @@ pub(super) struct Quorum {
 impl<A: Address> Engine<A> {
     pub(super) fn quorum(&self, scope: &Scope, size: NonZeroU32) -> Quorum {
         let mut size = size.get() as usize;
-        if !self.is_mesh() {
+        if !self.is_mesh() && self.view.chosen_voters(self.config.mesh).is_none() {
             // Only linked peers respond, and there are fewer of them than a majority of so large a cluster.
             size = size.min(self.members_on(scope, &self.expected_responders()));
         }
@@ -32,12 +32,12 @@ impl<A: Address> Engine<A> {
 
     /// Returns whether the peers that `counts` selects host a quorum.
     pub(super) fn is_quorum(&self, quorum: &Quorum, counts: impl Fn(PeerId) -> bool) -> bool {
-        self.view.joined_hosts(&quorum.scope).filter(|it| counts(*it)).count() >= quorum.size
+        self.view.voter_hosts(&quorum.scope).filter(|it| counts(*it)).count() >= quorum.size
     }
 
     fn members_on(&self, scope: &Scope, peers: &BTreeSet<PeerId>) -> usize {
         self.view
-            .joined_hosts(scope)
+            .voter_hosts(scope)
             .filter(|it| *it == self.config.me || peers.contains(it))
             .count()
     }

@@ -56,7 +56,8 @@ impl<A: Address> Engine<A> {
         }
         let (now, window) = (self.now.mono, self.config.timing.detection);
         let round = self.contacts.begin(now, now.earlier_by(window));
-        let links: Vec<LinkId> = self.alive().filter_map(|peer| self.links.to(peer)).collect();
+        let voters = self.alive().filter(|peer| !self.view.is_non_voter(*peer));
+        let links: Vec<LinkId> = voters.filter_map(|peer| self.links.to(peer)).collect();
         self.contacts.probed = self
             .alive()
             .filter(|it| self.links.to(*it).is_some() && self.view.has_peer(*it))

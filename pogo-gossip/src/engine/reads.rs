@@ -68,7 +68,8 @@ impl<A: Address> Engine<A> {
         let scoped = |key| ScopedKey { scope: scope.clone(), key };
         let keys: Vec<ScopedKey> = keys.into_iter().map(scoped).collect();
         let is_local = quorum.is_some() && self.has_quorum(quorum.as_ref(), &BTreeSet::new());
-        let missing = if is_local { BTreeSet::new() } else { self.expected_responders() };
+        let mut missing = if is_local { BTreeSet::new() } else { self.expected_responders() };
+        missing.retain(|peer| self.view.is_awaited(*peer, quorum.is_some()));
         self.reads.last += 1;
         let id = self.reads.last;
         for peer in &missing {

@@ -7,6 +7,7 @@ use pogo_core::{
     id::{BootId, MemberId, Scope},
     membership::{
         Event, MemberInfo, MemberMetadata, MemberStatus, MembershipError, NameChoice, OwnedUpdate,
+        Role,
     },
     node::{Answer, MembershipRequest},
     record::{Key, Record},
@@ -89,6 +90,11 @@ impl Sessions {
     pub(super) fn joining(&self) -> Vec<SessionId> {
         let joining = self.all.iter().filter(|(_, it)| matches!(it.state, State::Joining(_)));
         joining.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns whether this peer has sessions, and none of them may form a cluster.
+    pub(super) fn are_all_clients(&self) -> bool {
+        !self.all.is_empty() && self.all.values().all(|it| it.metadata.role() == Role::Client)
     }
 
     /// Returns the joining sessions in `scope`, except those with boot id `but`.

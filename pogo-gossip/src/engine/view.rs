@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use pogo_core::{
     id::{BootId, Incarnation, MemberId, MemberName, Scope},
-    membership::{DownReason, Event, MemberInfo, MemberStatus, OwnedUpdate},
+    membership::{DownReason, Event, MemberInfo, MemberStatus, OwnedUpdate, Role},
 };
 use serde::{Deserialize, Serialize};
 
@@ -98,21 +98,56 @@ impl<A> View<A> {
         self.members.range(first..).take_while(move |((it, _), _)| it == scope).map(|(_, it)| it)
     }
 
-    /// Returns whether `peer` hosts a member in any scope.
+    /// Iterates over the members on `peer` in any scope, except for clients.
+    fn servers_on(&self, peer: PeerId) -> impl Iterator<Item = &MemberInfo> {
+        let members = self.members.values().filter(move |it| it.peer == peer);
+        members.map(|it| &it.info).filter(|it| it.metadata.role() != Role::Client)
+    }
+
+    /// Returns whether `peer` hosts a member that is not a client, in any scope.
     pub(super) fn hosts_member(&self, peer: PeerId) -> bool {
-        self.members.values().any(|it| it.peer == peer)
+        self.servers_on(peer).next().is_some()
     }
 
-    /// Returns whether `peer` hosts a member that has finished joining, in any scope.
+    /// Returns whether `peer` hosts such a member that has finished joining.
     pub(super) fn hosts_joined_member(&self, peer: PeerId) -> bool {
-        let is_settled = |it: &Announced| it.info.status != MemberStatus::Joining;
-        self.members.values().any(|it| it.peer == peer && is_settled(it))
+        self.servers_on(peer).any(|it| it.status != MemberStatus::Joining)
     }
 
-    /// Returns the peer of each member of `scope` that has finished joining.
-    pub(super) fn joined_hosts(&self, scope: &Scope) -> impl Iterator<Item = PeerId> {
+    /// Returns whether `peer` hosts members, and all their roles satisfy `matches`.
+    fn hosts_only(&self, peer: PeerId, matches: impl Fn(Role) -> bool) -> bool {
+        let hosted = self.hosted.get(&peer).filter(|it| !it.is_empty());
+        hosted.is_some_and(|it| it.values().all(|member| matches(member.metadata.role())))
+    }
+
+    pub(super) fn is_client(&self, peer: PeerId) -> bool {
+        self.hosts_only(peer, |role| role == Role::Client)
+    }
+
+    pub(super) fn is_non_voter(&self, peer: PeerId) -> bool {
+        self.hosts_only(peer, |role| role != Role::Voter)
+    }
+
+    /// Returns whether a read or write waits for `peer`.
+    pub(super) fn is_awaited(&self, peer: PeerId, needs_quorum: bool) -> bool {
+        !if needs_quorum { self.is_non_voter(peer) } else { self.is_client(peer) }
+    }
+
+    /// Returns the peer of each voter of `scope` that has finished joining.
+    pub(super) fn voter_hosts(&self, scope: &Scope) -> impl Iterator<Item = PeerId> {
         let members = self.members.iter().filter(move |((of, _), _)| of == scope);
-        members.filter(|(_, it)| it.info.status != MemberStatus::Joining).map(|(_, it)| it.peer)
+        let votes = |it: &MemberInfo| {
+            it.status != MemberStatus::Joining && it.metadata.role() == Role::Voter
+        };
+        members.filter(move |(_, it)| votes(&it.info)).map(|(_, it)| it.peer)
+    }
+
+    /// Returns the peers that host voters, if the cluster also has non-voters and fewer than `limit` such peers.
+    pub(super) fn chosen_voters(&self, limit: usize) -> Option<BTreeSet<PeerId>> {
+        let votes = |it: &&Announced| it.info.metadata.role() == Role::Voter;
+        self.members.values().find(|it| !votes(it))?;
+        let peers: BTreeSet<_> = self.members.values().filter(votes).map(|it| it.peer).collect();
+        (peers.len() < limit).then_some(peers)
     }
 
     /// Returns the names of the members on `peer`, in all scopes.
@@ -343,7 +378,7 @@ impl<A: Address> Engine<A> {
 
     fn retract(&mut self, scope: &Scope, boot: BootId, reason: DownReason) {
         if let Some(gone) = self.view.remove(scope, boot) {
-            if reason != DownReason::Left {
+            if reason != DownReason::Left && gone.info.metadata.role() != Role::Client {
                 self.keep_for_newcomers(scope, &gone);
             }
             self.notify_sessions(
@@ -399,7 +434,8 @@ impl<A: Address> Engine<A> {
     /// Drops the records of a failed peer that hosted members. Returns whether there were any.
     pub(super) fn expire_records(&mut self, peer: PeerId) -> bool {
         let life = self.swim.peer(peer).map(|it| it.life);
-        let had_members = self.view.hosted.get(&peer).is_some_and(|it| !it.is_empty());
+        let had_members = self.view.hosted.get(&peer).is_some_and(|it| !it.is_empty())
+            && !self.view.is_client(peer);
         let has_records = life == Some(Life::Dead) && had_members && self.owned.at(peer) > 0;
         if has_records {
             self.owned.drop_owner(peer);

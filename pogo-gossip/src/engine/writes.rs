@@ -6,7 +6,9 @@
 //! write is still tracked, so that a leaving member can wait for it to replicate fully. While a
 //! write is behind bulk data, its timeout counts from the last progress of that data.
 //!
-//! A write to a quorum also needs that many members, even if fewer are alive (R9).
+//! A write to a quorum also needs that many voters, even if fewer are alive, and waits for no other member (R9).
+//!
+//! A client's copy does not count. No write waits for a client, and a client's own write needs one more acknowledgement.
 //!
 //! A peer whose disk is failing does not count for a checkpoint or an alarm. If too few other peers
 //! have such a record, its outcome is ambiguous, so that the member repeats the write.
@@ -91,11 +93,21 @@ impl Write {
 
     /// Returns whether the write would survive the writer's failure. A joining peer does not count,
     /// because it can still lose a name conflict and exit.
-    fn is_replicated(&self, view: &View<impl Address>) -> bool {
-        self.acked.iter().any(|peer| match self.payload {
-            Payload::Owned(_) => view.hosts_member(*peer),
-            Payload::Shared { .. } => view.hosts_joined_member(*peer),
-        })
+    fn is_replicated(&self, view: &View<impl Address>, me: PeerId) -> bool {
+        match self.payload {
+            Payload::Owned(_) => self.acked.iter().any(|peer| view.hosts_member(*peer)),
+            Payload::Shared { .. } => {
+                let mut copies = self.acked.iter().filter(|peer| view.hosts_joined_member(**peer));
+                copies.nth(usize::from(view.is_client(me))).is_some()
+            }
+        }
+    }
+
+    /// Returns whether only clients have the shared records of this write.
+    fn is_only_on_clients(&self, view: &View<impl Address>, me: PeerId) -> bool {
+        matches!(&self.payload, Payload::Shared { records, .. } if !records.is_empty())
+            && view.is_client(me)
+            && !self.acked.iter().any(|peer| view.hosts_joined_member(*peer))
     }
 }
 
@@ -298,7 +310,7 @@ impl<A: Address> Engine<A> {
         let (progressed, in_memory) = (began, BTreeSet::new());
         let write =
             Write { waiter, payload, progressed, for_all, missing, acked, in_memory, quorum };
-        if write.missing.is_empty() && self.has_quorum(write.quorum.as_ref(), &write.acked) {
+        if write.missing.is_empty() && self.has_required_acks(&write) {
             self.finish(write);
             return None;
         }
@@ -319,6 +331,12 @@ impl<A: Address> Engine<A> {
         self.alive().filter(expected_responders).collect()
     }
 
+    /// Returns whether the write has the acknowledgements that it needs even if no other peer is alive.
+    fn has_required_acks(&self, write: &Write) -> bool {
+        self.has_quorum(write.quorum.as_ref(), &write.acked)
+            && !write.is_only_on_clients(&self.view, self.config.me)
+    }
+
     /// Returns whether the write has a checkpoint or an alarm that too few working disks hold.
     fn lacks_disks(&self, write: &Write) -> bool {
         if write.in_memory.is_empty() && !self.is_disk_failing {
@@ -326,6 +344,7 @@ impl<A: Address> Engine<A> {
         }
         let mut disks = &write.acked - &write.in_memory;
         disks.extend((!self.is_disk_failing).then_some(self.config.me));
+        disks.retain(|peer| !self.view.is_client(*peer));
         let is_quorum = |it| self.is_quorum(it, |peer| disks.contains(&peer));
         let is_durable = write.quorum.as_ref().map_or(!disks.is_empty(), is_quorum);
         !is_durable && write.payload.has_commit()
@@ -396,7 +415,8 @@ impl<A: Address> Engine<A> {
     fn ask_newcomers(&mut self, id: u64) {
         let is_lost = |it: &Write| {
             it.missing.is_empty()
-                && !(it.is_replicated(&self.view) && self.has_quorum(it.quorum.as_ref(), &it.acked))
+                && !(it.is_replicated(&self.view, self.config.me)
+                    && self.has_quorum(it.quorum.as_ref(), &it.acked))
         };
         if !self.writes.open.get(&id).is_some_and(is_lost) {
             return;
@@ -424,11 +444,14 @@ impl<A: Address> Engine<A> {
         let Some(write) = self.writes.open.get(&id) else { return };
         let (since, is_shared) = (write.progressed, write.is_shared());
         let timeout = self.config.timing.detection * 2;
-        let has_quorum = self.has_quorum(write.quorum.as_ref(), &write.acked);
+        let has_quorum = self.has_required_acks(write);
         let is_everywhere = has_quorum && write.missing.is_empty();
         let lacks_disks = self.lacks_disks(write);
-        let is_replicated = has_quorum && write.is_replicated(&self.view) && !lacks_disks;
-        let is_accepted = is_everywhere || (self.now.mono >= write.for_all && is_replicated);
+        let is_replicated =
+            has_quorum && write.is_replicated(&self.view, self.config.me) && !lacks_disks;
+        let is_awaited = |peer: &PeerId| self.view.is_awaited(*peer, write.quorum.is_some());
+        let is_complete = has_quorum && !write.missing.iter().any(is_awaited);
+        let is_accepted = is_complete || (self.now.mono >= write.for_all && is_replicated);
         if is_accepted {
             self.accept(id, lacks_disks);
         }

@@ -68,13 +68,13 @@ impl Node {
     fn awaits_view_barrier(&self, child: &Child) -> bool {
         self.is_balanced_quorum_child(child)
             && !child.releases().any(|report| report.released_to() == Some(self.boot))
-            && !self.members.are_many()
-            && !self.members.views_agree()
+            && !self.members.are_many_voters()
+            && !self.members.voters_agree()
     }
 
     /// Retries the starts that wait for equal views, if the views are equal now.
     pub(in crate::node) fn unblock_quorum_orphans(&mut self) {
-        if self.balancer.awaits_views && self.members.views_agree() {
+        if self.balancer.awaits_views && self.members.voters_agree() {
             self.balancer.awaits_views = false;
             self.children.unblock();
         }

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     id::{Kind, MemberName},
+    membership::Role,
     node::wire::{AllowListRecord, MetadataRecord},
     spec::{Args, ChildSpec},
 };
@@ -195,7 +196,9 @@ impl Allowed {
 
 /// Returns a member's real kind names, without the encoded metadata entries.
 pub(super) fn names(kinds: &BTreeSet<Kind>) -> BTreeSet<Kind> {
-    let is_kind = |text: &&Kind| read(text, kinds).is_none() && url_in(text).is_none();
+    let is_kind = |text: &&Kind| {
+        read(text, kinds).is_none() && url_in(text).is_none() && Role::of_marker(text).is_none()
+    };
     kinds.iter().filter(is_kind).cloned().collect()
 }
 

@@ -41,8 +41,8 @@ pub(in crate::node) struct Pools {
     lanes: Lanes,
 }
 
-/// A child's placement requirements: kind, labels and allow-listed argument values.
-type Requirements = (Kind, Labels, Vec<Option<String>>);
+/// A child's placement requirements: kind, labels, allow-listed argument values, and whether it needs a voter.
+type Requirements = (Kind, Labels, Vec<Option<String>>, bool);
 
 #[derive(Debug, Clone)]
 struct Pool {
@@ -103,7 +103,8 @@ impl Pools {
     /// Returns the pool for `spec`, creating it if needed.
     pub(in crate::node) fn intern(&mut self, spec: &ChildSpec, members: &Members) -> PoolId {
         let class = self.allowed.class(spec);
-        let requirements = (spec.kind.clone(), spec.placement.require.clone(), class);
+        let requirements =
+            (spec.kind.clone(), spec.placement.require.clone(), class, members.needs_voter(spec));
         if let Some(id) = self.index.get(&requirements) {
             return *id;
         }

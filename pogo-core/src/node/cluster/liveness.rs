@@ -5,6 +5,7 @@ use std::{cmp::Reverse, num::NonZeroU32, time::Duration};
 use super::members::Members;
 use crate::{
     id::BootId,
+    membership::Role,
     mutant::is_mutated,
     node::{Config, Contact},
     spec::{ChildSpec, Exclusivity, Shutdown},
@@ -78,7 +79,8 @@ impl Liveness {
             return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
         }
         let size = if is_mutated("quorum of one less") { size - 1 } else { size };
-        let Some(others) = size.checked_sub(2) else { return Timestamp::MAX };
+        let own_votes = usize::from(members.own_role() == Role::Voter);
+        let Some(others) = size.checked_sub(own_votes + 1) else { return Timestamp::MAX };
         let mut counted = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
         counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
     }

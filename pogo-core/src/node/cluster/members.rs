@@ -11,13 +11,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::allow_list::{Allowed, http_url, is_http_url, names};
 use crate::{
     id::{BootId, ChildId, Kind, MemberId, MemberName},
-    membership::{MemberInfo, MemberStatus},
+    membership::{MemberInfo, MemberStatus, Role},
     mutant::is_mutated,
     node::{
         Exclusion, Feature, MemberView, PendingReason,
-        wire::{FailuresRecord, MetadataRecord, ViewRecord},
+        wire::{FailuresRecord, MetadataRecord, QuorumView, ViewRecord},
     },
-    spec::ChildSpec,
+    spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
 
@@ -28,6 +28,9 @@ const AGREEMENT_MEMBERS: usize = 50;
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Member {
     pub(in crate::node) info: MemberInfo,
+    pub(in crate::node) role: Role,
+    /// The mode of children whose spec names none. A non-voter runs none of them if that is quorum mode.
+    default_mode: Exclusivity,
     /// The member's metadata record. Releases before 0.2.0 publish none.
     pub(in crate::node) record: Option<Arc<MetadataRecord>>,
     /// The features in that record, as a set of bits.
@@ -49,9 +52,11 @@ pub(in crate::node) struct Member {
 }
 
 impl Member {
-    fn new(info: MemberInfo) -> Self {
+    fn new(info: MemberInfo, default_mode: Exclusivity) -> Self {
         let allowed = Allowed::of(&info.metadata.kinds);
         Self {
+            role: info.metadata.role(),
+            default_mode,
             info,
             record: None,
             features: 0,
@@ -69,6 +74,11 @@ impl Member {
     /// not leaving (R23).
     pub(in crate::node) fn keeps(&self) -> bool {
         self.is_cordoned() && self.info.status == MemberStatus::Active
+    }
+
+    /// Returns whether the member counts towards a quorum.
+    fn votes(&self) -> bool {
+        self.role == Role::Voter && !self.is_forgotten
     }
 
     fn is_cordoned(&self) -> bool {
@@ -103,12 +113,15 @@ impl Member {
         self.mismatch(spec)
     }
 
-    /// Returns the first requirement of `spec` that the member does not meet: kind, label or
+    /// Returns the first requirement of `spec` that the member does not meet: kind, role, label or
     /// allow-list.
     pub(in crate::node) fn mismatch(&self, spec: &ChildSpec) -> Option<Exclusion> {
         let metadata = &self.info.metadata;
         if !self.offers(&spec.kind) {
             return Some(Exclusion::KindNotOffered);
+        }
+        if self.role != Role::Voter && needs_quorum(spec, self.default_mode) {
+            return Some(Exclusion::NonVoter);
         }
         let missing = spec
             .placement
@@ -151,6 +164,7 @@ impl Member {
             kinds: self.offered_kinds(),
             version: self.info.metadata.version.clone(),
             is_me: self.info.id.boot == me,
+            role: self.role,
             address: None,
             http: http.or_else(|| http_url(&self.info.metadata.kinds)),
             features: record.map(|it| it.features.clone()).unwrap_or_default(),
@@ -169,6 +183,9 @@ pub(in crate::node) struct Members {
     settling_until: Option<Timestamp>,
     /// Whether the last settling ended because views agreed.
     agreed: bool,
+    /// Whether the views of the voters have agreed since one of them last gained eligibility.
+    voters_agreed: bool,
+    default_mode: Exclusivity,
     /// The highest number of simultaneously active members seen (R12).
     most_seen: usize,
     /// Number of membership changes that affected placement or starts.
@@ -187,13 +204,15 @@ pub(in crate::node) enum ViewChange {
 }
 
 impl Members {
-    pub(in crate::node) const fn new(me: BootId) -> Self {
+    pub(in crate::node) const fn new(me: BootId, default_mode: Exclusivity) -> Self {
         Self {
             me,
             by_boot: BTreeMap::new(),
             forgotten: BTreeSet::new(),
             settling_until: None,
             agreed: false,
+            voters_agreed: false,
+            default_mode,
             most_seen: 0,
             changes: 0,
         }
@@ -233,11 +252,30 @@ impl Members {
 
     /// Iterates over the live members that count towards a quorum.
     pub(in crate::node) fn voters(&self) -> impl Iterator<Item = &Member> {
-        self.iter().filter(|member| !member.is_forgotten)
+        self.iter().filter(|member| member.votes())
     }
 
     pub(in crate::node) fn is_voter(&self, boot: BootId) -> bool {
-        self.get(boot).is_some_and(|member| !member.is_forgotten)
+        self.get(boot).is_some_and(Member::votes)
+    }
+
+    /// Returns the role of a live member. Any other may be a voter.
+    pub(in crate::node) fn role(&self, boot: BootId) -> Role {
+        self.get(boot).map_or(Role::Voter, |member| member.role)
+    }
+
+    pub(in crate::node) fn own_role(&self) -> Role {
+        self.role(self.me)
+    }
+
+    /// Returns whether only voters may run `spec`.
+    pub(super) fn needs_voter(&self, spec: &ChildSpec) -> bool {
+        needs_quorum(spec, self.default_mode)
+    }
+
+    /// Iterates over the active members, except for clients.
+    pub(in crate::node) fn serving(&self) -> impl Iterator<Item = &Member> {
+        self.active().filter(|member| member.role != Role::Client)
     }
 
     /// Returns whether an operator has forgotten this member.
@@ -306,13 +344,13 @@ impl Members {
                 member.info = info;
             }
             None => {
-                self.by_boot.insert(boot, Member::new(info));
+                self.by_boot.insert(boot, Member::new(info, self.default_mode));
             }
         }
         if let Some(member) = self.by_boot.get_mut(&boot) {
             member.is_forgotten = self.forgotten.contains(&member.info.id.name);
         }
-        self.most_seen = self.most_seen.max(self.active().count());
+        self.most_seen = self.most_seen.max(self.serving().count());
         self.count(before, boot)
     }
 
@@ -423,20 +461,25 @@ impl Members {
         }
         let inactive = self.iter().filter(|it| it.info.status != MemberStatus::Active);
         let inactive = inactive.map(|member| member.info.id.boot).collect();
-        ViewRecord { members, digest: xxh3_64(&read), cordons, inactive }
+        let non_voters = self.iter().filter(|it| it.role != Role::Voter);
+        let non_voters = non_voters.map(|member| member.info.id.boot).collect();
+        let quorum = QuorumView { non_voters, awaits_nobody: false };
+        ViewRecord { members, digest: xxh3_64(&read), cordons, inactive, quorum }
     }
 
     /// Starts a settling period, during which children without a holder do not start. Returns its
-    /// deadline (R6).
+    /// deadline (R6). `role` is that of the member that has gained eligibility.
     pub(in crate::node) fn begin_settling(
         &mut self,
         now: Timestamp,
         view_settle: Duration,
+        role: Role,
     ) -> Timestamp {
         let until = now + view_settle;
         let until = if is_mutated("additions settle at once") { now } else { until };
         self.settling_until = Some(until);
         self.agreed = false;
+        self.voters_agreed &= role != Role::Voter;
         until
     }
 
@@ -461,6 +504,30 @@ impl Members {
         false
     }
 
+    /// Returns whether the views of the voters have just come to agree. Call this after [`try_settle`](Self::try_settle).
+    pub(in crate::node) fn try_agree_voters(&mut self) -> bool {
+        let has_non_voter = || self.iter().any(|it| it.role != Role::Voter);
+        let is_new =
+            !self.voters_agreed && (self.agreed || (has_non_voter() && self.voters_agree()));
+        self.voters_agreed |= is_new;
+        is_new
+    }
+
+    /// Like [`have_agreed`](Self::have_agreed), but only for the members that can run quorum children.
+    pub(in crate::node) const fn have_voters_agreed(&self) -> bool {
+        self.voters_agreed
+    }
+
+    /// Like [`are_many`](Self::are_many), but only for the members that can run quorum children.
+    pub(in crate::node) fn are_many_voters(&self) -> bool {
+        self.active().filter(|it| it.role == Role::Voter).nth(AGREEMENT_MEMBERS).is_some()
+    }
+
+    /// Returns whether the views of those members are equal now.
+    pub(in crate::node) fn voters_agree(&self) -> bool {
+        self.agree(|role| role == Role::Voter)
+    }
+
     /// Returns whether all views have agreed since a member last gained eligibility.
     pub(in crate::node) const fn have_agreed(&self) -> bool {
         self.agreed && self.settling_until.is_none()
@@ -472,19 +539,19 @@ impl Members {
     }
 
     pub(in crate::node) fn views_agree(&self) -> bool {
-        if self.are_many() {
-            return false;
-        }
+        !self.are_many() && self.agree(|role| role != Role::Client)
+    }
+
+    /// Returns whether the other members with these roles have the same view as this one.
+    fn agree(&self, counts: fn(Role) -> bool) -> bool {
+        let others = || self.iter().filter(|it| it.info.id.boot != self.me && counts(it.role));
         // A joining member may have read its snapshot before this member joined, and could start
         // the same children.
-        let joins = |member: &Member| {
-            member.info.id.boot != self.me && member.info.status == MemberStatus::Joining
-        };
-        if self.by_boot.values().any(joins) {
+        if others().any(|it| it.info.status == MemberStatus::Joining) {
             return false;
         }
         let mine = self.view(0);
-        self.active().filter(|member| member.info.id.boot != self.me).all(|member| {
+        others().filter(|it| it.info.status == MemberStatus::Active).all(|member| {
             member
                 .view
                 .as_ref()
@@ -496,6 +563,10 @@ impl Members {
     pub(in crate::node) fn keeps(&self, boot: BootId) -> bool {
         self.get(boot).is_some_and(Member::keeps)
     }
+}
+
+fn needs_quorum(spec: &ChildSpec, default_mode: Exclusivity) -> bool {
+    matches!(spec.exclusivity.unwrap_or(default_mode), Exclusivity::Quorum { .. })
 }
 
 /// Appends a length-prefixed string, so that adjacent strings hash unambiguously.

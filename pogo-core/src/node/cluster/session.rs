@@ -36,6 +36,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) cordons: u32,
     /// Whether a client has cordoned this member.
     pub(in crate::node) is_cordon_requested: bool,
+    /// Whether members may have been running that this one could not reach when it joined.
+    pub(in crate::node) may_be_apart: bool,
     /// Whether views have agreed once since the first join.
     pub(in crate::node) settled_once: bool,
     /// Until when the members that were present before the store lost data may still rejoin (R15).
@@ -78,6 +80,7 @@ impl Default for Session {
             is_displaced: false,
             cordons: 0,
             is_cordon_requested: false,
+            may_be_apart: false,
             settled_once: false,
             recovers_until: Timestamp::ZERO,
             older_member_until: Timestamp::ZERO,

@@ -108,7 +108,7 @@ impl PlanContext<'_> {
     pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait_for_lost(size, shutdown, self.validity.liveness.window)
+        self.losses.wait_for_lost(size, shutdown, self.validity.liveness.window, &[])
     }
 
     pub(super) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
@@ -141,16 +141,31 @@ impl PlanContext<'_> {
     /// agreement, because after a mere timeout two members could both consider themselves its owner
     /// (R6, R17).
     pub(in crate::node) fn settling_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
-        let apart = matches!(self.requirement(spec), Some(Requirement::Quorum { .. }))
-            && !self.members.have_agreed()
-            && !self.members.are_many();
         let gate = self.orphan_gate.clone();
-        gate.or_else(|| apart.then_some(PendingReason::ViewSettling))
+        if !matches!(self.requirement(spec), Some(Requirement::Quorum { .. })) {
+            gate
+        } else if self.members.have_voters_agreed() {
+            // The views of non-voters do not affect a quorum child.
+            gate.filter(|it| *it != PendingReason::ViewSettling)
+        } else {
+            gate.or_else(|| {
+                (!self.members.are_many_voters()).then_some(PendingReason::ViewSettling)
+            })
+        }
+    }
+
+    /// Returns whether no member forwards or offers children with this spec (R21).
+    pub(super) fn is_placed_by_hash(&self, spec: &ChildSpec) -> bool {
+        !self.balancer.applies_to(spec)
     }
 
     /// Returns a blocking reason if a lost member may still be running the child.
-    pub(in crate::node) fn losses_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
-        match self.wait_for_losses(spec) {
+    pub(in crate::node) fn losses_gate(
+        &self,
+        child: &Child,
+        spec: &ChildSpec,
+    ) -> Option<PendingReason> {
+        match self.wait_for_losses(child, spec) {
             Wait::Blocked(reason) => Some(reason),
             Wait::Until(at) if at > self.now => Some(PendingReason::HolderStops),
             Wait::None | Wait::Until(_) => None,
@@ -158,17 +173,24 @@ impl PlanContext<'_> {
     }
 
     /// Returns how long to wait for members that may still be running a quorum child.
-    pub(super) fn wait_for_losses(&self, spec: &ChildSpec) -> Wait {
+    pub(super) fn wait_for_losses(&self, child: &Child, spec: &ChildSpec) -> Wait {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait(size, shutdown, self.validity.liveness.window, self.are_all_here(size))
+        let harmless = self.losses.exemptions.harmless_for(child, self.session.cordons);
+        self.losses.wait(
+            size,
+            shutdown,
+            self.validity.liveness.window,
+            harmless,
+            self.are_all_here(size),
+        )
     }
 
     /// Returns whether the cluster has the maximum size for this quorum and every member responds, so that the view is
     /// current. Joining members do not count, because their children are not known yet.
     pub(super) fn are_all_here(&self, size: NonZeroU32) -> bool {
         let all = size.saturating_add(size.get() - 1);
-        self.members.have_agreed()
+        self.members.have_voters_agreed()
             && self.members.active().filter(|it| self.members.is_voter(it.info.id.boot)).count()
                 >= all.get() as usize
             && self.validity.liveness.until(Requirement::Quorum { size: all }, self.members)

@@ -12,7 +12,8 @@ use crate::{
     membership::Capabilities,
     node::{
         Contact, Node, Output, PendingReason,
-        cluster::{Liveness, Members, Requirement},
+        cluster::{Liveness, Members, Requirement, grace},
+        entities,
         timers::Timer,
     },
     spec::{ChildSpec, Exclusivity},
@@ -47,6 +48,10 @@ impl Validity {
 
     pub(in crate::node) fn quorum_sizes(&self) -> impl Iterator<Item = NonZeroU32> {
         self.quorums.keys().copied()
+    }
+
+    pub(super) fn has_all_quorums(&self, now: Timestamp) -> bool {
+        self.quorums.values().all(|until| *until > now)
     }
 
     /// Returns the smallest quorum in use, if this member lacks even that.
@@ -161,12 +166,31 @@ impl Node {
     /// Starts tracking the quorum that `spec` requires, if any.
     pub(in crate::node) fn note_quorum(&mut self, spec: &ChildSpec) {
         if let Exclusivity::Quorum { size } = self.config.exclusivity_of(spec) {
+            let slowest = grace(self.validity.prior_graces.slowest_shutdown(spec));
+            if slowest > self.losses.longest_grace {
+                self.losses.longest_grace = slowest;
+                self.failures.invalidate();
+            }
             self.track_quorum(size);
         }
     }
 
+    /// Tracks the quorum of new entities, and stops tracking one that a change of mode has left unused (R39).
+    pub(in crate::node) fn track_cluster_quorum(&mut self) {
+        let Some(current) = entities::cluster_quorum(self) else { return };
+        self.track_quorum(current);
+        let Validity { quorums, runs, .. } = &mut self.validity;
+        quorums.retain(|&size, _| {
+            let mode = Exclusivity::Quorum { size };
+            size == current
+                || mode == self.config.exclusivity
+                || self.children.modes.is_named(mode)
+                || runs.contains_key(&Requirement::Quorum { size })
+        });
+    }
+
     /// Starts tracking a quorum. The first one makes the session probe all members.
-    pub(in crate::node) fn track_quorum(&mut self, size: NonZeroU32) {
+    fn track_quorum(&mut self, size: NonZeroU32) {
         if self.validity.quorums.contains_key(&size) {
             return;
         }
@@ -176,7 +200,12 @@ impl Node {
             // With quorum children, the published view must list every visible member.
             self.publisher.view_changed();
         }
-        self.validity.quorums.insert(size, Timestamp::ZERO);
+        // A member that already has a majority of the voters has missed nothing, so a further size is no gain.
+        let has_majority = self.validity.quorums.iter().any(|(other, until)| {
+            *until > self.now.mono && self.losses.voters.gate(*other).is_none()
+        });
+        let until = self.validity.liveness.until(Requirement::Quorum { size }, &self.members);
+        self.validity.quorums.insert(size, if has_majority { until } else { Timestamp::ZERO });
         self.recount_losses();
         // The lease that was read last may already give this quorum. That must count as a gain before any start.
         self.check_validity();
@@ -219,7 +248,7 @@ impl Node {
         let now = self.now.mono;
         self.timers.disarm(&Timer::Validity);
         self.check_quorums();
-        self.note_if_complete();
+        self.update_waits();
         let until: Vec<_> = self
             .validity
             .runs

@@ -3,12 +3,16 @@
 
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
-use super::voters::Voters;
+use super::{exemptions::Exemptions, unknown_voters::UnknownVoters, voters::Voters};
 use crate::{
     id::{BootId, MemberId, MemberName},
-    membership::{DownReason, MemberStatus},
+    membership::{DownReason, MemberStatus, Role},
     mutant::is_mutated,
-    node::{Node, PendingReason, cluster::grace, wire::ViewRecord},
+    node::{
+        Node, PendingReason,
+        cluster::{Members, grace},
+        timers::Timer,
+    },
     spec::Shutdown,
     time::Timestamp,
 };
@@ -19,15 +23,23 @@ const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The lost members, and how many peers agree that they are lost.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct LostMembers {
+    /// The lost voters.
     lost: BTreeMap<BootId, Loss>,
-    /// Entry `n` is the time since which `n + 1` members have listed no member that is unknown
-    /// here. It is `None` if the cluster has been complete since then, so that there was no unknown member.
-    known: Vec<Option<Timestamp>>,
+    /// When each non-voter was lost. They may still run available children.
+    non_voters: BTreeMap<MemberName, Timestamp>,
+    unknown: UnknownVoters,
     /// The members that have left gracefully, and that a view still lists. They have stopped their children.
     left: Vec<BootId>,
     /// Whether a member was lost before this member learned its identity.
     has_unknown_loss: bool,
     pub(in crate::node) voters: Voters,
+    pub(super) exemptions: Exemptions,
+    /// The longest grace period of any quorum child that this member has seen.
+    pub(super) longest_grace: Duration,
+    /// Whether every takeover wait has ended. This member's view publishes that.
+    pub(in crate::node) awaits_nobody: bool,
+    /// Whether this process is in its first wait, so that no view which names it can be outdated.
+    pub(in crate::node) is_newcomer: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -66,7 +78,8 @@ impl Wait {
 impl LostMembers {
     /// Restarts the wait for unknown members, because this member may have missed joins.
     pub(in crate::node) fn reset_agreement(&mut self) {
-        self.known.clear();
+        self.unknown = UnknownVoters::default();
+        self.exemptions = Exemptions::default();
     }
 
     /// Restarts every wait, because earlier agreement was among other voters.
@@ -81,15 +94,17 @@ impl LostMembers {
         self.has_unknown_loss = true;
     }
 
-    /// Returns how long a child with this shutdown policy must wait for known lost members.
+    /// Returns how long a child with this shutdown policy must wait for known lost members, other than `harmless` ones.
     pub(super) fn wait_for_lost(
         &self,
         size: NonZeroU32,
         shutdown: Shutdown,
         window: Duration,
+        harmless: &[BootId],
     ) -> Wait {
         let mut last = None;
-        for loss in self.lost.values().filter(|_| !is_mutated("lost members are not waited for")) {
+        let awaited = self.lost.iter().filter(|(boot, _)| !harmless.contains(boot));
+        for (_, loss) in awaited.filter(|_| !is_mutated("lost members are not waited for")) {
             let Some(since) = loss.lacked.get(self.voters.needed_for_takeover(size) - 1) else {
                 let member = loss.name.clone();
                 return Wait::Blocked(PendingReason::HolderMayRun { member });
@@ -106,15 +121,16 @@ impl LostMembers {
         size: NonZeroU32,
         shutdown: Shutdown,
         window: Duration,
+        harmless: &[BootId],
         all_are_here: bool,
     ) -> Wait {
-        let wait = self.wait_for_lost(size, shutdown, window);
+        let wait = self.wait_for_lost(size, shutdown, window, harmless);
         if (all_are_here && self.knows_every_voter())
             || is_mutated("lost members are not waited for")
         {
             return wait;
         }
-        let known = self.known.get(self.voters.needed_for_takeover(size) - 1);
+        let known = self.unknown.absent_since(self.voters.needed_for_takeover(size));
         match (wait, known.map(|it| it.map(|since| since + stopped_within(shutdown, window)))) {
             (blocked @ Wait::Blocked(_), _) => blocked,
             (_, None) => Wait::Blocked(PendingReason::NoQuorum { size }),
@@ -134,14 +150,22 @@ impl LostMembers {
         self.left.push(boot);
     }
 
-    /// Iterates over the names of the lost members. A name may repeat or be in use again.
+    /// Iterates over the names of the lost voters. A name may repeat or be in use again.
     pub(in crate::node) fn names(&self, now: Timestamp) -> impl Iterator<Item = &MemberName> {
         let counts = move |loss: &&Loss| !loss.has_name_left && now.since(loss.at) < RETENTION;
         self.lost.values().filter(counts).map(|loss| &loss.name)
     }
 
-    fn clone_counts(&self) -> (usize, Vec<usize>) {
-        (self.known.len(), self.lost.values().map(|loss| loss.lacked.len()).collect())
+    /// Iterates over the names of the lost non-voters. A name may be in use again.
+    pub(in crate::node) fn non_voters(&self, now: Timestamp) -> impl Iterator<Item = &MemberName> {
+        self.non_voters
+            .iter()
+            .filter(move |(_, at)| now.since(**at) < RETENTION)
+            .map(|(name, _)| name)
+    }
+
+    fn clone_counts(&self) -> (UnknownVoters, Vec<usize>) {
+        (self.unknown.clone(), self.lost.values().map(|loss| loss.lacked.len()).collect())
     }
 }
 
@@ -152,28 +176,84 @@ fn stopped_within(shutdown: Shutdown, window: Duration) -> Duration {
     within.saturating_add(within / 100)
 }
 
+/// Returns whether a member has published its view and finished joining.
+fn is_found(members: &Members, boot: BootId) -> bool {
+    members.get(boot).is_some_and(|it| it.view.is_some() && it.info.status != MemberStatus::Joining)
+}
+
 impl Node {
-    /// Ends the wait for unknown members if the cluster is complete, so that it does not resume after a graceful leave.
-    pub(in crate::node) fn note_if_complete(&mut self) {
-        if self.losses.known.iter().any(Option::is_some)
-            && self.losses.knows_every_voter()
-            && self.validity.quorum_sizes().all(|size| self.context().are_all_here(size))
+    /// Ends the wait for unknown members if there can be none, so that it does not resume after a graceful leave.
+    /// Publishes whether any takeover wait remains.
+    pub(in crate::node) fn update_waits(&mut self) {
+        if !self.validity.uses_quorum() {
+            return;
+        }
+        let is_complete =
+            |size| self.losses.knows_every_voter() && self.context().are_all_here(size);
+        if self.losses.unknown.is_awaited()
+            && self
+                .validity
+                .quorum_sizes()
+                .all(|size| is_complete(size) || self.have_peers_waited(size))
         {
-            self.losses.known.fill(None);
+            self.losses.unknown.rule_out();
             self.children.unblock();
+            self.children.notify_pending();
+        }
+        let shutdown = Shutdown::Grace(self.losses.longest_grace.max(grace(Shutdown::default())));
+        let mut awaits_nobody =
+            self.members.is_voter(self.boot) && self.validity.has_all_quorums(self.now.mono);
+        for size in self.validity.quorum_sizes() {
+            let wait = self.losses.wait(size, shutdown, self.validity.liveness.window, &[], false);
+            awaits_nobody &= wait.is_over(self.now.mono);
+            if let Wait::Until(at) = wait
+                && self.now.mono < at
+                && at < Timestamp::MAX
+            {
+                self.timers.arm_by(Timer::Validity, at);
+            }
+        }
+        if std::mem::replace(&mut self.losses.awaits_nobody, awaits_nobody) != awaits_nobody {
+            self.publisher.view_changed();
+            if awaits_nobody {
+                self.losses.has_unknown_loss = false;
+                self.losses.is_newcomer = false;
+                self.losses.exemptions = Exemptions::default();
+                self.losses.unknown.forget_sightings();
+            }
         }
     }
 
-    /// Records that a member is gone. It counts as lost unless it left gracefully.
-    pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
+    /// Returns whether enough voters have waited for every member that was lost before this process joined.
+    fn have_peers_waited(&self, size: NonZeroU32) -> bool {
+        let views = self.members.voters().filter_map(|it| it.view.as_ref());
+        let finished = views.filter(|it| it.quorum.awaits_nobody && it.names(self.boot));
+        self.losses.is_newcomer
+            && self.validity.returns() == 1
+            && self.members.have_voters_agreed()
+            && finished.count() + 1 >= self.losses.voters.needed_for_takeover(size).max(2)
+    }
+
+    /// Records that a member is gone. It counts as lost unless it left gracefully, or is a client.
+    pub(in crate::node) fn note_lost(&mut self, member: &MemberId, role: Role, reason: DownReason) {
+        let now = self.now.mono;
+        self.losses
+            .non_voters
+            .retain(|name, at| *name != member.name && now.since(*at) < RETENTION);
         if reason == DownReason::Left {
             self.losses.lost.remove(&member.boot);
             for loss in self.losses.lost.values_mut() {
                 loss.has_name_left |= loss.name == member.name;
             }
-        } else {
-            let (name, at) = (member.name.clone(), self.now.mono);
-            let loss = Loss { name, at, has_name_left: false, lacked: Vec::new() };
+        } else if role == Role::NonVoter {
+            self.losses.non_voters.insert(member.name.clone(), now);
+        } else if role == Role::Voter {
+            let loss = Loss {
+                name: member.name.clone(),
+                at: now,
+                has_name_left: false,
+                lacked: Vec::new(),
+            };
             self.losses.lost.insert(member.boot, loss);
         }
         self.failures.invalidate();
@@ -186,11 +266,8 @@ impl Node {
     /// to be joining may already consider itself an owner, because views from before its loss agree
     /// with its own.
     pub(in crate::node) fn note_if_found(&mut self, boot: BootId) {
-        let is_found = self
-            .members
-            .get(boot)
-            .is_some_and(|it| it.view.is_some() && it.info.status != MemberStatus::Joining);
-        if is_found && self.losses.lost.remove(&boot).is_some() {
+        if is_found(&self.members, boot) && self.losses.lost.remove(&boot).is_some() {
+            self.losses.exemptions.forget(boot);
             self.children.unblock();
         }
     }
@@ -215,11 +292,13 @@ impl Node {
         self.losses.left.retain(|boot| views().any(|view| view.names(*boot)));
         let mut known = members.boots();
         known.extend(&self.losses.left);
+        known.extend(self.losses.lost.keys());
         known.sort_unstable();
-        let knowing = |view: &&ViewRecord| view.is_within(&known);
-        self.losses.known.resize(views().filter(knowing).count() + 1, Some(now));
+        self.losses.unknown.recount(views(), &known, |boot| is_found(members, boot), now);
         if before != self.losses.clone_counts() {
             self.children.unblock();
         }
+        // The voters are counted again before the waits are updated.
+        self.failures.invalidate();
     }
 }

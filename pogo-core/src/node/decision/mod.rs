@@ -2,6 +2,7 @@
 
 mod context;
 mod delayed_stops;
+pub(super) mod exemptions;
 mod lease_validity;
 mod lost_members;
 mod move_limit;
@@ -11,6 +12,7 @@ mod prior_grace;
 mod start_conditions;
 mod steps;
 mod survivor;
+mod unknown_voters;
 mod voters;
 
 pub(in crate::node) use self::{

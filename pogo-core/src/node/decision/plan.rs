@@ -615,7 +615,7 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> St
     if let Some(gate) = context.settling_gate(spec) {
         return Step::Blocked(gate);
     }
-    if let Some(step) = waiting(context.wait_for_losses(spec), context) {
+    if let Some(step) = waiting(context.wait_for_losses(child, spec), context) {
         return step;
     }
     match child.rare().not_before {

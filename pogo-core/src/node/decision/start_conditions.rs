@@ -3,11 +3,14 @@
 
 use std::time::Duration;
 
-use crate::node::{Node, PendingReason, timers::Timer};
+use crate::{
+    membership::Role,
+    node::{Node, PendingReason, timers::Timer},
+};
 
 /// The reason that blocks all takeovers, the reason that blocks starts of children without a
-/// holder, and the membership change counter.
-pub(in crate::node) type Gates = (Option<PendingReason>, Option<PendingReason>, u64);
+/// holder, the membership change counter, and whether the voters agree while other members do not.
+pub(in crate::node) type Gates = (Option<PendingReason>, Option<PendingReason>, u64, bool);
 
 impl Node {
     pub(super) fn takeover_gate(&self) -> Option<PendingReason> {
@@ -16,7 +19,7 @@ impl Node {
         }
         let want = self.config.min_members.get();
         if self.members.most_seen() < want as usize {
-            let have = u32::try_from(self.members.active().count()).unwrap_or(u32::MAX);
+            let have = u32::try_from(self.members.serving().count()).unwrap_or(u32::MAX);
             return Some(PendingReason::WaitingForMembers { have, want });
         }
         None
@@ -40,9 +43,9 @@ impl Node {
     }
 
     /// Delays starts of children without a holder until membership views settle (R6).
-    pub(in crate::node) fn begin_settling(&mut self) {
+    pub(in crate::node) fn begin_settling(&mut self, role: Role) {
         let Some(settle) = self.view_settle() else { return };
-        let until = self.members.begin_settling(self.now.mono, settle);
+        let until = self.members.begin_settling(self.now.mono, settle, role);
         self.timers.arm(Timer::Settle, until);
     }
 
@@ -55,11 +58,15 @@ impl Node {
             // The session ended. The next session restarts the settling period.
             self.timers.disarm(&Timer::Settle);
         }
+        if self.session.is_live() && self.members.try_agree_voters() {
+            self.children.unblock();
+        }
     }
 
     /// Returns the current start conditions. When they change, the status of pending children
     /// changes too.
     pub(in crate::node) fn gates(&self) -> Gates {
-        (self.takeover_gate(), self.orphan_gate(), self.members.changes())
+        let only_voters = self.members.have_voters_agreed() && !self.members.have_agreed();
+        (self.takeover_gate(), self.orphan_gate(), self.members.changes(), only_voters)
     }
 }

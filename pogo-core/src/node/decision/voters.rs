@@ -29,7 +29,7 @@ impl Voters {
 
     /// Returns a blocking reason if `size` is not a majority of the live members, or if the failed
     /// members could form a second quorum.
-    pub(super) fn gate(&self, size: NonZeroU32) -> Option<PendingReason> {
+    pub(in crate::node) fn gate(&self, size: NonZeroU32) -> Option<PendingReason> {
         let quorum = size.get() as usize;
         let is_too_small =
             self.live / 2 >= quorum || (self.live >= quorum && self.failed.len() >= quorum);

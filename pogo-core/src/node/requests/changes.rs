@@ -6,7 +6,7 @@ use std::{collections::VecDeque, sync::Arc};
 use super::in_flight::{Change, Found, OpenChange};
 use crate::{
     id::ChildId,
-    membership::{Expect, MembershipError, Put},
+    membership::{Expect, MembershipError, Put, Role},
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         child::Child,
@@ -119,6 +119,7 @@ impl Node {
             let author = stamp.version.author;
             author != self.boot
                 && self.members.is_active(author)
+                && [author, self.boot].into_iter().all(|it| self.members.role(it) != Role::Client)
                 && !self.outbox.has_given_up_writes()
         };
         let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));

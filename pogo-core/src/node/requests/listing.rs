@@ -114,6 +114,7 @@ impl<'a> Inspect<'a> {
             }
             _ if !session.is_live() => Some(PendingReason::Joining.to_string()),
             _ if self.has_store() => None,
+            _ if self.is_lone_client() => Some("this client cannot reach any member".to_owned()),
             Health::Healthy | Health::Degraded { .. } => {
                 let size = self.0.validity.missing_quorum(self.0.now.mono)?;
                 Some(PendingReason::NoQuorum { size }.to_string())
@@ -155,6 +156,21 @@ impl<'a> Inspect<'a> {
     #[cfg(feature = "runtime")]
     pub(crate) const fn capabilities(self) -> Option<&'a crate::membership::Capabilities> {
         self.0.session.capabilities.as_ref()
+    }
+
+    /// Returns whether this member is a client that sees only other clients.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn is_lone_client(self) -> bool {
+        self.0.members.iter().all(|it| it.role == crate::membership::Role::Client)
+    }
+
+    /// Returns a member of an older release that would count this non-voter towards its quorum. On a store, a quorum
+    /// depends on the member's own lease instead (R17).
+    #[cfg(feature = "runtime")]
+    pub(crate) fn miscounting_member(self) -> Option<MemberName> {
+        let is_at_risk =
+            self.0.members.own_role() != crate::membership::Role::Voter && !self.has_store();
+        is_at_risk.then(|| self.0.members.lacking(crate::node::Feature::Voters).min().cloned())?
     }
 
     /// Returns the number of known ids, including terminated children.
@@ -402,7 +418,7 @@ impl Node {
             if let Some(gate) = context.settling_gate(spec) {
                 return gate;
             }
-            if let Some(gate) = context.losses_gate(spec) {
+            if let Some(gate) = context.losses_gate(child, spec) {
                 return gate;
             }
             if child.rare().not_before.is_some_and(|at| at > self.now.mono) {

@@ -2,12 +2,11 @@
 
 use crate::{
     id::{ChildId, MemberId},
-    membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, ViewDiff},
+    membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, Role, ViewDiff},
     node::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
-        entities,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -67,7 +66,10 @@ impl Node {
             }
             membership::Event::Owned(member, updates) => self.on_owned(&member, &updates),
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
-            membership::Event::StrangerLost => self.losses.note_unknown_loss(),
+            membership::Event::StrangerLost => {
+                self.session.may_be_apart = true;
+                self.losses.note_unknown_loss();
+            }
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => self.on_health(health),
             membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
@@ -115,10 +117,9 @@ impl Node {
         if !self.signals.is_empty() {
             self.publisher.signals_changed();
         }
-        if let Some(size) = entities::cluster_quorum(self) {
-            self.track_quorum(size);
-        }
-        self.begin_settling();
+        self.track_cluster_quorum();
+        self.losses.is_newcomer = !self.session.settled_once;
+        self.begin_settling(Role::Voter);
         self.try_settle();
         self.losses.reset_agreement();
         self.recount_losses();

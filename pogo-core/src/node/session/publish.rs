@@ -189,7 +189,11 @@ impl Node {
                 to_packed(&self.children.get(id)?.rejection_by(self.boot)?).ok()
             }
             OwnedKey::Signals => to_json(&self.published_signals()?).ok(),
-            OwnedKey::View => to_packed(&self.members.view(self.session.cordons)).ok(),
+            OwnedKey::View => {
+                let mut view = self.members.view(self.session.cordons);
+                view.quorum.awaits_nobody = self.losses.awaits_nobody;
+                view.pack().ok()
+            }
             OwnedKey::Want(id) => self
                 .children
                 .get(id)

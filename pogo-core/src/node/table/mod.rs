@@ -2,6 +2,7 @@
 
 mod columns;
 mod forks;
+mod modes;
 mod rows;
 
 pub(in crate::node) use self::{forks::ForkTable, rows::PREFETCH_BATCH};
@@ -40,6 +41,7 @@ pub(in crate::node) struct Children {
     /// The most recently used row. One step looks up the same child many times.
     cursor: usize,
     pub(in crate::node) pools: Pools,
+    pub(in crate::node) modes: modes::ModeCounts,
     /// Children with a local instance.
     local: BTreeSet<ChildId>,
     /// Children to reconcile. A flag on each child prevents duplicate entries.
@@ -246,10 +248,13 @@ impl Children {
         members: &Members,
     ) {
         let Some(child) = self.entry(id) else { return };
+        let old_class = modes::class_of(child);
         child.set_desired(desired);
+        let new_class = modes::class_of(child);
         // A claim denied under the old spec must not block the new one.
         child.forget_claim_denial();
         let spec = child.live_spec().map(|(spec, _)| std::sync::Arc::clone(spec));
+        self.modes.replace(old_class, new_class);
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
         if let Some(child) = self.get_mut(id) {
             child.pool = pool;

@@ -59,7 +59,13 @@ impl TestNode {
     pub(super) fn sees(&mut self, name: &str, seen: &[&str]) {
         let mut members: Vec<_> = seen.iter().map(|name| boot(name)).collect();
         members.sort_unstable();
-        let record = ViewRecord { members, digest: 0, cordons: 0, inactive: Vec::new() };
+        let record = ViewRecord {
+            members,
+            digest: 0,
+            cordons: 0,
+            inactive: Vec::new(),
+            quorum: crate::node::wire::QuorumView::default(),
+        };
         self.owned(name, &OwnedKey::View, Some(to_packed(&record).unwrap()));
     }
 

@@ -2,12 +2,13 @@
 
 use crate::{
     id::{BootId, MemberId},
-    membership::{DownReason, MemberInfo, MemberStatus},
+    membership::{DownReason, MemberInfo, MemberStatus, Role},
     mutant::is_mutated,
     node::{
         Event, Feature, Node,
         child::run,
         cluster::{Member, ViewChange},
+        decision::exemptions,
         wire::ViewRecord,
     },
 };
@@ -16,7 +17,7 @@ impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
         // The member may be about to drain.
-        self.note_if_complete();
+        self.update_waits();
         // A snapshot lists a name's new process before it reveals that the old one is gone. Remove
         // the old one now, or both would own the same children (R13). If the clock went backwards,
         // the new process may have the lower incarnation.
@@ -46,7 +47,7 @@ impl Node {
             && self.members.get(boot).is_some_and(has_joined)
         {
             // The member is rejoining, and this member missed the end of its previous session.
-            self.note_lost(&info.id, DownReason::Failed);
+            self.note_lost(&info.id, info.metadata.role(), DownReason::Failed);
         }
         let kept = self.members.keeps(boot);
         let change = self.members.upsert(info);
@@ -101,8 +102,9 @@ impl Node {
         }
         self.children.replace_member(boot, &self.members);
         self.publisher.view_changed();
-        if change == ViewChange::Addition {
-            self.begin_settling();
+        let role = self.members.role(boot);
+        if change == ViewChange::Addition && role != Role::Client {
+            self.begin_settling(role);
             self.children.unblock();
         }
         self.try_settle();
@@ -123,12 +125,20 @@ impl Node {
         if boot == self.boot || stale {
             return;
         }
+        if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
+            exemptions::before_loss(self, boot);
+        }
         let Some(member) = self.members.remove(boot) else { return };
         if reason == DownReason::Left {
             self.losses.note_leave(boot);
         }
-        self.note_loss();
-        self.delay_filling();
+        if member.role == Role::Client {
+            self.session.members_when_degraded =
+                self.session.members_when_degraded.saturating_sub(1);
+        } else {
+            self.note_loss();
+            self.delay_filling();
+        }
         self.disruptions.barrier.forget(boot);
         if reason == DownReason::Failed
             && member.has_known_features()
@@ -136,7 +146,7 @@ impl Node {
         {
             self.session.older_member_until = self.now.mono + self.config.retention;
         }
-        if reason == DownReason::Left {
+        if reason == DownReason::Left || member.role == Role::Client {
             self.failures.history.clear(&member.info.id.name);
         } else if member.info.status != MemberStatus::Joining {
             self.failures.history.add(&member.info.id, self.now.mono);
@@ -153,7 +163,7 @@ impl Node {
         }
         self.publisher.view_changed();
         self.check_changed_quorums();
-        self.note_lost(&member.info.id, reason);
+        self.note_lost(&member.info.id, member.role, reason);
         if is_mutated("observers miss a departure") {
             return;
         }
@@ -171,7 +181,7 @@ impl Node {
 
     /// Delays starts until every peer has seen the records that this member has published (R6).
     pub(super) fn await_agreement(&mut self) {
-        self.begin_settling();
+        self.begin_settling(Role::Voter);
         self.raise_view_barrier();
     }
 }

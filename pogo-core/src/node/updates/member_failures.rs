@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::probation::{CrashHistory, Probation};
 use crate::{
     id::{BootId, MemberName},
-    membership::Guarantee,
+    membership::{Guarantee, Role},
     node::{Event, Node, cluster::Member, decision::Voters, wire::FailuresRecord},
 };
 
@@ -51,6 +51,7 @@ impl Node {
         self.update_probation();
         self.publish_failures();
         self.update_voters();
+        self.update_waits();
         self.failures.is_stale = false;
     }
 
@@ -85,6 +86,7 @@ impl Node {
                 self.emit_event(Event::Member(view));
             }
             self.losses.restart_waits();
+            self.losses.is_newcomer &= !self.session.settled_once;
             self.check_changed_quorums();
             self.recount_losses();
         }
@@ -96,9 +98,11 @@ impl Node {
         }
     }
 
-    /// Returns the union of a set of names over all live members.
+    /// Returns the union of a set of names over all live voters.
     fn reported_names(&self, names: fn(&Member) -> &BTreeSet<MemberName>) -> BTreeSet<MemberName> {
-        let names: BTreeSet<_> = self.members.iter().flat_map(names).collect();
+        // A non-voter may have missed a voter's graceful leave, and its view is part of no takeover.
+        let voters = self.members.iter().filter(|it| it.role == Role::Voter);
+        let names: BTreeSet<_> = voters.flat_map(names).collect();
         names.into_iter().cloned().collect()
     }
 
@@ -106,6 +110,7 @@ impl Node {
     pub(in crate::node) fn has_failed(&self, name: &MemberName) -> bool {
         self.members.forgotten().contains(name)
             || self.losses.names(self.now.mono).any(|lost| lost == name)
+            || self.losses.non_voters(self.now.mono).any(|lost| lost == name)
             || self.members.iter().any(|member| member.failures.missing.contains(name))
     }
 }

@@ -18,6 +18,7 @@ impl Node {
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),
+            modes: entities::own_modes(&self.config, &self.session),
             may_fork: entities::forking_kinds(&self.config, &self.session),
             allow: allow_lists.map(|(kind, only)| only.to_record(kind)).collect(),
         }
@@ -32,6 +33,9 @@ impl Node {
             self.balancer.eligibility_changed(boot);
         }
         self.after_member_change(boot, change);
+        if self.session.is_live() {
+            self.track_cluster_quorum();
+        }
     }
 
     /// Checks that `lists` can be published, and that every live member would follow them.

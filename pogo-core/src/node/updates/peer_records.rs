@@ -83,7 +83,7 @@ impl Node {
             }
             OwnedKey::View => {
                 let view: Option<ViewRecord> =
-                    update.value.as_ref().map(|bytes| from_packed(bytes)).transpose()?;
+                    update.value.as_ref().map(|bytes| ViewRecord::unpack(bytes)).transpose()?;
                 self.on_member_view(by, view);
             }
         }
@@ -154,7 +154,12 @@ impl Node {
                 child.detail_mut().crashes.add(report.version, member);
             }
         }
-        self.note_lost(member, DownReason::Failed);
+        let is_view = |it: &&OwnedUpdate| it.key == OwnedKey::View.to_key();
+        let view =
+            updates.iter().find(is_view).and_then(|it| ViewRecord::unpack(it.value.as_ref()?).ok());
+        if view.is_none_or(|it| !it.quorum.non_voters.contains(&member.boot)) {
+            self.note_lost(member, crate::membership::Role::Voter, DownReason::Failed);
+        }
     }
 
     /// Updates a child after a member that reported it has left or failed.

@@ -36,8 +36,8 @@ pub(crate) fn check(bytes: &[u8]) {
     if let Ok(report) = Report::unpack(bytes) {
         assert_eq!(report.pack().and_then(|it| Report::unpack(&it)), Ok(report));
     }
-    if let Ok(view) = from_packed::<ViewRecord>(bytes) {
-        assert_eq!(to_packed(&view).and_then(|it| from_packed::<ViewRecord>(&it)), Ok(view));
+    if let Ok(view) = ViewRecord::unpack(bytes) {
+        assert_eq!(view.pack().and_then(|it| ViewRecord::unpack(&it)), Ok(view));
     }
     check_json::<CrashesRecord>(bytes);
     check_json::<FailuresRecord>(bytes);
@@ -78,7 +78,14 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     };
     let records = [
         report.pack(),
-        to_packed(&ViewRecord { members: vec![boot], digest: 5, cordons: 1, inactive: Vec::new() }),
+        ViewRecord {
+            members: vec![boot],
+            digest: 5,
+            cordons: 1,
+            inactive: Vec::new(),
+            quorum: super::QuorumView { non_voters: vec![boot], awaits_nobody: true },
+        }
+        .pack(),
         to_json(&CrashesRecord { version, boots: [boot].into(), names: Vec::new() }),
         to_json(&DrainRecord::default()),
         to_json(&FailuresRecord::default()),

@@ -11,6 +11,7 @@ use super::{RecordError, from_json};
 use crate::{
     id::{Kind, SetName},
     placement::MaxLoad,
+    spec::Exclusivity,
 };
 
 /// The value of the owned record `m`. Only the allow-lists change during the life of a process.
@@ -40,6 +41,9 @@ pub(in crate::node) struct MetadataRecord {
     /// The kinds of entities that can fork on this member, although their code does not ask for that.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(in crate::node) may_fork: BTreeSet<Kind>,
+    /// The mode of each kind of entity, if the member's code or URL names one (R39).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::node) modes: BTreeMap<Kind, Exclusivity>,
 }
 
 /// The values that a member allows for one argument of a kind.

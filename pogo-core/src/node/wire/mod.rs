@@ -17,6 +17,7 @@ mod offer;
 mod spec_record;
 mod state_record;
 mod state_summary;
+mod view_record;
 
 use std::collections::BTreeSet;
 
@@ -390,40 +391,6 @@ pub(super) enum ReportPhase {
     },
     /// The child is complete, but its spec record may not show that yet (R4).
     Done,
-}
-
-/// A member's published membership view, stored under the key `v`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ViewRecord {
-    pub(super) members: Vec<BootId>,
-    pub(super) digest: u64,
-    /// Number of cordon and uncordon operations applied. Odd while the member is cordoned.
-    /// Withdrawing a rejection counts as one of each (R31).
-    ///
-    /// The member publishes this itself, so that peers see its last start before they stop placing
-    /// children on it. A counter distinguishes views from before and after a reverted cordon (R6).
-    pub(super) cordons: u32,
-    /// The visible members that are joining or draining (R17).
-    pub(super) inactive: Vec<BootId>,
-}
-
-impl ViewRecord {
-    /// Returns whether the member is cordoned.
-    pub(super) const fn is_cordoned(&self) -> bool {
-        self.cordons % 2 == 1
-    }
-
-    /// Returns whether every member in this view is in `boots`, which must be sorted.
-    pub(super) fn is_within(&self, boots: &[BootId]) -> bool {
-        let mut rest = boots.iter();
-        self.members.iter().all(|boot| rest.any(|it| it == boot))
-            && self.inactive.iter().all(|boot| boots.contains(boot))
-    }
-
-    /// Returns whether the view contains the member `boot`.
-    pub(super) fn names(&self, boot: BootId) -> bool {
-        self.members.binary_search(&boot).is_ok() || self.inactive.contains(&boot)
-    }
 }
 
 pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {

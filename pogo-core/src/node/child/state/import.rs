@@ -77,7 +77,8 @@ fn read_quorum(view: &ChildView<'_>) -> Option<NonZeroU32> {
     }
     // An unresponsive member must not delay a wake if this member's own replica is current.
     let has_replica = view.member.session.capabilities.as_ref()?.quorum_records;
-    (has_replica && view.child.has_current_state()).then_some(NonZeroU32::MIN)
+    let is_voter = view.member.members.own_role() == crate::membership::Role::Voter;
+    (has_replica && is_voter && view.child.has_current_state()).then_some(NonZeroU32::MIN)
 }
 
 /// Reads the state record for the local instance.

@@ -96,6 +96,10 @@ impl StoredState {
         (self.replica, self.is_repair_refused, self.is_woken_here) = (None, false, false);
     }
 
+    pub(in crate::node) const fn is_woken_here(&self) -> bool {
+        self.is_woken_here
+    }
+
     pub(in crate::node) const fn set_woken_here(&mut self, is_woken_here: bool) {
         self.is_woken_here = is_woken_here;
     }

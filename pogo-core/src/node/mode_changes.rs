@@ -1,0 +1,206 @@
+//! Finds the entities whose mode differs from that of their kind, and decides when they may change it (R39).
+//!
+//! `runtime::mode_changes` performs the change.
+
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Feature, Inspect, Node, Signal, child::Child};
+use crate::{
+    id::{ChildId, Kind},
+    membership::{MemberStatus, Role},
+    spec::{ChildSpec, Exclusivity},
+};
+
+/// The number of a signal which says that the mode depends on each entity's name, so that the kind has none.
+pub(crate) const VARIES: u64 = 0;
+
+/// Returns the signal with which a member says that it is changing `number` entities of `kind`, or [`VARIES`].
+pub(crate) fn signal(kind: &Kind, number: u64) -> Option<Signal> {
+    Some(Signal { child: ChildId::new(format!("@mode/{kind}")).ok()?, number })
+}
+
+/// The entities of one kind that do not have the mode of that kind yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ModeChange {
+    /// The kind.
+    pub kind: Kind,
+    /// The mode that the members' code or URLs name.
+    pub mode: Exclusivity,
+    /// The number of entities that still have another mode.
+    pub remaining: usize,
+    /// Whether all members that run the kind name this mode. If not, a rolling update is incomplete.
+    pub is_agreed: bool,
+    /// Why no entity can change its mode now, if there is a reason.
+    pub waits_for: Option<String>,
+}
+
+impl std::fmt::Display for ModeChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { kind, remaining, .. } = self;
+        write!(f, "entities of the kind {kind:?} that still have their old mode: {remaining}")?;
+        self.waits_for.as_ref().map_or(Ok(()), |reason| write!(f, "; {reason}"))
+    }
+}
+
+impl Inspect<'_> {
+    /// Returns whether this member runs entities whose mode it names, or `None` before its first join.
+    pub(crate) fn names_modes(self) -> Option<bool> {
+        Some(!self.node().members.get(self.node().boot)?.record.as_ref()?.modes.is_empty())
+    }
+
+    /// Returns the changes of mode that are not complete.
+    pub(crate) fn mode_changes(self) -> Vec<ModeChange> {
+        let mut changes = BTreeMap::new();
+        let signals = self.signals();
+        let records = self.node().members.iter().filter_map(|it| it.record.as_deref());
+        for (kind, mode) in records.flat_map(|it| &it.modes) {
+            if !changes.contains_key(kind) {
+                changes.extend(change_of(self.node(), kind, *mode, &signals).map(|it| (kind, it)));
+            }
+        }
+        changes.into_values().collect()
+    }
+
+    /// Returns the entities of this member that `change` concerns.
+    pub(crate) fn entities_to_change(self, change: &ModeChange) -> Vec<ChildId> {
+        self.node()
+            .children
+            .ids_where(|_, child| outdated_spec(self.node(), child, change).is_some())
+    }
+
+    /// Returns the specs of those `ids` that this member can still change.
+    pub(crate) fn specs_to_change(
+        self,
+        change: &ModeChange,
+        ids: &[ChildId],
+    ) -> Vec<Arc<ChildSpec>> {
+        let node = self.node();
+        let current = change_of(node, &change.kind, change.mode, &[]);
+        if current.is_none_or(|it| it.waits_for.is_some()) {
+            return Vec::new();
+        }
+        ids.iter()
+            .filter_map(|id| outdated_spec(node, node.children.get(id)?, change))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns whether an instance on this member can still write in another mode than that of its child.
+    pub(crate) fn runs_in_old_mode(self, id: &ChildId) -> bool {
+        let Some(child) = self.node().children.get(id) else { return false };
+        let local = child.local().filter(|it| it.is_instance());
+        local
+            .zip(child.live_spec())
+            .is_some_and(|(it, (spec, _))| it.spec().exclusivity != spec.exclusivity)
+    }
+
+    /// Returns the number of voters, including failed ones, if each has its own replica.
+    pub(crate) fn replicating_voters(self) -> Option<NonZeroU32> {
+        let count = u32::try_from(
+            self.node().members.voters().count() + self.node().losses.voters.failed.len(),
+        )
+        .ok();
+        count.filter(|_| !self.has_store()).and_then(NonZeroU32::new)
+    }
+}
+
+/// Returns the spec of an entity in an old mode, if this member holds it, or owns it while no member does.
+fn outdated_spec<'a>(
+    node: &Node,
+    child: &'a Child,
+    change: &ModeChange,
+) -> Option<&'a Arc<ChildSpec>> {
+    let (spec, _) = child.live_spec()?;
+    let is_outdated = spec.kind == change.kind
+        && spec.exclusivity != Some(change.mode)
+        && child.activation().is_on_demand;
+    let is_mine =
+        (child.owner() == Some(node.boot) || child.has_instance()) && !child.is_held_elsewhere();
+    (is_outdated && is_mine).then_some(spec)
+}
+
+fn change_of(
+    node: &Node,
+    kind: &Kind,
+    mode: Exclusivity,
+    signals: &[Signal],
+) -> Option<ModeChange> {
+    let varies = signal(kind, VARIES).filter(|it| !signals.contains(it))?;
+    let in_progress: u64 =
+        signals.iter().filter(|it| it.child == varies.child).map(|it| it.number).sum();
+    let outdated =
+        || node.children.modes.on_demand(kind).iter().filter(|(it, _)| *it != Some(mode));
+    let remaining: usize = outdated().map(|(_, count)| count).sum();
+    let remaining = remaining.max(usize::try_from(in_progress).unwrap_or(usize::MAX));
+    if remaining == 0 {
+        return None;
+    }
+    let dissent = dissent(node, kind, mode);
+    let obstacle = || {
+        outdated().find_map(|(old, _)| obstacle(node, old.unwrap_or(node.config.exclusivity), mode))
+    };
+    let is_agreed = dissent.is_none();
+    Some(ModeChange {
+        kind: kind.clone(),
+        mode,
+        remaining,
+        is_agreed,
+        waits_for: dissent.or_else(obstacle),
+    })
+}
+
+/// Returns which member is not ready for `mode`, if there is one.
+fn dissent(node: &Node, kind: &Kind, mode: Exclusivity) -> Option<String> {
+    if let Some(name) = node.members.lacking(Feature::Voters).min() {
+        return Some(format!("the member {name} must be upgraded first"));
+    }
+    let mut runners =
+        node.members.iter().filter(|it| it.offers(kind) && it.info.metadata.weight > 0);
+    let other = runners
+        .find(|it| it.record.as_ref().is_some_and(|it| it.modes.get(kind) != Some(&mode)))?;
+    Some(format!("the code or URL of the member {} names another mode", other.info.id.name))
+}
+
+/// Returns why it is not safe to change an entity from the mode `old` to `new`, if there is a reason.
+fn obstacle(node: &Node, old: Exclusivity, new: Exclusivity) -> Option<String> {
+    let members = &node.members;
+    let is_changing = members.iter().any(|it| {
+        it.role == Role::Voter
+            && (it.info.status != MemberStatus::Active || !it.has_known_features())
+    });
+    if is_changing
+        || !node.inspect().is_ready()
+        || !(members.have_voters_agreed() || members.are_many_voters())
+    {
+        return Some("a member is joining or leaving".to_owned());
+    }
+    let voters = members.voters().count();
+    let size = |mode| {
+        if let Exclusivity::Quorum { size } = mode { Some(size.get() as usize) } else { None }
+    };
+    if let Some(size) = size(new).filter(|it| !(*it..2 * it).contains(&voters)) {
+        return Some(format!(
+            "a quorum of {size} needs {size} to {} voters, but there are {voters}",
+            2 * size - 1
+        ));
+    }
+    // A store orders the writes of both modes.
+    if node.session.has_central_store() {
+        return None;
+    }
+    // A member that has just restarted does not know who is missing, so the smaller cluster must be complete.
+    let complete = [old, new].into_iter().filter_map(size).min().map_or(0, |it| 2 * it - 1);
+    if voters < complete {
+        return Some(format!("{complete} voters must be live, but there are {voters}"));
+    }
+    let non_voters = node.losses.non_voters(node.now.mono).filter(|it| {
+        old == Exclusivity::Available
+            && members.by_name(it).is_none()
+            && !members.forgotten().contains(*it)
+    });
+    let failed = node.losses.voters.failed.iter().chain(non_voters).next()?;
+    Some(format!("the failed member {failed} may still run them: restart it, or use `pogo forget`"))
+}
