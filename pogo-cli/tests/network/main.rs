@@ -22,14 +22,12 @@ mod documented_commands;
 #[cfg(test)]
 mod http;
 #[cfg(test)]
-mod lan;
+mod lan_checks;
 #[cfg(feature = "libp2p")]
 #[cfg(test)]
 mod libp2p;
 #[cfg(test)]
 mod name_conflicts;
-#[cfg(test)]
-mod namespace;
 #[cfg(test)]
 mod netsplit;
 #[cfg(test)]
@@ -46,4 +44,4 @@ mod run_intervals;
 mod schedules;
 
 #[cfg(test)]
-use pogo_test_support::wait::blocking as wait;
+use pogo_test_support::{lan, namespace, wait::blocking as wait};

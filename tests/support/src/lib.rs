@@ -8,8 +8,12 @@
     reason = "a fixture fails its test by panicking"
 )]
 
+#[cfg(all(feature = "network", target_os = "linux"))]
+pub mod lan;
 #[cfg(feature = "ledger")]
 pub mod ledger;
+#[cfg(all(feature = "network", target_os = "linux"))]
+pub mod namespace;
 pub mod proxy;
 pub mod runtime;
 pub mod wait;

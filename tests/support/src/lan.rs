@@ -9,14 +9,14 @@ use crate::namespace::Namespace;
 
 /// Machines connected to one switch.
 #[derive(Debug)]
-pub(crate) struct Lan {
+pub struct Lan {
     switch: Namespace,
     machines: Vec<Namespace>,
 }
 
 impl Lan {
     /// Creates `count` fully connected machines.
-    pub(crate) fn new(count: usize) -> Self {
+    pub fn new(count: usize) -> Self {
         let lan = Self {
             switch: Namespace::new(),
             machines: (0..count).map(|_| Namespace::new()).collect(),
@@ -43,23 +43,23 @@ impl Lan {
 
     /// Returns a machine's IPv4 address, matching docs/backends/gossip.md. LANs are isolated,
     /// so they reuse the same addresses.
-    pub(crate) fn address(machine: usize) -> Ipv4Addr {
+    pub fn address(machine: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 0, 0, u8::try_from(machine + 1).expect("too many machines"))
     }
 
     /// Returns a machine's IPv6 address.
-    pub(crate) fn address_v6(machine: usize) -> Ipv6Addr {
+    pub fn address_v6(machine: usize) -> Ipv6Addr {
         let last = u16::try_from(machine + 1).expect("too many machines");
         Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, last)
     }
 
     /// Returns the namespace of machine `at`.
-    pub(crate) fn machine(&self, at: usize) -> &Namespace {
+    pub fn machine(&self, at: usize) -> &Namespace {
         &self.machines[at]
     }
 
     /// Partitions the network so that machines reach only their own side.
-    pub(crate) fn partition(&self, sides: &[&[usize]]) {
+    pub fn partition(&self, sides: &[&[usize]]) {
         let port = |side, at: &usize| format!("link set port{at} master side{side}");
         let side =
             |(side, machines)| Iterator::map(<[usize]>::iter(machines), move |at| port(side, at));
@@ -67,11 +67,8 @@ impl Lan {
     }
 
     /// Restores full connectivity.
-    pub(crate) fn heal(&self) {
+    pub fn heal(&self) {
         let all: Vec<_> = (0..self.machines.len()).collect();
         self.partition(&[&all]);
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -28,7 +28,7 @@ exec "$@"
 
 /// A network namespace with a worker thread inside it.
 #[derive(Debug)]
-pub(crate) struct Namespace {
+pub struct Namespace {
     holder: Child,
     jobs: mpsc::Sender<Job>,
     /// Overrides for files in /etc, created on first use.
@@ -37,7 +37,8 @@ pub(crate) struct Namespace {
 
 impl Namespace {
     /// Creates a namespace with only a loopback interface.
-    pub(crate) fn new() -> Self {
+    #[expect(clippy::new_without_default, reason = "it starts a process and needs privileges")]
+    pub fn new() -> Self {
         // An echo from `cat` confirms that the namespace exists. `cat` exits when its stdin closes.
         let mut holder = Command::new("unshare")
             .args(["--net", "cat"])
@@ -58,13 +59,13 @@ impl Namespace {
     }
 
     /// Returns the PID by which tools such as `ip` identify this namespace.
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.holder.id()
     }
 
     /// Runs `work` on the worker thread, so that its sockets and processes belong to this
     /// namespace.
-    pub(crate) fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (answer, answered) = mpsc::sync_channel(1);
         let job = move || drop(answer.send(work()));
         self.jobs.send(Box::new(job)).expect("the namespace thread exited");
@@ -72,7 +73,7 @@ impl Namespace {
     }
 
     /// Runs a batch of `ip` commands in the namespace.
-    pub(crate) fn ip<S: AsRef<str>>(&self, commands: impl IntoIterator<Item = S>) {
+    pub fn ip<S: AsRef<str>>(&self, commands: impl IntoIterator<Item = S>) {
         let commands: Vec<_> = commands.into_iter().map(|it| it.as_ref().to_owned()).collect();
         let text = commands.join("\n") + "\n";
         let output = self.inside(move || {
@@ -85,14 +86,14 @@ impl Namespace {
     }
 
     /// Overrides a file in /etc, such as `hosts`, for programs started later.
-    pub(crate) fn file(&self, name: &str, text: &str) {
+    pub fn file(&self, name: &str, text: &str) {
         let dir =
             self.files.get_or_init(|| tempfile::tempdir().expect("failed to create directory"));
         fs::write(dir.path().join(name), text).expect("failed to write file");
     }
 
     /// Returns a [`kill_with_parent`] command that sees this machine's /etc overrides.
-    pub(crate) fn program(&self, program: &str) -> Command {
+    pub fn program(&self, program: &str) -> Command {
         let Some(files) = self.files.get() else { return kill_with_parent(program) };
         let mut command = kill_with_parent("unshare");
         command.args(["--mount", "sh", "-c", WITH_FILES, "sh"]).arg(files.path()).arg(program);
@@ -100,12 +101,12 @@ impl Namespace {
     }
 
     /// Spawns `program` in the namespace. A [`kill_with_parent`] command is killed when `self` is dropped.
-    pub(crate) fn start(&self, mut program: Command) -> Child {
+    pub fn start(&self, mut program: Command) -> Child {
         self.inside(move || program.spawn().expect("failed to start program"))
     }
 
     /// Adds an iptables rule, such as `INPUT -p tcp -j REJECT`, until the guard is dropped.
-    pub(crate) fn firewall(&self, rule: &str) -> FirewallRule {
+    pub fn firewall(&self, rule: &str) -> FirewallRule {
         let rule = rule.split_whitespace().map(str::to_owned).collect();
         let loss = FirewallRule { jobs: self.jobs.clone(), rule };
         loss.iptables("-A");
@@ -113,7 +114,7 @@ impl Namespace {
     }
 
     /// Silently drops packets from `peer`, optionally for one protocol, until the guard is dropped.
-    pub(crate) fn drop_packets_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> FirewallRule {
+    pub fn drop_packets_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> FirewallRule {
         let protocol = protocol.map(|it| format!("-p {it}")).unwrap_or_default();
         self.firewall(&format!("INPUT -s {peer} {protocol} -j DROP"))
     }
@@ -132,7 +133,7 @@ fn run<T: Send + 'static>(
 
 /// Returns a command whose process is killed when the spawning thread exits, even if the test is
 /// killed.
-pub(crate) fn kill_with_parent(program: impl AsRef<OsStr>) -> Command {
+pub fn kill_with_parent(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
@@ -164,7 +165,7 @@ impl Drop for Namespace {
 /// A guard that removes a firewall rule on drop.
 #[derive(Debug)]
 #[must_use = "the rule ends when this is dropped"]
-pub(crate) struct FirewallRule {
+pub struct FirewallRule {
     jobs: mpsc::Sender<Job>,
     rule: Vec<String>,
 }

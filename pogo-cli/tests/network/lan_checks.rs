@@ -9,14 +9,17 @@ use std::{
     time::Duration,
 };
 
-use super::*;
-use crate::{namespace::kill_with_parent, wait::eventually};
+use crate::{
+    lan::Lan,
+    namespace::{Namespace, kill_with_parent},
+    wait::eventually,
+};
 
 /// Time after which a packet counts as dropped. Delivery normally takes microseconds.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// Binds a UDP socket to the same port on each machine.
-fn sockets(lan: &Lan) -> Vec<UdpSocket> {
+/// Binds a UDP socket to the same port on the first `count` machines.
+fn sockets(lan: &Lan, count: usize) -> Vec<UdpSocket> {
     let open = |at| {
         lan.machine(at).inside(move || {
             let socket = UdpSocket::bind((Lan::address(at), 7946)).expect("a free port");
@@ -24,7 +27,7 @@ fn sockets(lan: &Lan) -> Vec<UdpSocket> {
             socket
         })
     };
-    (0..lan.machines.len()).map(open).collect()
+    (0..count).map(open).collect()
 }
 
 /// Returns whether a datagram from machine `from` reaches machine `to`.
@@ -63,7 +66,7 @@ fn check(sockets: &[UdpSocket], paths: &[(usize, usize)]) {
 #[test]
 fn partition_drops_packets_in_both_directions_and_heals() {
     let lan = Lan::new(3);
-    let sockets = sockets(&lan);
+    let sockets = sockets(&lan, 3);
     let whole = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
     check(&sockets, &whole);
 
@@ -91,7 +94,7 @@ fn partition_drops_packets_in_both_directions_and_heals() {
 #[test]
 fn packet_loss_affects_only_one_direction_and_protocol() {
     let lan = Lan::new(2);
-    let sockets = sockets(&lan);
+    let sockets = sockets(&lan, 2);
     check(&sockets, &[(0, 1), (1, 0)]);
 
     let loss = lan.machine(0).drop_packets_from(Lan::address(1), None);
