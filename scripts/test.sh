@@ -15,10 +15,10 @@ if [[ ${POGO_INCREMENTAL:-} != 1 ]]; then
 fi
 
 QUICK_STAGES=(fmt rules links scripts clippy pure test)
-STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api alerts)
+STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores faults containers browser api alerts)
 SOAK_STAGES=("${STAGES[@]}" versions mutants msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.
-LINUX_STAGES="counts network wan stores containers browser alerts versions mutants platforms latency"
+LINUX_STAGES="counts network wan stores faults containers browser alerts versions mutants platforms latency"
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -58,6 +58,7 @@ stages:
   network     agents under partitions and packet loss, in network namespaces
   wan         every member is replaced and the key is rotated, across three simulated regions
   stores      the etcd and Redis backends against real servers that fail
+  faults      entities stay linearizable on all four backends under kills, freezes, partitions and restarts
   containers  the container image, the Compose files and the Debian package
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document

@@ -216,6 +216,15 @@ stage_stores() {
     return "$status"
 }
 
+stage_faults() {
+    local log=$LOGS/faults.tests status=0
+    cargo build "${WORKSPACE[@]}" --quiet --example cart_member
+    with_network_privileges "${NEXTEST[@]}" faults --test faults 2>&1 | tee "$log" || status=$?
+    awk '$1 == "histories:" { checked += $2; failed += $4 }
+        END { print "summary: " checked + 0 " histories, " failed + 0 " not linearizable" }' "$log"
+    return "$status"
+}
+
 # Checks that the pogo command $@ knows the parameters of every optional backend. It opens no connection.
 has_all_backends() {
     local scheme output

@@ -21,6 +21,7 @@ const BACKENDS: &[&str] = &[
 /// Every crate that the workspace may have, with the groups of crates that it may use. Highest first.
 const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-tests", &[&["pogo-cli", "pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE]),
+    ("pogo-fault-tests", &[&["pogo"], CORE]),
     ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE]),
     ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, CORE]),
     ("pogo", &[&["pogo-http", "pogo-schedule", "pogo-entity"], BACKENDS, CORE]),

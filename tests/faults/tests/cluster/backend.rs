@@ -1,0 +1,59 @@
+//! The URL and the server of each backend.
+
+use std::{net::Ipv4Addr, process::Command};
+
+use pogo_test_support::namespace::kill_with_parent;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Backend {
+    Gossip,
+    Libp2p,
+    Etcd,
+    Redis,
+}
+
+impl Backend {
+    pub(crate) const fn is_store(self) -> bool {
+        matches!(self, Self::Etcd | Self::Redis)
+    }
+
+    /// Returns the production URL of docs/backends/choosing.md, without a quorum and without the store's TLS and login.
+    pub(super) fn url(self, name: &str, server: Ipv4Addr) -> String {
+        let seeds = "10.0.0.1,10.0.0.2";
+        let calls = "calls=0.0.0.0:7947&calls_key=pogo.key";
+        let url = match self {
+            Self::Gossip => format!("gossip://0.0.0.0:7946?seeds={seeds}&key=pogo.key&data={name}"),
+            Self::Libp2p => {
+                format!("libp2p://0.0.0.0:7947?bootstrap={seeds}&psk=pogo.key&data={name}")
+            }
+            Self::Etcd => format!("etcd://{server}/shop?{calls}"),
+            Self::Redis => format!("redis://{server}/shop?{calls}&accept_best_effort_claims=yes"),
+        };
+        format!("{url}&name={name}")
+    }
+
+    /// Returns the command that runs the store at `address`, and its port.
+    pub(super) fn server(self, address: Ipv4Addr) -> Option<(Command, u16)> {
+        match self {
+            Self::Gossip | Self::Libp2p => None,
+            Self::Etcd => {
+                let url = format!("http://{address}:2379");
+                let mut etcd = kill_with_parent("etcd");
+                etcd.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+                Some((etcd, 2379))
+            }
+            Self::Redis => {
+                let mut redis = kill_with_parent("redis-server");
+                redis.args([
+                    "--bind",
+                    &address.to_string(),
+                    "--protected-mode",
+                    "no",
+                    "--save",
+                    "",
+                ]);
+                Some((redis, 6379))
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Member processes on a private LAN. Each has its own machine, and a further machine runs the store.
+
+mod backend;
+mod member;
+
+use std::{
+    env,
+    fs::{self, File},
+    net::TcpStream,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{Child, Stdio},
+    sync::mpsc::{self, Receiver, Sender},
+    thread,
+    time::Duration,
+};
+
+use pogo_test_support::{lan::Lan, namespace::kill_with_parent, wait::blocking::eventually};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tempfile::TempDir;
+
+pub(crate) use self::{backend::Backend, member::Member};
+use crate::control::{Response, now};
+
+/// The timeout of every wait.
+pub(crate) const WITHIN: Duration = Duration::from_secs(120);
+/// The free space that is required to use tmpfs. etcd preallocates 128 MB.
+const MIN_FREE_BYTES: u64 = 1 << 30;
+
+pub(crate) struct Cluster {
+    pub(crate) members: Vec<Member>,
+    /// For each member, the text that is appended to its URL at the next start, such as `&quorum=2`.
+    pub(crate) parameters: Vec<String>,
+    pub(crate) lan: Lan,
+    pub(crate) began: Duration,
+    /// The injected faults and their times.
+    pub(crate) events: Vec<(Duration, String)>,
+    backend: Backend,
+    program: PathBuf,
+    server: Option<Child>,
+    sender: Sender<Response<Value>>,
+    responses: Receiver<Response<Value>>,
+    /// The working directory of all processes. It has their logs, and is kept if the test fails.
+    directory: TempDir,
+}
+
+impl Cluster {
+    /// Starts the example `program` once for each entry of `parameters`, and waits until all members are ready.
+    pub(crate) fn start(backend: Backend, program: &str, parameters: &[&str]) -> Self {
+        let program = env::current_exe().unwrap().with_file_name("../examples").join(program);
+        assert!(
+            program.exists(),
+            "{}: `scripts/test.sh faults` builds it first",
+            program.display()
+        );
+        let (sender, responses) = mpsc::channel();
+        let mut cluster = Self {
+            members: Vec::new(),
+            parameters: parameters.iter().map(|&it| it.to_owned()).collect(),
+            lan: Lan::new(parameters.len() + 1),
+            began: now(),
+            events: Vec::new(),
+            backend,
+            program,
+            server: None,
+            sender,
+            responses,
+            directory: working_directory(),
+        };
+        cluster.start_server();
+        let first_start = if backend.is_store() { "&new=yes" } else { "" };
+        cluster.members = (0..parameters.len()).map(|at| cluster.spawn(at, first_start)).collect();
+        eventually("all members are ready", WITHIN, || cluster.is_ready().then_some(()).ok_or(()));
+        cluster
+    }
+
+    /// Returns the index of the store's machine.
+    pub(crate) const fn server_machine(&self) -> usize {
+        self.parameters.len()
+    }
+
+    /// Returns the indices of all members.
+    pub(crate) fn all(&self) -> Vec<usize> {
+        (0..self.members.len()).collect()
+    }
+
+    pub(crate) fn all_except(&self, member: usize) -> Vec<usize> {
+        (0..self.members.len()).filter(|&at| at != member).collect()
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    /// Returns whether all members are ready. Panics if one has exited.
+    pub(crate) fn is_ready(&mut self) -> bool {
+        for (at, member) in self.members.iter_mut().enumerate() {
+            assert_eq!(member.exit_status(), None, "m{at} has exited by itself");
+        }
+        self.members.iter().all(Member::is_ready)
+    }
+
+    /// Partitions a member from the other members and the store.
+    pub(crate) fn isolate(&self, member: usize) {
+        let mut others = self.all_except(member);
+        others.push(self.server_machine());
+        self.lan.partition(&[&others, &[member]]);
+    }
+
+    /// Starts a member that has exited, with the same name and data directory.
+    pub(crate) fn restart(&mut self, at: usize) {
+        self.record(format!("m{at} starts"));
+        self.members[at] = self.spawn(at, "");
+    }
+
+    /// Returns the next response from any member, or `None` if there is none by `deadline`.
+    pub(crate) fn receive<T: DeserializeOwned>(&self, deadline: Duration) -> Option<Response<T>> {
+        let Response { id, began, ended, outcome } =
+            self.responses.recv_timeout(deadline.saturating_sub(now())).ok()?;
+        Some(Response { id, began, ended, outcome: serde_json::from_value(outcome).unwrap() })
+    }
+
+    pub(crate) fn record(&mut self, event: String) {
+        println!("{:?} at {:.1?}: {event}", self.backend, now().saturating_sub(self.began));
+        self.events.push((now(), event));
+    }
+
+    fn start_server(&mut self) {
+        let address = Lan::address(self.server_machine());
+        let Some((mut command, port)) = self.backend.server(address) else { return };
+        command.current_dir(self.directory()).stdout(self.log("server")).stderr(self.log("server"));
+        self.server = Some(self.lan.machine(self.server_machine()).start(command));
+        eventually("the store listens", WITHIN, || {
+            self.lan.machine(0).inside(move || TcpStream::connect((address, port)).map(drop))
+        });
+    }
+
+    fn spawn(&self, at: usize, suffix: &str) -> Member {
+        let name = format!("m{at}");
+        let url = self.backend.url(&name, Lan::address(self.server_machine()));
+        let mut command = kill_with_parent(&self.program);
+        command.arg(url + &self.parameters[at] + suffix).current_dir(self.directory());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(self.log(&name));
+        Member::new(self.lan.machine(at).start(command), self.sender.clone())
+    }
+
+    fn log(&self, name: &str) -> File {
+        let path = self.directory().join(format!("{name}.log"));
+        File::options().create(true).append(true).open(path).expect("failed to open log")
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if let Some(server) = &mut self.server {
+            drop(server.kill());
+            drop(server.wait());
+        }
+        if thread::panicking() {
+            self.directory.disable_cleanup(true);
+            println!("the logs and data of all processes are in {}", self.directory().display());
+        }
+    }
+}
+
+/// Creates a directory with a cluster key. It prefers tmpfs, because an fsync on a shared disk can outlast a lease.
+fn working_directory() -> TempDir {
+    let memory = PathBuf::from("/dev/shm");
+    let free_bytes = rustix::fs::statvfs(&memory).map_or(0, |it| it.f_bavail * it.f_frsize);
+    let parent = if free_bytes >= MIN_FREE_BYTES { memory } else { env::temp_dir() };
+    let directory = TempDir::with_prefix_in("pogo-faults-", parent).unwrap();
+    let key = directory.path().join("pogo.key");
+    fs::write(&key, "0123456789abcdef".repeat(4)).unwrap();
+    fs::set_permissions(key, PermissionsExt::from_mode(0o600)).unwrap();
+    directory
+}

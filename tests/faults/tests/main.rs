@@ -1,0 +1,15 @@
+//! Tests entities in real processes under injected faults, on all four backends.
+//!
+//! A scenario consists of a member program in `programs` and a [`fault::Workload`]. The modules `cluster` and `fault` are
+//! independent of both. See `scripts/test.sh --help` for the prerequisites.
+#![cfg(target_os = "linux")]
+
+#[cfg(test)]
+mod cluster;
+#[cfg(test)]
+#[path = "../programs/control.rs"]
+mod control;
+#[cfg(test)]
+mod fault;
+#[cfg(test)]
+mod linearizability;
