@@ -47,6 +47,7 @@ impl<const IDLES: bool> Cart<IDLES> {
         };
         let mut call = match request.action {
             Action::Read => cart.read(Self::read, ()),
+            Action::StaleRead => cart.read(Self::read, ()).stale(),
             Action::Add(item) => cart.write(Self::add, item),
             Action::Delete(last) => cart.write(Self::delete, last),
         };

@@ -20,6 +20,8 @@ pub(crate) struct Request {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Action {
     Read,
+    /// A read that may return an outdated value. The model treats it like any other read.
+    StaleRead,
     /// Appends the item, and creates the cart if necessary. A full cart rejects it.
     Add(Item),
     /// Deletes the cart if this is its last item. Otherwise it is rejected.

@@ -35,6 +35,7 @@ struct Cart {
 pub(super) struct Clients {
     /// The index of a call is also its id, its item and its key.
     pub(super) calls: Vec<Call>,
+    pub(super) read_action: Action,
     carts: Vec<Cart>,
     rng: Rng,
 }
@@ -47,7 +48,12 @@ impl Clients {
             is_read_mostly: at % 3 == 0,
             ..Cart::default()
         };
-        Self { calls: Vec::new(), carts: (0..carts).map(cart).collect(), rng: Rng::new(seed) }
+        Self {
+            calls: Vec::new(),
+            read_action: Action::Read,
+            carts: (0..carts).map(cart).collect(),
+            rng: Rng::new(seed),
+        }
     }
 
     /// Returns the calls to each cart.
@@ -67,7 +73,7 @@ impl Clients {
     }
 
     fn read(&self, cart: usize) -> Request {
-        Request { cart, idles: self.carts[cart].idles, action: Action::Read, key: None }
+        Request { cart, idles: self.carts[cart].idles, action: self.read_action, key: None }
     }
 
     fn write(&mut self, cart: usize, deletes: bool) -> Request {

@@ -17,7 +17,7 @@ use pogo_core::random::Rng;
 use pogo_test_support::by_tier;
 use rustix::process::Signal;
 
-use self::{clients::Clients, model::Verdict};
+use self::{clients::Clients, model::Verdict, requests::Action};
 use crate::{
     cluster::{Backend, Cluster},
     fault::{Fault, Until, Workload},
@@ -70,9 +70,9 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-/// Saves and checks every history. Returns the verdicts of those that fail, and prints an excerpt of the first three.
-fn failures(cluster: &Cluster, clients: &Clients) -> Vec<Verdict> {
-    let mut failures = Vec::new();
+/// Saves and checks every history. Returns the number that fail, and prints an excerpt of the first three.
+fn check_histories(cluster: &Cluster, clients: &Clients) -> usize {
+    let mut failures = 0;
     for (cart, history) in clients.histories().iter().enumerate() {
         let verdict = model::check(history);
         let marked = if let Verdict::Violation(at) = verdict { Some(at) } else { None };
@@ -84,8 +84,8 @@ fn failures(cluster: &Cluster, clients: &Clients) -> Vec<Verdict> {
             Verdict::Violation(_) => "no valid order explains the marked call",
             Verdict::TimedOut => "the checker timed out",
         };
-        failures.push(verdict);
-        if failures.len() <= 3 {
+        failures += 1;
+        if failures <= 3 {
             let mark = lines.iter().position(|it| it.starts_with('>')).unwrap_or(0);
             let excerpt = &lines[mark.saturating_sub(25)..lines.len().min(mark + 5)];
             println!("{}: {reason}\n{}", path.display(), excerpt.join("\n"));
@@ -110,7 +110,7 @@ fn histories_are_linearizable(backend: Backend) {
             clients.read_all(&cluster);
         }));
 
-        let failed = failures(&cluster, &clients).len();
+        let failed = check_histories(&cluster, &clients);
         let counts = history::count(&clients.calls);
         println!(
             "histories: {carts} checked, {failed} failed ({backend:?}, seed {seed}); calls: {counts:?}"
@@ -144,4 +144,20 @@ fn entities_are_linearizable_on_etcd() {
 #[test]
 fn entities_are_linearizable_on_redis() {
     histories_are_linearizable(Backend::Redis);
+}
+
+/// Shows that the clients, the partition and the checker together expose an outdated instance.
+#[test]
+fn stale_reads_are_reported_as_violations() {
+    let mut clients = Clients::new(36, 0);
+    clients.read_action = Action::StaleRead;
+    let mut cluster = start(Backend::Redis);
+    clients.advance(&cluster, &cluster.all());
+    let is_detected = (0..MEMBERS).any(|member| {
+        Fault::Isolate(member, Until::Failover).inject(&mut cluster, &mut clients);
+        clients.histories().iter().any(|history| {
+            matches!(model::check(history), Verdict::Violation(at) if history[at].request.action == Action::StaleRead)
+        })
+    });
+    assert!(is_detected, "no stale read was detected: {:?}", history::count(&clients.calls));
 }

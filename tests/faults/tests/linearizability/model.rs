@@ -38,8 +38,8 @@ impl Cart {
             return Outcome::Ok(reply.clone());
         }
         let reply = match request.action {
-            Action::Read if self.items.is_empty() => return Outcome::Missing,
-            Action::Read => self.items.clone(),
+            Action::Read | Action::StaleRead if self.items.is_empty() => return Outcome::Missing,
+            Action::Read | Action::StaleRead => self.items.clone(),
             Action::Add(item) if self.items.len() < CAPACITY => {
                 self.items.push(item);
                 self.items.clone()
