@@ -1,4 +1,4 @@
-//! An entity for what the wallet does not do within a minute: it becomes idle, rejects writes and handles alarms.
+//! An entity for what the wallet does not do within a minute: it becomes idle, rejects writes, handles alarms and is deleted.
 
 use std::time::Duration;
 
@@ -15,9 +15,15 @@ pub(crate) struct Journal {
     alarms: Vec<Alarm>,
 }
 
+/// The rule depends on the state, so an outdated instance rejects the wrong entries. It also rejects some first writes.
+const fn rejects(length: usize, entry: u32) -> bool {
+    entry % 3 == 1 && length.is_multiple_of(2)
+}
+
 #[expect(clippy::unused_async, reason = "every handler is async")]
 impl Journal {
     async fn append(&mut self, entry: u32, cx: &mut Context<Self>) -> Reply<(), ()> {
+        let is_rejected = rejects(self.entries.len(), entry);
         self.entries.push(entry);
         if entry.is_multiple_of(3) {
             // This replaces a pending alarm with an earlier or a later one.
@@ -26,7 +32,12 @@ impl Journal {
             self.alarms.push((due, None));
             cx.set_alarm_at(due);
         }
-        if entry % 10 == 9 { Err(()) } else { Ok(()) }
+        if is_rejected { Err(()) } else { Ok(()) }
+    }
+
+    async fn delete(&mut self, (): (), cx: &mut Context<Self>) -> Reply<()> {
+        cx.delete();
+        Ok(())
     }
 
     async fn entries(&self, (): (), _: &Context<Self>) -> Reply<Vec<u32>> {
@@ -41,6 +52,8 @@ impl Journal {
         };
         Entities::new(|it, number| it.write(Self::append, number), contents)
             .reading(|it| it.read(Self::entries, ()), |entries| entries)
+            .deleting(|it| it.write(Self::delete, ()))
+            .rejecting(|entries, entry| rejects(entries.len(), entry))
             .with(|model| model.max_writes = 25)
     }
 }
@@ -52,7 +65,9 @@ impl Entity for Journal {
     type Shared = bool;
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {
-        on.write("append", Self::append).read("entries", Self::entries)
+        on.write("append", Self::append)
+            .write("delete", Self::delete)
+            .read("entries", Self::entries)
     }
 
     async fn alarm(&mut self, cx: &mut Context<Self>) -> Exit {

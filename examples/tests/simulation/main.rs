@@ -11,6 +11,7 @@ mod monitor;
 #[path = "../../scheduled_job/report.rs"]
 mod report;
 mod session;
+mod transfers;
 #[path = "../../wallet/wallet.rs"]
 mod wallet;
 
@@ -93,21 +94,35 @@ fn seeds() -> Range<u64> {
     bounds.expect("POGO_SEEDS has the form FIRST..END")
 }
 
-#[test]
-fn examples_keep_their_guarantees() {
-    let (mut failures, mut kept) = (Vec::new(), 0);
+/// Runs the selected seeds, all of which must pass.
+#[expect(clippy::panic, clippy::print_stdout, reason = "only tests call this")]
+fn run_seeds(run: fn(u64) -> Result<FaultReport, Box<dyn Error>>) -> Vec<FaultReport> {
+    let mut failures = Vec::new();
+    let mut reports = Vec::new();
     for seed in seeds() {
         match run(seed) {
             Ok(report) => {
                 println!("seed {seed}: {report:?}");
-                kept += report.kept;
+                reports.push(report);
             }
             Err(error) if env::var_os("POGO_SEEDS").is_none() => panic!("seed {seed}: {error}"),
             Err(error) => failures.push(format!("seed {seed}: {error}")),
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(kept > 0, "no write was acknowledged");
+    reports
+}
+
+/// Returns the error of the first seed that fails.
+fn first_failure(test: fn(u64) -> FaultTest) -> String {
+    (0..500).find_map(|seed| test(seed).run().err()).expect("a seed finds the bug").to_string()
+}
+
+#[test]
+fn examples_keep_their_guarantees() {
+    let reports = run_seeds(run);
+    assert!(reports.iter().any(|it| it.kept > 0), "no write was acknowledged");
+    assert!(reports.iter().all(|it| it.undecided == 0), "a history was too complex to judge");
 }
 
 /// Seeds that have found a rare bug.

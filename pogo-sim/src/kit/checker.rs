@@ -9,7 +9,11 @@ use std::{
 
 use pogo_core::id::ChildId;
 
-use super::Model;
+use super::{
+    Model,
+    conditions::Conditions,
+    linearizability::{Search, Verdict},
+};
 use crate::invariant::Violation;
 
 const DURABLE: &str = "C1 acknowledged writes survive";
@@ -17,7 +21,10 @@ const ONCE: &str = "C2 writes are applied at most once";
 const LINEARIZABLE: &str = "C3 linearizable";
 const ALARMS: &str = "C4 alarms fire on time";
 pub(super) const AVAILABLE: &str = "C5 available";
+pub(super) const INVARIANT: &str = "C6 invariants hold";
 
+/// The number of calls that a violation of linearizability lists.
+const CALLS_SHOWN: usize = 12;
 /// How far a plan can move a member's wall clock from the true time.
 const MAX_CLOCK_ERROR: Duration = Duration::from_secs(5 * 60);
 /// A pending alarm is a violation if it is this late after the faults.
@@ -58,21 +65,12 @@ pub struct FaultReport {
     pub reported: usize,
     /// The number of those that were lost without a report, after both data loss and the exit of a member.
     pub unreported: usize,
-}
-
-/// The setup of a run and its faults, as the operator of the cluster knows them.
-#[derive(Debug, Default)]
-pub(super) struct Conditions {
-    pub(super) has_faults: bool,
-    /// Whether the mode is strict or quorum.
-    pub(super) is_exclusive: bool,
-    /// Whether each side of a partition has its own copy of the records.
-    pub(super) is_replicated: bool,
-    /// When a store or disk last lost data.
-    pub(super) last_data_loss: Option<Duration>,
-    /// When a member's process last ended.
-    pub(super) last_exit: Option<Duration>,
-    pub(super) end: Duration,
+    /// The number of children whose history was found to be linearizable, up to any loss of data.
+    pub linearizable: usize,
+    /// The number of children for which that check reached its limit of steps without a verdict.
+    pub undecided: usize,
+    /// Whether the [invariants](super::FaultTest::invariant) applied to this run.
+    pub has_checked_invariants: bool,
 }
 
 /// The result of all attempts of a write.
@@ -103,11 +101,23 @@ pub(super) struct Read {
     pub(super) contents: Contents,
 }
 
+/// An attempt to write that an entity's handler has declined.
+#[derive(Debug, Hash)]
+pub(super) struct Rejection {
+    pub(super) began: Duration,
+    pub(super) ended: Duration,
+    pub(super) number: u32,
+}
+
 /// Everything that was seen of one child. Times count from the start of the run.
 #[derive(Debug, Default, Hash)]
 pub(super) struct History {
     pub(super) writes: BTreeMap<u32, Write>,
+    pub(super) deletes: BTreeMap<u32, Write>,
+    pub(super) rejections: Vec<Rejection>,
     pub(super) reads: Vec<Read>,
+    /// The end and a description of each attempt, in that order.
+    pub(super) calls: Vec<(Duration, String)>,
     /// The errors of calls through members that were not leaving.
     pub(super) failures: Vec<String>,
     /// When a loss of state was last reported.
@@ -135,12 +145,9 @@ impl Checker<'_> {
         for contents in reads.iter().map(|it| &it.contents).chain([last]).chain(forks) {
             self.check_contents(contents)?;
         }
-        self.check_durability(report)?;
-        if self.conditions.is_exclusive
-            && self.conditions.last_data_loss.is_none()
-            && !self.model.overwrites
-        {
-            self.check_linearizability()?;
+        if self.model.records_writes {
+            self.check_durability(report)?;
+            self.check_linearizability(report)?;
         }
         if let Some(late) = overdue.iter().find(|it| **it >= ALARM_OVERDUE) {
             return self.violation(ALARMS, format!("an alarm has been due for {late:?}"));
@@ -189,9 +196,7 @@ impl Checker<'_> {
 
     fn check_durability(&self, report: &mut FaultReport) -> Result<(), Violation> {
         let (history, conditions) = (self.history, self.conditions);
-        let may_diverge =
-            conditions.has_faults && conditions.is_replicated && !conditions.is_exclusive;
-        let may_fork = may_diverge || conditions.last_data_loss.is_some();
+        let may_fork = conditions.may_diverge || conditions.last_data_loss.is_some();
         for (number, write) in self.lasting_writes() {
             let Outcome::Acknowledged(at) = write.outcome else { continue };
             let replaces = |other: &u32| {
@@ -202,6 +207,10 @@ impl Checker<'_> {
                 contents.writes.iter().any(|it| *it == number || replaces(it))
             };
             let follows = |time: Option<Duration>| time >= Some(write.began);
+            let deletes = |it: &Write| it.outcome != Outcome::Refused && it.ended() >= write.began;
+            if history.deletes.values().any(deletes) {
+                continue;
+            }
             if is_in(&history.last) {
                 report.kept += 1;
             } else if may_fork && history.forks.iter().any(is_in) {
@@ -219,40 +228,18 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// The writes form a growing set. If the reads are sorted by size, each write therefore belongs just before the first
-    /// read that has it. The history is linearizable if that order agrees with real time.
-    fn check_linearizability(&self) -> Result<(), Violation> {
-        let lasting: BTreeMap<_, _> = self.lasting_writes().collect();
-        let set_of = |read: &Read| -> BTreeSet<u32> {
-            read.contents.writes.iter().copied().filter(|it| lasting.contains_key(it)).collect()
-        };
-        let mut reads: Vec<_> = self.history.reads.iter().map(|it| (set_of(it), it)).collect();
-        reads.sort_by_key(|(set, _)| set.len());
-        for ((one, _), (other, _)) in reads.iter().zip(reads.iter().skip(1)) {
-            if !one.is_subset(other) {
-                return self.violation(
-                    LINEARIZABLE,
-                    format!("one read returned {one:?}, and another {other:?}"),
-                );
-            }
-        }
-        let writes = lasting.iter().map(|(number, write)| {
-            let first = reads.iter().find(|(set, _)| set.contains(number));
-            (
-                first.map_or(usize::MAX, |(set, _)| 2 * set.len()),
-                write.began..write.ended(),
-                format!("write {number}"),
-            )
-        });
-        let reads = reads.iter().map(|(set, read)| {
-            (2 * set.len() + 1, read.began..read.ended, format!("the read of {set:?}"))
-        });
-        let operations: Vec<_> = reads.chain(writes).collect();
-        for (position, time, name) in &operations {
-            let mut later = operations.iter().filter(|(_, other, _)| time.end < other.start);
-            if let Some((_, began, other)) = later.find(|(other, ..)| other < position) {
-                let (ended, began) = (time.end, began.start);
-                return self.violation(LINEARIZABLE, format!("{name} ended at {ended:?}, but took effect after {other}, which began at {began:?}"));
+    fn check_linearizability(&self, report: &mut FaultReport) -> Result<(), Violation> {
+        let Some(until) = self.conditions.linearizable_until else { return Ok(()) };
+        let writes = self.lasting_writes().collect();
+        match (Search { model: self.model, history: self.history, writes }).judge(until) {
+            Verdict::Linearizable => report.linearizable += 1,
+            Verdict::Undecided => report.undecided += 1,
+            Verdict::Violated(at) => {
+                let calls = self.history.calls.iter().filter(|(ended, _)| *ended <= at);
+                let earlier = calls.clone().count().saturating_sub(CALLS_SHOWN);
+                let calls: Vec<_> = calls.skip(earlier).map(|(_, it)| it.as_str()).collect();
+                let what = format!("no order of the calls explains the response at {at:?}:");
+                return self.violation(LINEARIZABLE, format!("{what}\n  {}", calls.join("\n  ")));
             }
         }
         Ok(())
@@ -287,8 +274,7 @@ mod tests {
             History { writes: writes.collect(), last: vec![1, 2].into(), ..History::default() };
         let mut conditions = Conditions {
             has_faults: true,
-            is_exclusive: true,
-            is_replicated: true,
+            linearizable_until: Some(Duration::MAX),
             ..Conditions::default()
         };
         let (child, mut model) = ("a/0".parse().unwrap(), Model::new("a"));
@@ -333,7 +319,8 @@ mod tests {
         ] {
             let broken = broken_by(|it, conditions, _| {
                 (it.last, it.forks) = (vec![1].into(), vec![vec![fork].into()]);
-                (it.last_report, conditions.is_exclusive) = (Some(at(report)), is_exclusive);
+                it.last_report = Some(at(report));
+                conditions.may_diverge = !is_exclusive;
             });
             assert_eq!(broken, expected);
         }
@@ -370,6 +357,62 @@ mod tests {
             let broken = broken_by(|it, _, _| it.reads = reads.iter().map(read).collect());
             assert_eq!(broken, (!is_valid).then_some(LINEARIZABLE), "{reads:?}");
         }
+    }
+
+    fn read(second: u64, writes: &[u32]) -> Read {
+        Read { began: at(second), ended: at(second + 1), contents: writes.to_vec().into() }
+    }
+
+    #[test]
+    fn deletion_takes_effect_at_most_once() {
+        let done = Outcome::Acknowledged(at(16));
+        for (outcome, reads, is_valid) in [
+            (done, [read(17, &[]), read(25, &[2])], true),
+            (done, [read(17, &[1]), read(25, &[2])], false),
+            (done, [read(17, &[]), read(25, &[1, 2])], false),
+            (Outcome::Refused, [read(17, &[]), read(25, &[2])], false),
+            (Outcome::Unknown, [read(17, &[1]), read(25, &[1, 2])], true),
+            (Outcome::Unknown, [read(17, &[1]), read(25, &[])], true),
+            (Outcome::Unknown, [read(17, &[]), read(25, &[])], false),
+        ] {
+            let case = format!("{outcome:?}, {reads:?}");
+            let broken = broken_by(|it, _, _| {
+                it.deletes.insert(0, Write { began: at(15), outcome });
+                it.reads = reads.into();
+            });
+            assert_eq!(broken, (!is_valid).then_some(LINEARIZABLE), "{case}");
+        }
+    }
+
+    #[test]
+    fn rejection_needs_a_current_state_and_an_unused_key() {
+        for (second, number, is_valid) in [(30, 3, true), (15, 3, false), (30, 2, false)] {
+            let broken = broken_by(|it, _, model| {
+                model.rejects = Some(|writes, _| writes.len() >= 2);
+                it.rejections.push(Rejection { began: at(second), ended: at(second + 1), number });
+            });
+            assert_eq!(broken, (!is_valid).then_some(LINEARIZABLE), "{number} at {second}");
+        }
+    }
+
+    #[test]
+    fn data_loss_excuses_only_later_reads() {
+        for (until, expected) in [(24, None), (27, Some(LINEARIZABLE))] {
+            let broken = broken_by(|it, conditions, _| {
+                it.reads.push(read(25, &[1]));
+                conditions.linearizable_until = Some(at(until));
+            });
+            assert_eq!(broken, expected);
+        }
+    }
+
+    #[test]
+    fn search_ends_at_its_limit() {
+        let mut history = History::default();
+        history.reads.extend((0..40).map(|_| read(1, &[])).chain([read(20, &[])]));
+        let writes = [(0, Write { began: at(10), outcome: Outcome::Acknowledged(at(11)) })].into();
+        let search = Search { model: &Model::new("a"), history: &history, writes };
+        assert_eq!(search.judge(Duration::MAX), Verdict::Undecided);
     }
 
     #[test]

@@ -1,33 +1,40 @@
 //! The clients and the operator of a fault test. They use only the public methods of a supervisor.
 
 use std::{
+    collections::BTreeMap,
+    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use pogo_core::{
-    id::ChildId,
+    id::{ChildId, MemberName},
     membership::MemberStatus,
     runtime::{ChildStateError, RestoreOptions, StateChoice, StateVersion, Supervisor},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
     Contents, Model, Workload, WriteResult,
-    checker::{History, Outcome, Read, Write},
+    checker::{History, Outcome, Read, Rejection, Write},
 };
 use crate::{
     keyed_random::Draws,
     world::{Net, Sets},
 };
 
+const EXITED: &str = "the member has exited";
 const ATTEMPTS: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The mean time between the requests of a client that stays with one member.
+const LOCAL_INTERVAL: Duration = Duration::from_secs(4);
+/// The children that clients delete.
+pub(super) const DELETED: [char; 2] = ['y', 'z'];
 
 /// One child that clients use.
 pub(super) struct Target {
     pub(super) id: ChildId,
-    pub(super) name: &'static str,
+    pub(super) name: String,
     pub(super) workload: Arc<dyn Workload>,
     pub(super) model: Model,
     pub(super) history: Mutex<History>,
@@ -37,6 +44,32 @@ impl Target {
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    /// Returns the percentage of changes that have a key.
+    fn keyed_percent(&self) -> u64 {
+        match self.name.as_str() {
+            _ if !self.model.is_entity() => 100,
+            "a" => 100,
+            // The child of a deleted entity finishes only if it has no keys.
+            "z" => 0,
+            _ => 50,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Change {
+    Write,
+    Delete,
+}
+
+impl Change {
+    const fn records(self, history: &mut History) -> &mut BTreeMap<u32, Write> {
+        match self {
+            Self::Write => &mut history.writes,
+            Self::Delete => &mut history.deletes,
+        }
+    }
 }
 
 /// A program outside the cluster that sends each request through a random member.
@@ -45,6 +78,10 @@ pub(super) struct Client {
     pub(super) began: Instant,
     /// The last random number, from which the next one follows.
     pub(super) random: u64,
+    /// Whether an idempotency key can expire between two attempts.
+    pub(super) may_outlive_keys: bool,
+    /// The member for the next attempt, in place of a random one.
+    pub(super) next_member: Option<(MemberName, Supervisor<()>)>,
 }
 
 impl Client {
@@ -60,9 +97,13 @@ impl Client {
     }
 
     pub(super) async fn member(&mut self) -> Supervisor<()> {
+        self.named_member().await.1
+    }
+
+    async fn named_member(&mut self) -> (MemberName, Supervisor<()>) {
         loop {
             let random = self.below(u64::MAX);
-            match self.net.any_member(random) {
+            match self.next_member.take().or_else(|| self.net.any_member(random)) {
                 Some(member) => return member,
                 None => sleep(RETRY_DELAY).await,
             }
@@ -76,52 +117,112 @@ impl Client {
             self.think(time / max_writes.max(1)).await;
             if Instant::now() >= until {
                 return;
-            } else if self.below(2) == 0 {
-                self.write(&target).await;
-            } else {
-                self.read(&target).await;
+            }
+            self.request(&target, 50).await;
+        }
+    }
+
+    /// Sends requests through one member for `time`, even if it is isolated. If it is paused, a request arrives as it resumes.
+    pub(super) async fn run_on(mut self, name: MemberName, target: Arc<Target>, time: Duration) {
+        let until = Instant::now() + time;
+        while Instant::now() < until {
+            let _elapsed = timeout_at(until, self.think(LOCAL_INTERVAL)).await;
+            self.net.resumed(&[&name]).await;
+            if let Some(member) = self.net.serving(&name) {
+                self.next_member = Some((name.clone(), member));
+                self.request(&target, 15).await;
             }
         }
     }
 
-    /// Sends the next write, and repeats it if that is safe.
+    async fn request(&mut self, target: &Target, change_percent: u64) {
+        if self.below(100) >= change_percent {
+            self.read(target).await;
+        } else if target.name.starts_with(DELETED) && self.below(4) == 0 {
+            self.change(target, Change::Delete).await;
+        } else {
+            self.write(target).await;
+        }
+    }
+
     pub(super) async fn write(&mut self, target: &Target) {
-        let count = u32::try_from(target.history().writes.len()).ok();
+        self.change(target, Change::Write).await;
+    }
+
+    /// Sends the next write or deletion, and repeats it if that is safe.
+    async fn change(&mut self, target: &Target, change: Change) {
+        let count = u32::try_from(change.records(&mut target.history()).len()).ok();
         let Some(number) = count.filter(|it| *it < target.model.max_writes) else { return };
         let began = self.began.elapsed();
-        target.history().writes.insert(number, Write { began, outcome: Outcome::Unknown });
-        let (mut outcome, mut has_responded) = (Outcome::Refused, false);
+        let record = |outcome| {
+            change.records(&mut target.history()).insert(number, Write { began, outcome });
+        };
+        record(Outcome::Unknown);
+        let has_key = self.below(100) < target.keyed_percent();
+        let is_idempotent = target.model.is_idempotent && has_key && !self.may_outlive_keys;
+        let mut outcome = Outcome::Refused;
+        let mut has_responded = false;
         for _ in 0..ATTEMPTS {
-            let member = self.member().await;
-            let result =
-                until_exit(&member, target.workload.write(&member, target.name, number)).await;
-            outcome = match (outcome, &result) {
+            let result = self.attempt(target, change, number, has_key).await;
+            has_responded |= matches!(result, WriteResult::Acknowledged | WriteResult::Rejected);
+            outcome = match (outcome, result) {
                 (Outcome::Acknowledged(_), _)
-                | (_, Some(WriteResult::Rejected | WriteResult::NotApplied(_))) => outcome,
-                (_, Some(WriteResult::Acknowledged)) => Outcome::Acknowledged(self.began.elapsed()),
-                (_, None | Some(WriteResult::Unknown(_))) => Outcome::Unknown,
+                | (_, WriteResult::Rejected | WriteResult::NotApplied(_)) => outcome,
+                (_, WriteResult::Acknowledged) => Outcome::Acknowledged(self.began.elapsed()),
+                (_, WriteResult::Unknown(_)) => Outcome::Unknown,
             };
-            match result {
-                Some(WriteResult::NotApplied(error) | WriteResult::Unknown(error)) => {
-                    self.note_failure(target, &member, &error).await;
-                }
-                response => has_responded |= response.is_some(),
-            }
             // A client that has missed the response repeats a write too.
-            let is_safe = target.model.is_idempotent || outcome == Outcome::Refused;
+            let is_safe = is_idempotent || outcome == Outcome::Refused;
             if !is_safe || (has_responded && self.below(8) > 0) {
                 break;
             }
             self.think(RETRY_DELAY).await;
         }
-        target.history().writes.insert(number, Write { began, outcome });
+        record(outcome);
+    }
+
+    async fn attempt(
+        &mut self,
+        target: &Target,
+        change: Change,
+        number: u32,
+        has_key: bool,
+    ) -> WriteResult {
+        let Target { workload, name, .. } = target;
+        let (via, member) = self.named_member().await;
+        let began = self.began.elapsed();
+        let request = match change {
+            Change::Write if has_key => workload.write(&member, name, number),
+            Change::Write => workload.write_without_key(&member, name, number),
+            Change::Delete => {
+                workload.delete(&member, name, has_key.then(|| format!("delete-{number}")))
+            }
+        };
+        let result = until_exit(&member, request).await;
+        let result = result.unwrap_or_else(|| WriteResult::Unknown(EXITED.to_owned()));
+        let key = if has_key { "" } else { " without a key" };
+        self.note_call(target, began, &via, format_args!("{change:?} {number}{key}: {result:?}"));
+        match &result {
+            WriteResult::NotApplied(error) | WriteResult::Unknown(error) => {
+                self.note_failure(target, &member, error).await;
+            }
+            WriteResult::Rejected if change == Change::Write && target.model.is_entity() => {
+                let ended = self.began.elapsed();
+                target.history().rejections.push(Rejection { began, ended, number });
+            }
+            WriteResult::Rejected | WriteResult::Acknowledged => {}
+        }
+        result
     }
 
     /// Makes one attempt to read. Returns `None` if the kind has no reads.
     pub(super) async fn read(&mut self, target: &Target) -> Option<Result<Contents, String>> {
-        let (member, began) = (self.member().await, self.began.elapsed());
-        let result = until_exit(&member, target.workload.read(&member, target.name)).await;
-        let result = result.unwrap_or_else(|| Some(Err("the member has exited".to_owned())))?;
+        let (via, member) = self.named_member().await;
+        let began = self.began.elapsed();
+        let result = until_exit(&member, target.workload.read(&member, &target.name)).await;
+        let result = result.unwrap_or_else(|| Some(Err(EXITED.to_owned())))?;
+        let writes = result.as_ref().map(|it| &it.writes);
+        self.note_call(target, began, &via, format_args!("Read: {writes:?}"));
         match &result {
             Ok(it) => target.history().reads.push(Read {
                 began,
@@ -131,6 +232,20 @@ impl Client {
             Err(error) => self.note_failure(target, &member, error).await,
         }
         Some(result)
+    }
+
+    fn note_call(
+        &self,
+        target: &Target,
+        began: Duration,
+        via: &MemberName,
+        call: fmt::Arguments<'_>,
+    ) {
+        let ended = self.began.elapsed();
+        target
+            .history()
+            .calls
+            .push((ended, format!("{began:.3?} to {ended:.3?} through {via}: {call}")));
     }
 
     async fn note_failure(&self, target: &Target, member: &Supervisor<()>, error: &str) {

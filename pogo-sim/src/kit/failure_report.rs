@@ -1,6 +1,6 @@
 //! Formats the events that preceded a test kit failure.
 
-use std::{fmt::Write as _, thread};
+use std::{fmt::Write as _, thread, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
@@ -40,6 +40,20 @@ pub(super) fn report(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) -
         let _written = write!(report, "\nto reproduce: cargo test {test} -- --exact --nocapture");
     }
     report
+}
+
+/// Formats `calls` and all events in the order of time. With a child, omits the events of other children.
+pub(super) fn full_trace(
+    child: Option<&ChildId>,
+    trace: &[(Timestamp, Fact)],
+    calls: Vec<(Duration, String)>,
+) -> String {
+    let events = trace.iter().filter(|(_, it)| it.child().zip(child).is_none_or(|(a, b)| a == b));
+    let events = events.map(|(at, fact)| (at.since(Timestamp::ZERO), format!("{fact:?}")));
+    let mut lines: Vec<_> = events.chain(calls).collect();
+    lines.sort_by_key(|(at, _)| *at);
+    let lines = lines.iter().map(|(at, line)| format!("{:>9.3} s  {line}", at.as_secs_f64()));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the child's most recent exit reason in the trace.

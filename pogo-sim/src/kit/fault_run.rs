@@ -1,6 +1,7 @@
 //! The phases of one fault test: form the cluster, inject faults under load, heal, and read the final states.
 
 use std::{
+    env,
     fmt::Write as _,
     hash::BuildHasher,
     rc::Rc,
@@ -12,23 +13,23 @@ use futures_util::future::join_all;
 use pogo_core::{
     id::ChildId,
     node::{Config, Status},
-    runtime::{ChildRunner, StateChoice},
+    runtime::{ChildKinds, ChildRunner, StateChoice},
     spec::Exclusivity,
-    time::Timestamp,
 };
 use rustc_hash::FxBuildHasher;
 
 use super::{
-    FaultReport, FaultTest, KitError, SimCluster,
-    checker::{ALARM_OVERDUE, AVAILABLE, Checker, Conditions, Outcome},
-    clients::{Client, Target},
+    FaultReport, FaultTest, KitError, SimCluster, States,
+    checker::{ALARM_OVERDUE, AVAILABLE, Checker, INVARIANT, Outcome},
+    clients::{Client, DELETED, Target},
+    conditions::Course,
+    failure_report::full_trace,
 };
 use crate::{
     invariant::{Laws, Violation},
     keyed_random::Draws,
     observed_state::Instance,
-    plan::{BackendKind, Op, Plan, StoreOp},
-    store::Strength,
+    plan::{Op, Plan},
     trace_event::Fact,
     world::World,
 };
@@ -41,6 +42,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MIN_LIFETIME: Duration = Duration::from_secs(20 * 60);
 /// How long before its expiry a child is renewed.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(1);
+/// How long after its first success an invariant is checked again. It exceeds the longest delay of a retry.
+const RECHECK_DELAY: Duration = Duration::from_secs(65);
+const MAX_SKIP: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// A revision above those of the random lists.
 const FINAL_REVISION: u64 = 1 << 20;
 
@@ -62,31 +66,14 @@ impl<'a> FaultRun<'a> {
                 "the test has no children: call `clients` or `declare`".to_owned(),
             ));
         }
-        let cluster = SimCluster::create(plan, Rc::clone(&test.kinds), Laws::basic())?;
-        let (kinds, mut targets) = ((test.kinds)()?, Vec::<Arc<Target>>::new());
-        for (workload, name) in test.workloads.iter().flat_map(|it| [(it, "a"), (it, "b")]) {
-            let (model, workload) = (workload.model(), Arc::clone(workload));
-            let id = ChildId::new(format!("{}/{name}", model.kind))?;
-            let problem = if !kinds.names().any(|it| it.as_str() == model.kind) {
-                "is not registered: add it to the kinds of `FaultTest::new`"
-            } else if targets.iter().any(|it| it.id == id) {
-                "has two workloads: use one test for each"
-            } else if model.max_writes == 0 {
-                "needs `max_writes` of at least 1"
-            } else if model.lifetime.is_some_and(|it| it < MIN_LIFETIME) {
-                "needs a `lifetime` of at least 20 minutes"
-            } else {
-                targets.push(Arc::new(Target {
-                    id,
-                    name,
-                    workload,
-                    model,
-                    history: Mutex::default(),
-                }));
-                continue;
-            };
-            return Err(KitError::Refused(format!("the kind {:?} {problem}", model.kind)));
+        if test.outage.max(test.clock_error) > MAX_SKIP {
+            return Err(KitError::Refused(
+                "`outage` and `clock_error` must be at most a year".to_owned(),
+            ));
         }
+        let cluster = SimCluster::create(plan, Rc::clone(&test.kinds), Laws::basic())?;
+        let kinds = (test.kinds)()?;
+        let targets = targets(test, &kinds)?;
         let (mut runner, mut config) =
             (ChildRunner::new(kinds, cluster.runtime.handle().clone()), Config::default());
         config.exclusivity = plan.options.mode;
@@ -114,8 +101,9 @@ impl<'a> FaultRun<'a> {
             self.finish_update()?;
         }
         self.repair()?;
+        let has_checked_invariants = self.check_invariants()?;
         self.read_final_states()?;
-        let report = self.judge()?;
+        let report = FaultReport { has_checked_invariants, ..self.judge()? };
         self.check_progress()?;
         Ok(report)
     }
@@ -163,6 +151,10 @@ impl<'a> FaultRun<'a> {
             for client in [self.client(), self.client()] {
                 tasks.push(self.cluster.spawn(client.run(Arc::clone(&target), time)).0);
             }
+            for member in self.cluster.members().into_iter().filter(|_| target.model.is_entity()) {
+                let client = self.client().run_on(member, Arc::clone(&target), time);
+                tasks.push(self.cluster.spawn(client).0);
+            }
         }
         let operator = self.client().operate(
             self.children(),
@@ -171,14 +163,36 @@ impl<'a> FaultRun<'a> {
             self.test.has_faults(),
         );
         tasks.push(self.cluster.spawn(operator).0);
-        self.cluster
-            .advance(self.faults.ops.last().map_or(FAULT_TIME, |(at, _)| FAULT_TIME.max(*at)));
+        if !self.test.outage.is_zero() {
+            self.inject_outage();
+        }
+        let length = self.faults.ops.last().map_or(FAULT_TIME, |(at, _)| FAULT_TIME.max(*at));
+        self.cluster.advance((self.faults_began + length).saturating_sub(self.cluster.now()));
         self.cluster.change(World::heal_all);
+        if self.test.has_fast_clock() {
+            // Otherwise the alarms that the fast member has set would be due only after the test.
+            self.cluster.change(|world| world.skip(self.test.clock_error));
+        }
         self.converge()?;
         for ended in self.complete(join_all(tasks))? {
             ended.map_err(|error| unavailable(None, format!("a client has failed: {error}")))?;
         }
         Ok(())
+    }
+
+    fn inject_outage(&mut self) {
+        self.cluster.advance(self.part_of_fault_time("outage"));
+        let members = self.cluster.members();
+        for member in members.iter().cloned() {
+            self.cluster.change(|world| world.operate(Op::Crash { member, silent: true }));
+        }
+        // Only the start of the outage is simulated, in which the leases expire.
+        let simulated = self.test.outage.min(self.faults.options.noticed_within());
+        self.cluster.change(|world| world.skip(self.test.outage.saturating_sub(simulated)));
+        self.cluster.advance(simulated);
+        for member in members {
+            self.cluster.change(|world| world.operate(Op::Boot(member)));
+        }
     }
 
     /// Restarts the members that still declare the old lists.
@@ -244,6 +258,40 @@ impl<'a> FaultRun<'a> {
         })
     }
 
+    /// Waits until the user's invariants hold. Returns `false` if none applies to this run.
+    fn check_invariants(&mut self) -> Result<bool, Violation> {
+        let course = self.course();
+        let may_fork = course.last_data_loss().is_some()
+            || self.targets.iter().any(|it| course.conditions(&it.model).may_diverge);
+        if may_fork || self.test.invariants.is_empty() {
+            return Ok(false);
+        }
+        self.eventually(|run| {
+            run.evaluate_invariants()?;
+            // A pending transfer can hide a duplicate one.
+            run.cluster.advance(RECHECK_DELAY);
+            run.evaluate_invariants()
+        })?;
+        Ok(true)
+    }
+
+    fn evaluate_invariants(&mut self) -> Result<(), Violation> {
+        let mut client = self.client();
+        let states = self
+            .complete(async move { States::read(&client.member().await).await })?
+            .map_err(|error| unavailable(None, format!("the states cannot be read: {error}")))?;
+        if let Some(id) = states.pending_sender() {
+            return Err(unavailable(Some(id), format!("{id} has not delivered its outbox")));
+        }
+        self.test.invariants.iter().try_for_each(|(name, check)| {
+            check(&states).map_err(|error| Violation {
+                law: INVARIANT,
+                child: None,
+                what: format!("{name}: {error}"),
+            })
+        })
+    }
+
     /// Waits for the alarms that are due, without waking a child. Then reads each child.
     fn read_final_states(&mut self) -> Result<(), Violation> {
         let began = self.cluster.now();
@@ -279,46 +327,28 @@ impl<'a> FaultRun<'a> {
         })
     }
 
+    fn course(&self) -> Course<'_> {
+        Course {
+            has_faults: self.test.has_faults(),
+            faults: &self.faults,
+            faults_began: self.faults_began,
+            trace: self.cluster.trace(),
+            end: self.cluster.now() + self.test.outage + self.test.clock_error,
+        }
+    }
+
     fn judge(&self) -> Result<FaultReport, Violation> {
-        let options = &self.faults.options;
-        let last = |is_match: &dyn Fn(&Fact) -> bool| {
-            self.cluster
-                .trace()
-                .iter()
-                .rfind(|(_, it)| is_match(it))
-                .map(|(at, _)| at.since(Timestamp::ZERO))
-        };
-        let losses = self.faults.ops.iter().filter_map(|(at, op)| match op {
-            Op::Store(StoreOp::Failover(_)) if options.strength == Strength::Linearizable => None,
-            Op::Store(
-                StoreOp::Failover(_) | StoreOp::Wipe | StoreOp::Restore | StoreOp::Expire(_),
-            )
-            | Op::ReplaceDisk { .. } => Some(self.faults_began + *at),
-            // The disk of this machine never returns.
-            Op::Twin { host: twin, stays: true, .. } => {
-                last(&|it| matches!(it, Fact::Crashed { host, .. } if host == twin))
-            }
-            _ => None,
-        });
-        let last_data_loss = losses.max();
+        let course = self.course();
         let mut report = FaultReport {
             trace_hash: self.cluster.world.trace_hash(),
-            has_lost_data: last_data_loss.is_some(),
+            has_lost_data: course.last_data_loss().is_some(),
             ..FaultReport::default()
         };
         for target in &self.targets {
-            let conditions = Conditions {
-                has_faults: self.test.has_faults(),
-                is_exclusive: target.model.exclusivity.unwrap_or(options.mode)
-                    != Exclusivity::Available,
-                is_replicated: options.backend != BackendKind::Store,
-                last_data_loss,
-                last_exit: last(&|it| matches!(it, Fact::Crashed { .. } | Fact::Stopped { .. })),
-                end: self.cluster.now(),
-            };
+            let conditions = course.conditions(&target.model);
             let mut history = target.history();
-            let reported =
-                last(&|it| matches!(it, Fact::HandoverLost { child, .. } if *child == target.id));
+            let reported = course
+                .last(|it| matches!(it, Fact::HandoverLost { child, .. } if *child == target.id));
             history.last_report = history.last_report.max(reported);
             Checker {
                 child: &target.id,
@@ -351,8 +381,9 @@ impl<'a> FaultRun<'a> {
     /// Returns the faults, and the last failed call to the affected child.
     pub(super) fn describe(&self, violation: &Violation) -> String {
         let Plan { seed, options, ops, .. } = &self.faults;
+        let quorum = options.quorum.map(|it| format!(" with quorum={it}")).unwrap_or_default();
         let mut text = format!(
-            "seed {seed} fails on {} in {} mode, with {} faults or restarts:",
+            "seed {seed} fails on {}{quorum} in {} mode, with {} faults or restarts:",
             options.backend,
             options.mode,
             ops.len()
@@ -361,10 +392,20 @@ impl<'a> FaultRun<'a> {
             let _written =
                 write!(text, "\n  {:>9.3} s  {op}", (self.faults_began + *at).as_secs_f64());
         }
+        if !self.test.outage.is_zero() {
+            let at = (self.faults_began + self.part_of_fault_time("outage")).as_secs_f64();
+            let _written =
+                write!(text, "\n  {at:>9.3} s  all members are down for {:?}", self.test.outage);
+        }
         let target = self.targets.iter().find(|it| Some(&it.id) == violation.child.as_ref());
         text.extend(target.and_then(|it| {
             Some(format!("\nthe last failed call, {}", it.history().failures.last()?))
         }));
+        if env::var_os("POGO_TRACE").is_some() {
+            let calls = target.map(|it| it.history().calls.clone()).unwrap_or_default();
+            let events = full_trace(violation.child.as_ref(), self.cluster.trace(), calls);
+            let _written = write!(text, "\n{options}{events}");
+        }
         text
     }
 
@@ -420,7 +461,13 @@ impl<'a> FaultRun<'a> {
     fn client(&mut self) -> Client {
         self.clients += 1;
         let random = Draws::new(self.test.seed).bits("client", "", self.clients);
-        Client { net: self.cluster.net.clone(), began: self.cluster.began, random }
+        Client {
+            net: self.cluster.net.clone(),
+            began: self.cluster.began,
+            random,
+            may_outlive_keys: !(self.test.outage + self.test.clock_error).is_zero(),
+            next_member: None,
+        }
     }
 
     fn part_of_fault_time(&self, purpose: &str) -> Duration {
@@ -431,6 +478,38 @@ impl<'a> FaultRun<'a> {
             FAULT_TIME.as_secs() * 1_000,
         ))
     }
+}
+
+/// Validates the workloads, and returns their children.
+fn targets(test: &FaultTest, kinds: &ChildKinds) -> Result<Vec<Arc<Target>>, KitError> {
+    let mut targets = Vec::<Arc<Target>>::new();
+    for workload in &test.workloads {
+        let model = workload.model();
+        let refuse =
+            |problem| Err(KitError::Refused(format!("the kind {:?} {problem}", model.kind)));
+        if !kinds.names().any(|it| it.as_str() == model.kind) {
+            return refuse("is not registered: add it to the kinds of `FaultTest::new`");
+        } else if targets.iter().any(|it| it.model.kind == model.kind) {
+            return refuse("has two workloads: use one test for each");
+        } else if model.max_writes == 0 {
+            return refuse("needs `max_writes` of at least 1");
+        } else if !(1..=24).contains(&model.children) {
+            return refuse("needs 1 to 24 `children`");
+        } else if model.lifetime.is_some_and(|it| it < MIN_LIFETIME) {
+            return refuse("needs a `lifetime` of at least 20 minutes");
+        }
+        let deleted = DELETED.into_iter().filter(|_| model.deletes);
+        for name in ('a'..).take(model.children).chain(deleted) {
+            targets.push(Arc::new(Target {
+                id: ChildId::new(format!("{}/{name}", model.kind))?,
+                name: name.to_string(),
+                workload: Arc::clone(workload),
+                model: model.clone(),
+                history: Mutex::default(),
+            }));
+        }
+    }
+    Ok(targets)
 }
 
 fn unavailable(child: Option<&ChildId>, what: String) -> Violation {

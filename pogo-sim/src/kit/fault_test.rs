@@ -1,6 +1,6 @@
 //! The public interface of a test with random faults.
 
-use std::{fmt, rc::Rc, sync::Arc};
+use std::{fmt, rc::Rc, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
@@ -9,16 +9,18 @@ use pogo_core::{
 };
 
 use super::{
-    FaultReport, KitError, Workload,
+    FaultReport, KitError, States, Workload,
     fault_run::{FAULT_TIME, FaultRun},
 };
 use crate::{
     keyed_random::Draws,
-    plan::{BackendKind, Mode, Plan},
+    plan::{BackendKind, Mode, Op, Plan},
     runner::Cases,
     scenario::cluster::{Shape, application},
     world::{MakeKinds, Sets},
 };
+
+type Invariant = dyn Fn(&States) -> Result<(), String>;
 
 /// Runs your children under random faults, and checks what their clients saw.
 ///
@@ -26,9 +28,10 @@ use crate::{
 ///
 /// * An acknowledged write is in the final state. If the history may fork, it can instead be in a fork or reported as lost.
 /// * No write is applied twice, and no refused write is applied.
-/// * Strict and quorum entities are linearizable, unless a store or disk loses data.
+/// * Entities are linearizable if their deployment promises that, until a store or disk loses data.
 /// * Each alarm in the final state fires, and never early.
 /// * No call fails in a rolling restart. After the faults, every child responds, and every declared child runs once.
+/// * Your own [invariants](Self::invariant) hold once the cluster has settled.
 ///
 /// The manual's page `docs/library/testing.md` has an example.
 #[must_use]
@@ -38,6 +41,11 @@ pub struct FaultTest {
     pub(super) workloads: Vec<Arc<dyn Workload>>,
     pub(super) declared: Sets,
     pub(super) applied: Sets,
+    pub(super) invariants: Vec<(String, Box<Invariant>)>,
+    /// Zero if this seed has no such fault.
+    pub(super) outage: Duration,
+    /// Zero if this seed has no such fault.
+    pub(super) clock_error: Duration,
 }
 
 impl FaultTest {
@@ -49,10 +57,13 @@ impl FaultTest {
             workloads: Vec::new(),
             declared: Sets::new(),
             applied: Sets::new(),
+            invariants: Vec::new(),
+            outage: Duration::ZERO,
+            clock_error: Duration::ZERO,
         }
     }
 
-    /// Adds clients for two children of one kind, which are named `a` and `b`.
+    /// Adds clients for the children of one kind. By default there are two, named `a` and `b`.
     pub fn clients(mut self, workload: impl Workload) -> Self {
         self.workloads.push(Arc::new(workload));
         self
@@ -70,7 +81,43 @@ impl FaultTest {
         self
     }
 
+    /// Adds a rule across entities, such as a constant total. `check` returns a message if the stored states break it.
+    ///
+    /// The rule must hold within five minutes after the faults, and again a minute later. No client calls an entity in that
+    /// time. A run skips the rule if it loses data, or if the children of a workload may fork.
+    pub fn invariant(
+        mut self,
+        name: &str,
+        check: impl Fn(&States) -> Result<(), String> + 'static,
+    ) -> Self {
+        self.invariants.push((name.to_owned(), Box::new(check)));
+        self
+    }
+
+    /// Adds a fault to half of the seeds: all members are killed, and start again after `length`, at most a year.
+    ///
+    /// The wall clocks skip that time, so a day takes no longer than a minute. Keys can expire, so the clients of such a run
+    /// do not repeat a write that may have been applied.
+    pub fn outage(mut self, length: Duration) -> Self {
+        if self.has_faults() && Draws::new(self.seed).chance("outage", "", 0, 500) {
+            self.outage = length;
+        }
+        self
+    }
+
+    /// Adds a fault to half of the seeds: one member's wall clock is set forward or back by `error`, at most a year.
+    ///
+    /// After the faults, all clocks are set to the fastest one. Clients behave as with an [`outage`](Self::outage).
+    pub fn clock_error(mut self, error: Duration) -> Self {
+        if self.has_faults() && Draws::new(self.seed).chance("clock error", "", 0, 500) {
+            self.clock_error = error;
+        }
+        self
+    }
+
     /// Returns the mode of the children whose spec sets none. The seed chooses it, unless another spec sets one.
+    ///
+    /// On gossip, the seed may also configure a quorum. Entities then use that instead of available mode.
     pub fn exclusivity(&self) -> Exclusivity {
         self.shape().mode
     }
@@ -82,7 +129,7 @@ impl FaultTest {
     /// faults and the child's events are printed to stderr. Other errors mean that a kind, workload or list is invalid.
     #[expect(clippy::print_stderr, reason = "the test harness shows stderr on failure")]
     pub fn run(&self) -> Result<FaultReport, KitError> {
-        let mut plan = application::plan(self.shape(), self.seed, self.has_faults());
+        let mut plan = self.plan();
         let mut run = FaultRun::new(self, &plan)?;
         let mut violation = match run.execute() {
             Ok(report) => return Ok(report),
@@ -100,6 +147,32 @@ impl FaultTest {
         }
         eprintln!("{}", run.describe(&violation));
         Err(run.cluster.print_failure(KitError::broken(run.cluster.world.time(), violation)))
+    }
+
+    fn plan(&self) -> Plan {
+        let shape = self.shape();
+        let draws = Draws::new(self.seed);
+        let mut plan = application::plan(shape, self.seed, self.has_faults());
+        if shape.backend == BackendKind::Gossip
+            && draws.chance("configured quorum", "", 0, 700)
+            && let Exclusivity::Quorum { size } = Mode::Quorum.exclusivity(shape.nodes as u64)
+        {
+            plan.options.quorum = Some(size);
+        }
+        let member = draws.below("wrong clock", "member", 0, shape.nodes as u64);
+        if let Ok(millis @ 1..) = i64::try_from(self.clock_error.as_millis())
+            && let Ok(member) = format!("m{member}").parse()
+        {
+            let millis = if self.has_fast_clock() { millis } else { -millis };
+            let at = 1 + draws.below("wrong clock", "time", 0, shape.seconds * 1_000);
+            plan.at(at, Op::Step { members: [member].into(), millis });
+            plan.ops.sort_by_key(|(at, _)| *at);
+        }
+        plan
+    }
+
+    pub(super) fn has_fast_clock(&self) -> bool {
+        !self.clock_error.is_zero() && Draws::new(self.seed).chance("wrong clock", "fast", 0, 500)
     }
 
     pub(super) fn has_faults(&self) -> bool {

@@ -45,10 +45,13 @@
 
 mod checker;
 mod clients;
+mod conditions;
 mod error;
 mod failure_report;
 mod fault_run;
 mod fault_test;
+mod linearizability;
+mod states;
 mod workload;
 
 use std::{
@@ -79,6 +82,7 @@ pub use self::{
     checker::{Alarm, Contents, FaultReport},
     error::KitError,
     fault_test::FaultTest,
+    states::States,
     workload::{Entities, Member, Model, Workload, WriteResult},
 };
 use crate::{

@@ -129,6 +129,10 @@ options! {
     settle: Duration = Duration::from_secs(60), "settle";
     /// How long the cluster must stay in steady state after it has converged.
     quiet: Duration = Duration::from_secs(10), "quiet";
+    /// The quorum size of the backend, as with `quorum=N` in its URL (gossip only). Entities use it.
+    quorum: Option<NonZeroU32> = None, "quorum";
+    /// How long the real children of a process run before its node does, when a pause ends.
+    thaw_lag: Duration = Duration::ZERO, "thaw-lag";
 }
 
 /// The membership backend of a simulated cluster.
@@ -318,12 +322,12 @@ impl Setting for NonZeroU32 {
     }
 }
 
-impl Setting for Option<MaxLoad> {
+impl<T: FromStr + fmt::Display + Copy> Setting for Option<T> {
     fn read(text: &str) -> Result<Self, PlanError> {
         (text != "none").then(|| parse_word(text)).transpose()
     }
     fn text(&self) -> String {
-        self.map_or_else(|| "none".to_owned(), |bound| bound.to_string())
+        self.map_or_else(|| "none".to_owned(), |value| value.to_string())
     }
 }
 

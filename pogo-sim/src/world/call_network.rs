@@ -99,14 +99,37 @@ impl Net {
     }
 
     /// Picks a member that a load balancer would send requests to.
-    pub(crate) fn any_member(&self, random: u64) -> Option<Supervisor<()>> {
+    pub(crate) fn any_member(&self, random: u64) -> Option<(MemberName, Supervisor<()>)> {
         let serving: Vec<_> = {
             let shared = self.lock();
             shared.serving.difference(&shared.paused).cloned().collect()
         };
         let member =
             serving.get(usize::try_from(random.checked_rem(serving.len() as u64)?).ok()?)?;
-        Some(self.handles(member)?.1)
+        Some((member.clone(), self.handles(member)?.1))
+    }
+
+    /// Returns the supervisor of a member that has joined and is not leaving.
+    pub(crate) fn serving(&self, member: &MemberName) -> Option<Supervisor<()>> {
+        let (_, supervisor) = self.handles(member)?;
+        self.lock().serving.contains(member).then_some(supervisor)
+    }
+
+    pub(super) fn set_paused(&self, member: &MemberName, is_paused: bool) {
+        let mut shared = self.lock();
+        if is_paused {
+            shared.paused.insert(member.clone());
+        } else if shared.paused.remove(member) {
+            shared.resumed.notify_waiters();
+        }
+    }
+
+    /// Waits until none of these members is paused.
+    pub(crate) async fn resumed(&self, members: &[&MemberName]) {
+        while members.iter().any(|name| self.lock().paused.contains(*name)) {
+            let resumed = Arc::clone(&self.lock().resumed);
+            resumed.notified().await;
+        }
     }
 
     /// Keeps the connections of a member that has left open until its listener has shut down gracefully.
@@ -134,7 +157,6 @@ impl Net {
             Fact::Linked { from, to } => {
                 shared.cut.retain(|(one, other)| !(from.contains(one) && to.contains(other)));
             }
-            Fact::Paused { host } => shared.paused.extend([host.clone()]),
             Fact::Joined { host } => shared.serving.extend([host.clone()]),
             _ => {}
         }
@@ -143,7 +165,7 @@ impl Net {
         {
             shared.serving.remove(host);
         }
-        if let Fact::Resumed { host } | Fact::Crashed { host, .. } = fact {
+        if let Fact::Crashed { host, .. } = fact {
             shared.paused.remove(host);
             shared.resumed.notify_waiters();
         }
@@ -178,10 +200,7 @@ impl Net {
             && length > 0
         {
             sleep(self.2).await;
-            while pair.iter().any(|(name, _)| self.lock().paused.contains(name)) {
-                let resumed = Arc::clone(&self.lock().resumed);
-                resumed.notified().await;
-            }
+            self.resumed(&[&pair[0].0, &pair[1].0]).await;
             let data = bytes.get(..length).unwrap_or_default();
             if !self.connects(&pair) || to.write_all(data).await.is_err() {
                 return;

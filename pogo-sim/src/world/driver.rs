@@ -121,7 +121,10 @@ impl World {
     pub(super) fn handle_backend_output(&mut self, process: &Process, what: BackendOutput) {
         let host = &process.host;
         match what {
-            BackendOutput::Joined(session, me, capabilities) => {
+            BackendOutput::Joined(session, me, mut capabilities) => {
+                if self.options.backend == BackendKind::Gossip {
+                    capabilities.quorum = self.options.quorum;
+                }
                 if let Some(up) = self.current(process) {
                     up.session = Some(session);
                     up.delivers_at = None;

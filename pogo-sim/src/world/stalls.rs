@@ -33,6 +33,8 @@ pub(super) struct Stall {
     busy_until: Timestamp,
     /// Whether a timer event is already in the backlog.
     is_waking: bool,
+    /// Whether the real children have resumed ahead of the node.
+    is_thawing: bool,
 }
 
 impl Stall {
@@ -104,9 +106,8 @@ impl World {
         let until = now + lasts;
         let was_paused = up.stall.is_paused();
         up.stall.until = up.stall.until.max(Some(until));
-        if let Some(real) = &mut up.real {
-            real.set_paused(true);
-        }
+        up.stall.is_thawing = false;
+        self.set_real_paused(name, true);
         if !was_paused {
             self.backend.pause(clock, &process);
             self.record(Fact::Paused { host: name.clone() });
@@ -119,7 +120,29 @@ impl World {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
         if up.stall.until.is_some_and(|until| until <= now) {
-            self.end_pause(process);
+            self.thaw(process);
+        }
+    }
+
+    /// Ends a pause. The threads of a process wake in any order, so its children may serve requests before its node runs.
+    fn thaw(&mut self, process: &Process) {
+        let lag = self.options.thaw_lag;
+        let until = self.now + lag;
+        let Some(up) = self.current(process).filter(|up| up.stall.is_paused()) else { return };
+        if lag.is_zero() || std::mem::replace(&mut up.stall.is_thawing, true) {
+            return self.end_pause(process);
+        }
+        up.stall.until = Some(until);
+        self.set_real_paused(&process.host, false);
+        self.queue.add(until, SimEvent::Resume(process.clone()));
+    }
+
+    /// Pauses or resumes the real children of a process, and its calls.
+    fn set_real_paused(&self, name: &MemberName, is_paused: bool) {
+        let real = self.process(name).and_then(|(_, up)| up.real.as_ref());
+        if let Some((real, application)) = real.zip(self.application.as_ref()) {
+            real.set_paused(is_paused);
+            application.net.set_paused(name, is_paused);
         }
     }
 
@@ -127,9 +150,7 @@ impl World {
         let clock = self.true_clock();
         let Some(up) = self.current(process).filter(|up| up.stall.is_paused()) else { return };
         up.stall.until = None;
-        if let Some(real) = &mut up.real {
-            real.set_paused(false);
-        }
+        self.set_real_paused(&process.host, false);
         self.record(Fact::Resumed { host: process.host.clone() });
         self.fence(process);
         self.backend.resume(clock, process);
@@ -179,7 +200,7 @@ impl World {
             if let Some((process, up)) = self.process(&name) {
                 // The backlog may contain a plan operation, so convergence must wait for it.
                 self.earliest_convergence = self.earliest_convergence.max(up.stall.busy_until);
-                self.end_pause(&process);
+                self.thaw(&process);
             }
         }
     }

@@ -53,6 +53,12 @@ impl Cluster {
                 self.spread(1, 2, family.events);
             }
         }
+        if self.builder.chance(400) {
+            self.builder.now = 1 + self.builder.below(self.shape.seconds * 300);
+            outlast_failover(self);
+        }
+        self.builder.plan.options.thaw_lag =
+            Duration::from_millis(self.builder.pick(&[0, 5, 50]).unwrap_or_default());
         self.builder.plan.ops.retain_mut(|(at, op)| {
             if let Op::Step { millis, .. } = op {
                 *millis %= MAX_STEP_MILLIS;
@@ -91,6 +97,19 @@ fn power_failure(cluster: &mut Cluster) {
         cluster.builder.now = at;
         cluster.crash(&member);
         cluster.reboot(member);
+    }
+}
+
+/// Pauses or isolates a member until the others have had time to take over its children and change them.
+fn outlast_failover(cluster: &mut Cluster) {
+    let Some(member) = cluster.any_member() else { return };
+    let millis = 2 * cluster.detection() + 2_000 + cluster.builder.below(10_000);
+    if cluster.builder.chance(600) {
+        cluster.builder.op(Op::Pause { member, lasts: Duration::from_millis(millis) });
+    } else {
+        cluster.builder.op(Op::Cut(vec![[member].into()]));
+        cluster.builder.now += millis;
+        cluster.builder.op(Op::Heal);
     }
 }
 
