@@ -1,4 +1,4 @@
-//! Runs the examples' own source under random faults. `POGO_SEEDS=1000..2000` selects other seeds.
+//! Runs the examples' own source under random faults. `POGO_SEEDS=7,1000..2000` selects other seeds.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -39,6 +39,7 @@ fn wallets() -> Entities<Wallet> {
     Entities::new(|it, n| it.write(Wallet::deposit, 4_u32.pow(n)), stored)
         .reading(|it| it.read(Wallet::balance, ()), deposits)
         .with(|model| model.max_writes = 16)
+        .with(|model| model.children = 4)
 }
 
 fn monitors(hosts: Range<u8>) -> impl Iterator<Item = ChildSpec> {
@@ -87,19 +88,22 @@ fn run(seed: u64) -> Result<FaultReport, Box<dyn Error>> {
     Ok(report)
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = env::var("POGO_SEEDS") else { return 0..by_tier(64, 1_000) };
-    let bounds =
-        text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
-    bounds.expect("POGO_SEEDS has the form FIRST..END")
+fn seeds(count: u64) -> Vec<u64> {
+    let Ok(text) = env::var("POGO_SEEDS") else { return (0..count).collect() };
+    let number = |text: &str| text.parse::<u64>().expect("POGO_SEEDS has the form 7,100..200");
+    let range = |part: &str| match part.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(part)..number(part) + 1,
+    };
+    text.split(',').flat_map(range).collect()
 }
 
-/// Runs the selected seeds, all of which must pass.
+/// Runs the first `count` seeds, or those of `POGO_SEEDS`. All of them must pass.
 #[expect(clippy::panic, clippy::print_stdout, reason = "only tests call this")]
-fn run_seeds(run: fn(u64) -> Result<FaultReport, Box<dyn Error>>) -> Vec<FaultReport> {
+fn run_seeds(count: u64, run: fn(u64) -> Result<FaultReport, Box<dyn Error>>) -> Vec<FaultReport> {
     let mut failures = Vec::new();
     let mut reports = Vec::new();
-    for seed in seeds() {
+    for seed in seeds(count) {
         match run(seed) {
             Ok(report) => {
                 println!("seed {seed}: {report:?}");
@@ -120,7 +124,7 @@ fn first_failure(test: fn(u64) -> FaultTest) -> String {
 
 #[test]
 fn examples_keep_their_guarantees() {
-    let reports = run_seeds(run);
+    let reports = run_seeds(by_tier(64, 1_000), run);
     assert!(reports.iter().any(|it| it.kept > 0), "no write was acknowledged");
     assert!(reports.iter().all(|it| it.undecided == 0), "a history was too complex to judge");
 }

@@ -147,7 +147,11 @@ impl<'a> FaultRun<'a> {
                 tasks.push(self.cluster.spawn(renewal).0);
                 continue;
             }
-            let time = FAULT_TIME / 3 + self.part_of_fault_time(target.id.as_str());
+            let mut time = FAULT_TIME / 3 + self.part_of_fault_time(target.id.as_str());
+            // A stale read needs a write after a failover. The clients of `b` may stop early, so that only alarms wake it.
+            if target.model.is_entity() && target.name != "b" {
+                time = time.max(FAULT_TIME);
+            }
             for client in [self.client(), self.client()] {
                 tasks.push(self.cluster.spawn(client.run(Arc::clone(&target), time)).0);
             }

@@ -1,6 +1,6 @@
 //! The public interface of a test with random faults.
 
-use std::{fmt, rc::Rc, sync::Arc, time::Duration};
+use std::{env, fmt, rc::Rc, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
@@ -136,7 +136,8 @@ impl FaultTest {
             Err(violation) => violation,
         };
         // A rolling restart with a missing step would be a fault.
-        let removable = if self.has_faults() { self.shape().nodes..plan.ops.len() } else { 0..0 };
+        let shrinks = self.has_faults() && env::var_os("POGO_NO_SHRINK").is_none();
+        let removable = if shrinks { self.shape().nodes..plan.ops.len() } else { 0..0 };
         for index in removable.rev() {
             let mut smaller: Plan = plan.clone();
             smaller.ops.remove(index);
