@@ -1,4 +1,4 @@
-//! Runs the examples' own source under random faults. `POGO_SEEDS=1000..2000` selects other seeds.
+//! Runs the examples' own source under random faults. `POGO_SEEDS=7,1000..2000` selects other seeds.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -11,6 +11,7 @@ mod monitor;
 #[path = "../../scheduled_job/report.rs"]
 mod report;
 mod session;
+mod transfers;
 #[path = "../../wallet/wallet.rs"]
 mod wallet;
 
@@ -38,6 +39,7 @@ fn wallets() -> Entities<Wallet> {
     Entities::new(|it, n| it.write(Wallet::deposit, 4_u32.pow(n)), stored)
         .reading(|it| it.read(Wallet::balance, ()), deposits)
         .with(|model| model.max_writes = 16)
+        .with(|model| model.children = 4)
 }
 
 fn monitors(hosts: Range<u8>) -> impl Iterator<Item = ChildSpec> {
@@ -86,28 +88,45 @@ fn run(seed: u64) -> Result<FaultReport, Box<dyn Error>> {
     Ok(report)
 }
 
-fn seeds() -> Range<u64> {
-    let Ok(text) = env::var("POGO_SEEDS") else { return 0..by_tier(64, 1_000) };
-    let bounds =
-        text.split_once("..").and_then(|(first, end)| Some(first.parse().ok()?..end.parse().ok()?));
-    bounds.expect("POGO_SEEDS has the form FIRST..END")
+fn seeds(count: u64) -> Vec<u64> {
+    let Ok(text) = env::var("POGO_SEEDS") else { return (0..count).collect() };
+    let number = |text: &str| text.parse::<u64>().expect("POGO_SEEDS has the form 7,100..200");
+    let range = |part: &str| match part.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(part)..number(part) + 1,
+    };
+    text.split(',').flat_map(range).collect()
 }
 
-#[test]
-fn examples_keep_their_guarantees() {
-    let (mut failures, mut kept) = (Vec::new(), 0);
-    for seed in seeds() {
+/// Runs the first `count` seeds, or those of `POGO_SEEDS`. All of them must pass.
+#[expect(clippy::panic, clippy::print_stdout, reason = "only tests call this")]
+fn run_seeds(count: u64, run: fn(u64) -> Result<FaultReport, Box<dyn Error>>) -> Vec<FaultReport> {
+    let mut failures = Vec::new();
+    let mut reports = Vec::new();
+    for seed in seeds(count) {
         match run(seed) {
             Ok(report) => {
                 println!("seed {seed}: {report:?}");
-                kept += report.kept;
+                reports.push(report);
             }
             Err(error) if env::var_os("POGO_SEEDS").is_none() => panic!("seed {seed}: {error}"),
             Err(error) => failures.push(format!("seed {seed}: {error}")),
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(kept > 0, "no write was acknowledged");
+    reports
+}
+
+/// Returns the error of the first seed that fails.
+fn first_failure(test: fn(u64) -> FaultTest) -> String {
+    (0..500).find_map(|seed| test(seed).run().err()).expect("a seed finds the bug").to_string()
+}
+
+#[test]
+fn examples_keep_their_guarantees() {
+    let reports = run_seeds(by_tier(64, 1_000), run);
+    assert!(reports.iter().any(|it| it.kept > 0), "no write was acknowledged");
+    assert!(reports.iter().all(|it| it.undecided == 0), "a history was too complex to judge");
 }
 
 /// Seeds that have found a rare bug.
