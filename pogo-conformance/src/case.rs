@@ -172,6 +172,7 @@ macro_rules! for_each_case {
             55 collection collected_records_disappear_for_all_members [Collection];
             56 collection collection_spares_a_newer_record [Collection];
             57 collection collection_is_not_mistaken_for_data_loss [Collection];
+            58 shared stamps_are_those_of_the_latest_writes [];
         }
     };
 }
@@ -201,9 +202,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_numbered_1_to_57_and_have_unique_names() {
+    fn cases_are_numbered_1_to_58_and_have_unique_names() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
-        assert_eq!(numbers, (1..=57).collect::<Vec<u8>>());
+        assert_eq!(numbers, (1..=58).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();
         assert_eq!(names.len(), cases().len());
     }

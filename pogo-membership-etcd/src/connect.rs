@@ -191,10 +191,6 @@ impl Connection {
         let txn = Txn::new().when([never]).and_then([TxnOp::delete(first, None)]).or_else(reads);
         let mut kv = self.kv.clone();
         let response = self.with_timeout(kv.txn(txn)).await?;
-        let found = |response: TxnOpResponse| match response {
-            TxnOpResponse::Get(stored) => stored.kvs().first().cloned(),
-            TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
-        };
         Ok(ConsensusRead {
             cluster: response.header().map_or(0, ResponseHeader::cluster_id),
             revision: revision(response.header()),
@@ -233,6 +229,12 @@ fn may_skip(version: &str) -> bool {
     let version = (major, minor, patch);
     let same = FIRST_FIXED_VERSIONS.iter().find(|it| (it.0, it.1) == (major, minor));
     same.map_or(version < FIRST_FIXED_VERSIONS[0], |least| version < *least)
+}
+
+/// Returns the result of a transaction's read of a single key.
+pub(crate) fn found(response: TxnOpResponse) -> Option<KeyValue> {
+    let TxnOpResponse::Get(mut stored) = response else { return None };
+    stored.take_kvs().pop()
 }
 
 /// Returns the Raft term of the last entry that the responding server applied.

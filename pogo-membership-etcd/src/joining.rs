@@ -32,6 +32,7 @@ use crate::{
     reconnect,
     session::Shared,
     snapshot::Snapshot,
+    stamps::StampReader,
 };
 
 /// One attempt to join.
@@ -272,7 +273,11 @@ impl<'a> Attempt<'a> {
             log: Mutex::new(Log::default()),
             _task: Arc::clone(&parts),
         };
-        let records = EtcdRecords { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
+        let records = EtcdRecords {
+            shared: Arc::clone(&shared),
+            stamps: StampReader::default(),
+            _task: Arc::clone(&parts),
+        };
         let claims = EtcdClaims::new(Arc::clone(&shared), Arc::clone(&parts));
         Session {
             me,

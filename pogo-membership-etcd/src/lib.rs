@@ -30,6 +30,7 @@ mod reconnect;
 mod records;
 mod session;
 mod snapshot;
+mod stamps;
 mod url;
 
 pub use self::{

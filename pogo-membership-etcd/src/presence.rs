@@ -17,7 +17,7 @@ use pogo_core::{
 };
 use tokio::sync::Mutex;
 
-use crate::{LOG, owned_records::append, records, session::Shared};
+use crate::{LOG, owned_records::append, records, session::Shared, stamps::StampReader};
 
 /// Publishes a member's status and owned records to etcd.
 #[derive(Debug)]
@@ -97,6 +97,7 @@ impl PresenceApi for EtcdPresence {
 #[derive(Debug)]
 pub(crate) struct EtcdRecords {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) stamps: StampReader,
     pub(crate) _task: Arc<AbortOnDrop>,
 }
 
@@ -109,6 +110,10 @@ impl SharedRecords for EtcdRecords {
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         records::get(&self.shared, keys).await
+    }
+
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        self.stamps.read(&self.shared, keys).await
     }
 
     async fn collect(

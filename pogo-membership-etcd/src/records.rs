@@ -2,7 +2,6 @@
 
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnOpResponse};
-use futures_util::future::try_join_all;
 use pogo_core::{
     membership::MembershipError,
     node::StateSummary,
@@ -107,20 +106,11 @@ impl Table for Shared {
     }
 
     async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
-        if self.is_full() {
-            // A server that is over its quota may reject even a transaction that only reads.
-            let responses =
-                try_join_all(keys.iter().map(|key| self.get(self.keys.shared(key), None))).await?;
-            return Ok(responses.iter().map(|it| stored_record(it.kvs().first())).collect());
-        }
         let mut records = Vec::with_capacity(keys.len());
         for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
-            let reads = keys.iter().map(|key| TxnOp::get(self.keys.shared(key), None)).collect();
-            for response in self.read_all(reads, bytes).await? {
-                if let TxnOpResponse::Get(stored) = response {
-                    records.push(stored_record(stored.kvs().first()));
-                }
-            }
+            let reads: Vec<_> = keys.iter().map(|key| (self.keys.shared(key), None)).collect();
+            let found = self.get_each(&reads, bytes).await?;
+            records.extend(found.iter().map(|it| stored_record(it.as_ref())));
         }
         Ok(records)
     }

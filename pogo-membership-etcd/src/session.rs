@@ -8,6 +8,7 @@ use std::sync::{
 use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
+use futures_util::future::try_join_all;
 use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError, Storage},
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 use crate::{
     LOG, NAME,
     config::EtcdConfig,
-    connect::{Connection, revision},
+    connect::{Connection, found, revision},
     early_lease_expiry::EarlyExpiry,
     error::{Failure, Intent, unavailable},
     keys::Keys,
@@ -244,6 +245,24 @@ impl Shared {
             self.fail(admitted.id, &failure);
             failure.into_error(Intent::Read, 0)
         })
+    }
+
+    /// Reads single keys in one round trip, also from a full store. Their values are expected to have `value_bytes`.
+    pub(crate) async fn get_each(
+        &self,
+        reads: &[(String, Option<GetOptions>)],
+        value_bytes: usize,
+    ) -> Result<Vec<Option<KeyValue>>, MembershipError> {
+        if !self.is_full() {
+            let gets = reads.iter().map(|(key, it)| TxnOp::get(key.as_str(), it.clone())).collect();
+            match self.read_all(gets, value_bytes).await {
+                // A server that is over its quota may reject even a transaction that only reads.
+                Err(_) if self.is_full() => {}
+                responses => return Ok(responses?.into_iter().map(found).collect()),
+            }
+        }
+        let gets = reads.iter().map(|(key, it)| self.get(key.as_str(), it.clone()));
+        Ok(try_join_all(gets).await?.into_iter().map(|mut it| it.take_kvs().pop()).collect())
     }
 
     /// Reads many keys at once, whose values are expected to have `value_bytes` in total.

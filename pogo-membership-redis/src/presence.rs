@@ -175,6 +175,10 @@ impl SharedRecords for RedisRecords {
         Ok(records.into_iter().map(|stored_record| stored_record.record).collect())
     }
 
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        records::stamps(&self.shared, keys).await
+    }
+
     async fn collect(
         &self,
         batch: Vec<(Key, Stamp)>,

@@ -2,6 +2,7 @@
 //! the log entry that wrote it.
 
 use async_trait::async_trait;
+use futures_util::future::try_join_all;
 use pogo_core::{
     membership::MembershipError,
     node::StateSummary,
@@ -14,7 +15,7 @@ use crate::{
     NAME,
     error::Intent,
     reply::{Reply, bytes},
-    scripts::{COLLECT, PUT},
+    scripts::{COLLECT, PUT, READ_STAMPS},
     session::Shared,
 };
 
@@ -119,6 +120,29 @@ impl Table for Shared {
         }
         Ok(refused)
     }
+}
+
+/// Reads the stamps of records without transferring their values.
+pub(crate) async fn stamps(
+    shared: &Shared,
+    keys: &[Key],
+) -> Result<Vec<Option<Stamp>>, MembershipError> {
+    let batches = keys.chunks(MAX_BATCH).map(|keys| stamps_of_batch(shared, keys));
+    Ok(try_join_all(batches).await?.concat())
+}
+
+async fn stamps_of_batch(
+    shared: &Shared,
+    keys: &[Key],
+) -> Result<Vec<Option<Stamp>>, MembershipError> {
+    let arguments: Vec<_> = keys.iter().map(|key| key.as_str().as_bytes().to_vec()).collect();
+    let mut reply = shared.run(&READ_STAMPS, arguments, 0, Intent::Read).await?;
+    let mut stamps = Vec::with_capacity(keys.len());
+    for _ in keys {
+        let start = reply.bytes().map_err(|it| it.into_error(Intent::Read))?;
+        stamps.push(start.and_then(|start| postcard::from_bytes(&start).ok()));
+    }
+    Ok(stamps)
 }
 
 /// Deletes the records that still have the given stamps, and returns those that remain (R19).

@@ -32,6 +32,8 @@ scripts! {
     PUT: "scripts/index.lua" "scripts/put.lua",
     /// Reads a page of shared records for a snapshot.
     SCAN: "scripts/index.lua" "scripts/scan.lua",
+    /// Reads the stamps of shared records.
+    READ_STAMPS: "scripts/index.lua" "scripts/read_stamps.lua",
     /// Acquires claims.
     ACQUIRE: "scripts/members.lua" "scripts/acquire.lua",
     /// Garbage-collects shared records.

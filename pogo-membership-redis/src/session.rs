@@ -90,12 +90,23 @@ impl Shared {
         arguments: impl IntoIterator<Item = Vec<u8>>,
         value_bytes: usize,
     ) -> Result<Reply, MembershipError> {
+        self.run(script, arguments, value_bytes, Intent::Write).await
+    }
+
+    /// Like [`change`](Self::change), for a script that either reads or writes.
+    pub(crate) async fn run(
+        &self,
+        script: &Script,
+        arguments: impl IntoIterator<Item = Vec<u8>>,
+        value_bytes: usize,
+        intent: Intent,
+    ) -> Result<Reply, MembershipError> {
         let admitted = self.admit(value_bytes).await?;
         let (connection, link) = (&admitted.connection, admitted.id);
         admitted.main.failover.check_writable()?;
         let arguments = self.session_args(link).into_iter().chain(arguments);
         let reply = connection.run(script, &self.keys, arguments).await;
-        reply.map_err(|failure| self.failed(link, failure, Intent::Write))
+        reply.map_err(|failure| self.failed(link, failure, intent))
     }
 
     /// Like [`change`](Self::change), for a script that returns a log entry number. Records that

@@ -219,6 +219,10 @@ impl SharedRecords for SessionProxy {
         self.forward(|handles| async move { handles.records.get(keys).await }).await
     }
 
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        self.forward(|handles| async move { handles.records.stamps(keys).await }).await
+    }
+
     async fn collect(
         &self,
         batch: Vec<(Key, Stamp)>,

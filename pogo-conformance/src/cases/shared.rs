@@ -353,3 +353,30 @@ async fn repeated_join_is_one_member(world: &World, two: &Member) -> Outcome {
     two.sees_up(&again).await?;
     two.sees("three members", |model| model.members.len() == 3).await
 }
+
+pub(crate) async fn stamps_are_those_of_the_latest_writes(world: &World) -> Outcome {
+    let [one, two] = world.members(["one", "two"]).await?;
+    ensure!(one.records.stamps(&[]).await?.is_empty(), "an empty batch has stamps");
+    for (key, bytes) in [("spec/a", 5_000), ("state/a", 500)] {
+        let large = vec![7; bytes];
+        let keys = [key, "state/absent", key].map(Key::new);
+        // This stage has the longest encoding.
+        let boot = BootId::from_random(u128::MAX >> 1);
+        let mut spent = record_at(world.next_hlc(), boot, Some(b"small"));
+        spent.stamp.stage = Stage::Spent(boot);
+        for record in
+            [spent, world.record(&one, &large), world.record(&one, &large), world.tombstone(&one)]
+        {
+            one.writes(key, &record).await?;
+            let expected = [Some(record.stamp), None, Some(record.stamp)];
+            for member in [&two, &one] {
+                let stamps = member.records.stamps(&keys).await?;
+                ensure!(
+                    stamps == expected,
+                    "the stamps of {keys:?} are {stamps:?}, not {expected:?}"
+                );
+            }
+        }
+    }
+    Ok(())
+}

@@ -201,6 +201,14 @@ impl SharedRecords for Part {
         Ok(got)
     }
 
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        let mut stamps = self.records.stamps(keys).await?;
+        if self.has(Flaw::OmitsAbsentStamps) {
+            stamps.retain(Option::is_some);
+        }
+        Ok(stamps)
+    }
+
     async fn collect(
         &self,
         mut batch: Vec<(Key, Stamp)>,

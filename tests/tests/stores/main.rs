@@ -78,6 +78,8 @@ mod server_host;
 #[cfg(test)]
 mod slow_link;
 #[cfg(test)]
+mod stamps;
+#[cfg(test)]
 mod state_summaries;
 #[cfg(test)]
 mod strict;
