@@ -16,6 +16,7 @@ use crate::{
     generation::raise_epoch,
     keys::{SESSION_BYTES, session},
     records::parts,
+    replication::replicated,
     scripts::{ACQUIRE, RELEASE},
     session::Shared,
 };
@@ -43,7 +44,8 @@ impl Claims for RedisClaims {
         let owner = encode(&self.shared.me);
         for keys in keys.chunks(MAX_BATCH) {
             let arguments = std::iter::once(owner.clone()).chain(texts(keys));
-            let mut reply = self.shared.change(&ACQUIRE, arguments, 0).await?;
+            let mut reply =
+                replicated(&self.shared, self.shared.change(&ACQUIRE, arguments, 0)).await?;
             for _ in keys {
                 let stored = reply.bytes().map_err(|it| it.into_error(Intent::Write))?;
                 outcomes.push(self.outcome(&stored.unwrap_or_default())?);
@@ -59,7 +61,7 @@ impl Claims for RedisClaims {
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
         for keys in keys.chunks(MAX_BATCH) {
-            self.shared.change(&RELEASE, texts(keys), 0).await?;
+            replicated(&self.shared, self.shared.change(&RELEASE, texts(keys), 0)).await?;
         }
         Ok(())
     }

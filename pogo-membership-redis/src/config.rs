@@ -41,6 +41,7 @@ pub struct RedisConfig {
     pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
     pub(crate) accepts_best_effort_claims: bool,
+    pub(crate) replicas: u16,
     pub(crate) quota_bytes: Option<u64>,
     pub(crate) calls: Option<CallsConfig>,
 }
@@ -97,6 +98,7 @@ impl RedisConfig {
             verifies_server: true,
             is_new_store: false,
             accepts_best_effort_claims: false,
+            replicas: 0,
             quota_bytes: None,
             calls: None,
         })
@@ -165,6 +167,16 @@ impl RedisConfig {
         self
     }
 
+    /// Sets how many replicas must acknowledge each write and lease renewal. The default is 0.
+    ///
+    /// A primary that reaches fewer replicas then acknowledges no write, and serves no read after the member's lease has
+    /// expired. The user needs permission for `WAIT`.
+    #[must_use]
+    pub const fn replicas(mut self, count: u16) -> Self {
+        self.replicas = count;
+        self
+    }
+
     /// Sets the size of the largest key that the Redis Cluster can move to another shard. Members warn when the records
     /// reach 70 % of it. The default is 256 MiB on a Redis Cluster. Other servers have no limit by default.
     #[must_use]
@@ -204,6 +216,7 @@ impl fmt::Debug for RedisConfig {
             .field("verifies_server", &self.verifies_server)
             .field("is_new_store", &self.is_new_store)
             .field("accepts_best_effort_claims", &self.accepts_best_effort_claims)
+            .field("replicas", &self.replicas)
             .field("quota_bytes", &self.quota_bytes)
             .field("calls", &self.calls)
             .finish_non_exhaustive()

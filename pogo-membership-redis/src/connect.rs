@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::{membership::MembershipError, store::AbortOnDrop};
 use redis::{
-    AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, Script, Value,
+    AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisError, Script, Value,
     aio::MultiplexedConnection,
 };
 use tokio::time::timeout;
@@ -15,6 +15,7 @@ use crate::{
     discovery,
     error::Failure,
     keys::Keys,
+    replication::Barriers,
     reply::Reply,
     scripts::READ_GENERATION,
     sentinel::{self, FailoverState},
@@ -29,6 +30,7 @@ pub(crate) struct Connection {
     pub(crate) index: usize,
     pub(crate) address: Address,
     pub(crate) failover: FailoverState,
+    pub(crate) barriers: Barriers,
     user: Option<String>,
     request_timeout: Duration,
 }
@@ -100,6 +102,7 @@ impl Connection {
             index: 0,
             address: address.clone(),
             failover: FailoverState::default(),
+            barriers: Barriers::default(),
             user,
             request_timeout,
         })
@@ -144,6 +147,22 @@ impl Connection {
         let request_timeout = self.request_timeout + longer;
         let reply = timeout(request_timeout, connection.send_packed_command(command)).await;
         self.classify_reply(reply, request_timeout)
+    }
+
+    /// Like [`query`](Self::query), for several commands in one round trip. Fails if any of them does.
+    pub(crate) async fn pipeline(
+        &self,
+        commands: &Pipeline,
+        longer: Duration,
+    ) -> Result<Reply, Failure> {
+        let mut connection = self.client.clone();
+        let request_timeout = self.request_timeout + longer;
+        let request = async {
+            let replies = connection.send_packed_commands(commands, 0, commands.len()).await?;
+            Value::Array(replies).extract_error()
+        };
+        let replies = timeout(request_timeout, request).await;
+        Reply::of(self.classify_reply(replies, request_timeout)?)
     }
 
     /// Sends a command that Pogo can do without. Returns nil if it is denied or disabled.

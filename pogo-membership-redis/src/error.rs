@@ -157,6 +157,15 @@ impl Failure {
         }
     }
 
+    /// Converts a failure to replicate a write. The primary has applied the write, but a failover can lose it.
+    pub(crate) fn after_write(self) -> MembershipError {
+        let error = self.into_error(Intent::Read);
+        if let MembershipError::Unavailable { reason, .. } = error {
+            return ambiguous(reason);
+        }
+        ambiguous(error.to_string())
+    }
+
     /// Converts this to the reason for abandoning the connection.
     pub(crate) fn disconnect_reason(self) -> Disconnect {
         if matches!(self, Self::Gone) {
@@ -205,7 +214,7 @@ pub(crate) fn unavailable(reason: impl Into<String>) -> MembershipError {
 }
 
 /// Creates the error for a request whose outcome is unknown.
-fn ambiguous(reason: impl Into<String>) -> MembershipError {
+pub(crate) fn ambiguous(reason: impl Into<String>) -> MembershipError {
     MembershipError::Ambiguous { backend: NAME, reason: reason.into() }
 }
 

@@ -18,6 +18,7 @@ use crate::{
     connect::Connection,
     error::{Failure, Intent, unavailable},
     keys::Keys,
+    replication::{barrier, shared_barrier},
     scripts::{READ_GENERATION, SET_GENERATION},
     session::Shared,
 };
@@ -138,7 +139,8 @@ pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), Me
         return Ok(());
     };
     let (connection, _) = shared.link.connection()?;
-    begin(&connection, keys, config, entered.life.value(), next, true).await.map(drop)
+    begin(&connection, keys, config, entered.life.value(), next, true).await?;
+    shared_barrier(shared, &connection).await.map_err(Failure::after_write)
 }
 
 /// Writes a new generation record. Returns `false` if another client changed it first.
@@ -205,6 +207,7 @@ impl Epoch {
             after,
         };
         if begin(&connection, &keys, config, stored.text, life, true).await? {
+            barrier(&connection, config, &keys).await.map_err(Failure::after_write)?;
             Ok(epoch)
         } else {
             Err(EpochError::Raced)

@@ -33,6 +33,7 @@ use crate::{
     out_of_memory::OomState,
     presence::{RedisPresence, RedisRecords},
     reconnect,
+    replication::barrier,
     scripts::{JOIN, LOOKUP_MEMBER, RENEW_LEASE},
     server_info::Server,
     session::Shared,
@@ -84,6 +85,8 @@ impl<'a> Attempt<'a> {
         let connection = Connection::open(config, from, &keys).await?;
         connection.failover.check_writable()?;
         let server = Server::of(&connection).await?;
+        // Do not start a generation or take a name on an isolated primary.
+        barrier(&connection, config, &keys).await.map_err(read_error)?;
         let known = lock(&memory).clone();
         let now = join.clock.now().wall;
         let entered = generation::enter(&connection, &keys, config, &known, now).await?;
@@ -218,6 +221,8 @@ impl<'a> Attempt<'a> {
     ) -> Result<Snapshot, MembershipError> {
         // Use a separate connection, so that large replies do not delay lease renewals.
         let reader = self.connection.another(self.config, &self.keys).await.map_err(read_error)?;
+        // The first lease counts only once the replicas have the registration.
+        barrier(&self.connection, self.config, &self.keys).await.map_err(read_error)?;
         for _ in 0..MAX_SNAPSHOT_RETRIES {
             if let Ok(snapshot) =
                 Snapshot::read(&reader, &self.keys, me, Some(progress)).await.map_err(read_error)?
@@ -238,8 +243,12 @@ impl<'a> Attempt<'a> {
         loop {
             sleep(self.config.ttl / 4).await;
             let sent = self.join.clock.now().mono;
-            match self.connection.run(&RENEW_LEASE, &self.keys, &arguments).await {
-                Ok(_) => renewed.acknowledge(sent),
+            let renewal = async {
+                self.connection.run(&RENEW_LEASE, &self.keys, &arguments).await?;
+                barrier(&self.connection, self.config, &self.keys).await
+            };
+            match renewal.await {
+                Ok(()) => renewed.acknowledge(sent),
                 Err(failure) => return read_error(failure),
             }
         }

@@ -7,7 +7,14 @@ use pogo_core::store::{ConnectionId, lock};
 use redis::cmd;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{LOG, connect::Connection, error::Failure, scripts::RENEW_LEASE, session::Shared};
+use crate::{
+    LOG,
+    connect::Connection,
+    error::Failure,
+    replication::{barrier, shared_barrier},
+    scripts::RENEW_LEASE,
+    session::Shared,
+};
 
 /// Maximum interval between renewals, which also serve as connection health checks.
 const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
@@ -20,21 +27,34 @@ struct Heartbeat {
     next: Duration,
 }
 
+/// Renews the lease. The renewal counts only if `replication`, which is awaited afterwards, succeeds.
 async fn heartbeat(
     shared: &Shared,
     connection: &Connection,
     link: ConnectionId,
+    replication: impl Future<Output = Result<(), Failure>>,
 ) -> Result<Heartbeat, Failure> {
     let sent = shared.clock.now().mono;
     let read_up_to = lock(&shared.memory).known.revision;
     let mut arguments = shared.session_args(link);
     arguments.extend([shared.config.ttl_millis(), read_up_to.to_string()].map(String::into_bytes));
     let mut reply = connection.run(&RENEW_LEASE, &shared.keys, arguments).await?;
+    replication.await?;
     shared.renewed.acknowledge(sent);
     let (newest, left, next) = (reply.number()?, reply.number()?, reply.number()?);
     shared.note_newest(newest);
     let next = Duration::from_millis(u64::try_from(next).unwrap_or_default());
     Ok(Heartbeat { has_more: left > 0, next })
+}
+
+/// Renews the lease on a connection that serves no other request.
+pub(crate) async fn renew_once(
+    shared: &Shared,
+    connection: &Connection,
+    link: ConnectionId,
+) -> Result<(), Failure> {
+    let replication = barrier(connection, &shared.config, &shared.keys);
+    heartbeat(shared, connection, link, replication).await.map(drop)
 }
 
 /// Returns the interval between renewals.
@@ -50,7 +70,8 @@ pub(crate) async fn keep_alive(
 ) -> Failure {
     let mut due = Instant::now();
     loop {
-        let heartbeat = match heartbeat(shared, connection, link).await {
+        let replication = shared_barrier(shared, connection);
+        let heartbeat = match heartbeat(shared, connection, link, replication).await {
             Ok(heartbeat) => heartbeat,
             Err(failure) => return failure,
         };
@@ -94,7 +115,7 @@ pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
         let link =
             ConnectionId { boot: shared.me.boot, incarnation: shared.me.incarnation, number: 0 };
         let renewed = match Connection::open(config, 0, &shared.keys).await {
-            Ok(connection) => heartbeat(shared, &connection, link).await.is_ok(),
+            Ok(connection) => renew_once(shared, &connection, link).await.is_ok(),
             Err(_) => false,
         };
         tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");

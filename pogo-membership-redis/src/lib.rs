@@ -28,6 +28,7 @@ mod presence;
 mod quota;
 mod reconnect;
 mod records;
+mod replication;
 mod reply;
 mod scripts;
 mod sentinel;

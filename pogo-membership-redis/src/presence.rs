@@ -25,6 +25,7 @@ use crate::{
     joining::free_claims,
     quota,
     records::{self, is_removal},
+    replication::{check_lease, replicated},
     reply::{Pair, pairs},
     scripts::{PUBLISH, SET_STATUS},
     session::Shared,
@@ -46,8 +47,8 @@ impl PresenceApi for RedisPresence {
             return Ok(());
         }
         info.status = status;
-        self.shared
-            .change_and_track(&SET_STATUS, [encode(&Presence::Here(info.clone()))], 0)
+        let registration = encode(&Presence::Here(info.clone()));
+        replicated(&self.shared, self.shared.change_and_track(&SET_STATUS, [registration], 0))
             .await?;
         *lock(&self.shared.info) = info;
         Ok(())
@@ -60,7 +61,7 @@ impl PresenceApi for RedisPresence {
         check_size(batch.iter().filter_map(|update| update.value.as_ref()))?;
         let mut log = self.log.lock().await;
         let parts = log.append(batch);
-        self.write_segments(&mut log, parts, None).await?;
+        replicated(&self.shared, self.write_segments(&mut log, parts, None)).await?;
         if let Some((first, all)) = log.repeat() {
             self.write_segments(&mut log, all, Some(first)).await?;
             log.repeated(first);
@@ -80,7 +81,7 @@ impl PresenceApi for RedisPresence {
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        Some(self.shared.renewed.sent() + self.shared.config.ttl)
+        Some(self.shared.lease_deadline())
     }
 
     fn storage(&self) -> Option<Storage> {
@@ -164,25 +165,33 @@ impl RedisRecords {
 impl SharedRecords for RedisRecords {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
         check_size(batch.iter().filter_map(|put| put.record.value.as_ref()))?;
-        match put(&*self.shared, &batch).await {
-            Err(error) if self.shared.oom.is_full() => self.put_removals(&batch).await.ok_or(error),
-            result => result,
-        }
+        let write = async {
+            match put(&*self.shared, &batch).await {
+                Err(error) if self.shared.oom.is_full() => {
+                    self.put_removals(&batch).await.ok_or(error)
+                }
+                result => result,
+            }
+        };
+        replicated(&self.shared, write).await
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         let records = Table::read(&*self.shared, keys).await?;
+        check_lease(&self.shared)?;
         Ok(records.into_iter().map(|stored_record| stored_record.record).collect())
     }
 
     async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
-        records::stamps(&self.shared, keys).await
+        let stamps = records::stamps(&self.shared, keys).await?;
+        check_lease(&self.shared)?;
+        Ok(stamps)
     }
 
     async fn collect(
         &self,
         batch: Vec<(Key, Stamp)>,
     ) -> Result<Vec<Option<Record>>, MembershipError> {
-        records::collect(&self.shared, &batch).await
+        replicated(&self.shared, records::collect(&self.shared, &batch)).await
     }
 }

@@ -4,7 +4,8 @@
 //!
 //! 1. the store has the same generation and has lost no data;
 //! 2. the member is still registered;
-//! 3. the member's connection id has been updated, which fences writes from older connections.
+//! 3. the member's connection id has been updated, which fences writes from older connections;
+//! 4. with `replicas=N`, enough replicas have acknowledged a lease renewal.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -19,7 +20,7 @@ use crate::{
     error::Failure,
     feed::Feed,
     generation::{is_intact, random},
-    lease::{keep_alive, renew_as_fallback},
+    lease::{keep_alive, renew_as_fallback, renew_once},
     quota,
     scripts::REGISTER_CONNECTION,
     sentinel::wait_for_failover,
@@ -108,5 +109,8 @@ async fn reopen(
     let linked =
         connection.run(&REGISTER_CONNECTION, &shared.keys, shared.session_args(mark)).await;
     linked.map_err(Failure::disconnect_reason)?;
+    if shared.config.replicas > 0 {
+        renew_once(shared, &connection, mark).await.map_err(Failure::disconnect_reason)?;
+    }
     Ok(connection)
 }

@@ -42,6 +42,8 @@ scripts! {
     RELEASE: "scripts/members.lua" "scripts/release.lua",
     /// Reads the state needed to detect data loss.
     READ_GENERATION: "scripts/read_generation.lua",
+    /// Replaces the nonce that identifies the server to a member.
+    PROBE: "scripts/probe.lua",
     /// Starts a new store generation.
     SET_GENERATION: "scripts/members.lua" "scripts/set_generation.lua",
 }

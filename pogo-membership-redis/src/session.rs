@@ -13,7 +13,7 @@ use pogo_core::{
         Admitted, ConnectionId, JoinedGeneration, Lanes, LastRenewal, Link, ValueSizes, Witnesses,
         Written, lock,
     },
-    time::Clock,
+    time::{Clock, Timestamp},
 };
 use redis::Script;
 use tokio::sync::Notify;
@@ -25,6 +25,7 @@ use crate::{
     generation::RetainedState,
     keys::{Keys, last, mark},
     out_of_memory::OomState,
+    replication::open_beside,
     reply::Reply,
 };
 
@@ -69,6 +70,11 @@ impl Shared {
         ]
     }
 
+    /// Returns the time until which the lease is known to be valid.
+    pub(crate) fn lease_deadline(&self) -> Timestamp {
+        self.renewed.sent() + self.config.ttl
+    }
+
     /// Returns a unique label for a log entry, which saves the script from reading the server's time.
     pub(crate) fn next_label(&self) -> Vec<u8> {
         format!("{:x}", self.label.fetch_add(1, Ordering::Relaxed)).into_bytes()
@@ -76,9 +82,7 @@ impl Shared {
 
     /// Waits until a request that transfers `bytes` of record values may be sent.
     async fn admit(&self, bytes: usize) -> Result<Admitted<'_, Connection>, MembershipError> {
-        let open = |main: Arc<Connection>| async move {
-            main.another(&self.config, &self.keys).await.ok()
-        };
+        let open = |main: Arc<Connection>| async move { open_beside(self, &main).await.ok() };
         self.lanes.admit(&self.link, bytes, open).await
     }
 
@@ -141,12 +145,17 @@ impl Shared {
     }
 
     fn failed(&self, link: ConnectionId, failure: Failure, intent: Intent) -> MembershipError {
+        self.note_failure(link, &failure);
+        failure.into_error(intent)
+    }
+
+    /// Marks the server as full or the connection as failed, if the error requires it.
+    pub(crate) fn note_failure(&self, link: ConnectionId, failure: &Failure) {
         if matches!(failure, Failure::Full) {
             self.oom.set_full();
         } else if !matches!(failure, Failure::Refused(_)) {
             self.link.fail(link, &failure.clone().disconnect_reason());
         }
-        failure.into_error(intent)
     }
 
     /// Records the latest log entry received, for data loss detection.

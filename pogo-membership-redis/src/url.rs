@@ -47,6 +47,7 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
 /// | `accept_best_effort_claims=yes` | Allows strict children, although a failover of Redis can lose their claims |
+/// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. Defaults to 0 |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
@@ -237,6 +238,13 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
     Ok(servers)
 }
 
+fn replicas(url: &mut BackendUrl) -> Result<u16, BackendError> {
+    let why = "invalid `replicas`: expected a number from 0 to 65535, as in `replicas=1`";
+    url.take("replicas")
+        .map_or(Ok(0), |it| it.parse())
+        .map_err(|_invalid| setting(url.scheme(), why))
+}
+
 /// Returns whether `url` has a fragment. A `#` may be part of a password, a file name or a member name.
 fn has_fragment(url: &str) -> bool {
     let url = BackendUrl::plain(url);
@@ -269,6 +277,7 @@ fn parse(text: &str) -> Result<Parsed, BackendError> {
     let verify = url.choice("verify", BOOLEANS)?;
     let accepts_claims = url.choice("accept_best_effort_claims", BOOLEANS)?;
     let (quota, calls) = (url.take("quota"), CallsUrl::take(&mut url));
+    let replicas = replicas(&mut url)?;
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
@@ -278,7 +287,7 @@ fn parse(text: &str) -> Result<Parsed, BackendError> {
     if config.servers == Servers::Cluster && database != 0 {
         return Err(setting(&scheme, "Redis Cluster supports only database 0"));
     }
-    config = config.database(database);
+    config = config.database(database).replicas(replicas);
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }

@@ -63,7 +63,7 @@ local function touch_name(name)
             redis.call('ZADD', NAMES, wall, unused)
         else
             redis.call('DEL', SCOPE .. 'last:' .. unused)
-            redis.call('HDEL', META, 'last:' .. unused)
+            redis.call('HDEL', META, 'last:' .. unused, 'probe:' .. unused)
             redis.call('HDEL', CURSORS, unused)
             redis.call('HDEL', SUCCESSORS, unused)
             redis.call('ZREM', NAMES, unused)

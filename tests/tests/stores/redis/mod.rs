@@ -9,6 +9,7 @@ mod faults;
 mod lockout;
 mod memory;
 mod planned_changes;
+mod replicas;
 mod sentinel;
 mod topologies;
 

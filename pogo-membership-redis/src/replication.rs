@@ -1,0 +1,145 @@
+//! Waits for replicas to acknowledge writes, if `replicas=N` is set.
+//!
+//! `WAIT` blocks its connection, and covers the replication stream only up to that connection's last write. A session
+//! therefore sends a *barrier* on a separate connection: a small write, followed by `WAIT`. A barrier covers every earlier
+//! write on the server, including one that a repeated request has found already stored. Concurrent requests share it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use pogo_core::membership::MembershipError;
+use redis::pipe;
+use tokio::sync::Mutex;
+
+use crate::{
+    config::RedisConfig,
+    connect::Connection,
+    error::{Failure, ambiguous, unavailable},
+    keys::Keys,
+    scripts::PROBE,
+    session::Shared,
+};
+
+/// Waits until enough replicas have all earlier writes on the server. This blocks `connection`.
+pub(crate) async fn barrier(
+    connection: &Connection,
+    config: &RedisConfig,
+    keys: &Keys,
+) -> Result<(), Failure> {
+    let required = config.replicas;
+    if required == 0 {
+        return Ok(());
+    }
+    let within = config.request_timeout();
+    let keys = keys.script_keys.as_slice();
+    let mut commands = pipe();
+    commands.cmd("EVAL").arg(include_str!("scripts/barrier.lua")).arg(keys.len()).arg(keys);
+    commands.cmd("WAIT").arg(required).arg(within.as_millis().to_string());
+    let mut replies = connection.pipeline(&commands, within).await.map_err(|failure| {
+        if let Failure::Denied(reason) = failure {
+            return Failure::Denied(format!("`replicas={required}` needs `+wait`, but {reason}"));
+        }
+        failure
+    })?;
+    let _barriers = replies.number()?;
+    let count = replies.number()?;
+    if count < i64::from(required) {
+        return Err(Failure::Refused(format!(
+            "too few replicas acknowledged within {within:?} ({count} of `replicas={required}`): check \
+             `INFO replication` on the primary, or lower `replicas`"
+        )));
+    }
+    Ok(())
+}
+
+/// The barriers for the requests on a session's connection. They run one at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Barriers {
+    /// The number of barriers that have started.
+    started: AtomicU64,
+    state: Mutex<State>,
+    /// Held while the member's nonce is in use.
+    probing: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    connection: Option<Box<Connection>>,
+    /// The number and result of the last barrier that finished.
+    last: Option<(u64, Result<(), Failure>)>,
+}
+
+/// Like [`barrier`], but does not block the session's connection `main`.
+pub(crate) async fn shared_barrier(shared: &Shared, main: &Connection) -> Result<(), Failure> {
+    if shared.config.replicas == 0 {
+        return Ok(());
+    }
+    // A barrier that has already started may precede the caller's write.
+    let needed = main.barriers.started.load(Ordering::SeqCst);
+    let mut state = main.barriers.state.lock().await;
+    if let Some((_, result)) = state.last.as_ref().filter(|(number, _)| *number >= needed) {
+        return result.clone();
+    }
+    let number = main.barriers.started.fetch_add(1, Ordering::SeqCst);
+    let result = state.send(shared, main).await;
+    state.last = Some((number, result.clone()));
+    result
+}
+
+impl State {
+    async fn send(&mut self, shared: &Shared, main: &Connection) -> Result<(), Failure> {
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            empty @ None => empty.insert(Box::new(Box::pin(open_beside(shared, main)).await?)),
+        };
+        barrier(connection, &shared.config, &shared.keys).await
+    }
+}
+
+/// Opens another connection to the server of `main`.
+///
+/// After a failover, the same address can lead to the new primary, whose barriers do not cover writes on the old one.
+pub(crate) async fn open_beside(shared: &Shared, main: &Connection) -> Result<Connection, Failure> {
+    let other = main.another(&shared.config, &shared.keys).await?;
+    if shared.config.replicas == 0 {
+        return Ok(other);
+    }
+    let _probing = main.barriers.probing.lock().await;
+    let name = shared.me.name.as_str().as_bytes();
+    let nonce = shared.next_label();
+    main.run(&PROBE, &shared.keys, [name, nonce.as_slice()]).await?;
+    let stored = other.run(&PROBE, &shared.keys, [name, b"".as_slice()]).await?.bytes()?;
+    if stored != Some(nonce) {
+        return Err(Failure::Broken(format!("{} now leads to another primary", main.address)));
+    }
+    Ok(other)
+}
+
+/// Runs `write`, and returns its result once enough replicas have everything that it wrote or read.
+pub(crate) async fn replicated<T>(
+    shared: &Shared,
+    write: impl Future<Output = Result<T, MembershipError>>,
+) -> Result<T, MembershipError> {
+    if shared.config.replicas == 0 {
+        return write.await;
+    }
+    let (main, id) = shared.link.connection()?;
+    let outcome = write.await?;
+    if !shared.link.connection().is_ok_and(|(_, current)| current == id) {
+        return Err(ambiguous("the connection failed before the replicas acknowledged the write"));
+    }
+    if let Err(failure) = Box::pin(shared_barrier(shared, &main)).await {
+        shared.note_failure(id, &failure);
+        return Err(failure.after_write());
+    }
+    Ok(outcome)
+}
+
+/// Checks, after a read, that the server has reached its replicas within the lease period.
+pub(crate) fn check_lease(shared: &Shared) -> Result<(), MembershipError> {
+    if shared.config.replicas > 0 && shared.clock.now().mono >= shared.lease_deadline() {
+        return Err(unavailable(
+            "this member's lease has expired, so the server may no longer be the primary",
+        ));
+    }
+    Ok(())
+}
