@@ -6,6 +6,8 @@ use etcd_client::{Certificate, Identity, TlsOptions};
 use pogo_core::backend::{BackendUrl, HostPort, Reloading, Tls};
 use pogo_net::calls::CallsConfig;
 
+use crate::login::Logins;
+
 /// The default client port.
 const PORT: u16 = 2379;
 /// The default lease TTL. It balances fast failure detection against tolerance of slow renewals.
@@ -34,6 +36,7 @@ pub struct EtcdConfig {
     pub(crate) endpoints: Vec<String>,
     pub(crate) ttl: Duration,
     pub(crate) credentials: Option<Reloading<(String, String)>>,
+    pub(crate) logins: Logins,
     pub(crate) tls: Option<Reloading<Tls>>,
     pub(crate) is_new_store: bool,
     pub(crate) calls: Option<CallsConfig>,
@@ -80,6 +83,7 @@ impl EtcdConfig {
             endpoints,
             ttl: DEFAULT_TTL,
             credentials: None,
+            logins: Logins::default(),
             tls: None,
             is_new_store: false,
             calls: None,
@@ -111,6 +115,7 @@ impl EtcdConfig {
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials = Some(Reloading::fixed((user.into(), password.into())));
+        self.logins = Logins::default();
         self
     }
 
@@ -118,6 +123,7 @@ impl EtcdConfig {
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(Reloading::fixed(tls));
+        self.logins = Logins::default();
         self
     }
 
@@ -178,7 +184,7 @@ impl fmt::Debug for EtcdConfig {
             .field("calls", &self.calls)
             .field("quota_bytes", &self.quota_bytes)
             .field("compact_after", &self.compact_after)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 

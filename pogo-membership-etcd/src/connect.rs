@@ -16,11 +16,12 @@ use crate::{
     LOG,
     config::{EtcdConfig, options as tls_options},
     error::{Failure, Intent, misconfigured, unavailable},
+    login::Purpose,
 };
 
 /// Maximum response size in bytes. A snapshot page holds many records of up to 1 MiB each.
 const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
-/// The silence after which a further connection with an open stream is checked with an HTTP/2 ping.
+/// The silence after which a connection with an open stream is checked with an HTTP/2 ping.
 /// By default, etcd closes a connection that sends pings less than 5 s apart.
 const PING_AFTER: Duration = Duration::from_secs(10);
 /// The first versions that do not drop events for a watcher that lags behind a compaction (etcd
@@ -65,7 +66,7 @@ impl Connection {
         let mut failed = None;
         let endpoints = config.endpoints.iter().enumerate().cycle().skip(from % count);
         for (index, endpoint) in endpoints.take(count) {
-            match Self::open_one(config, index, key, ConnectOptions::new()).await {
+            match Box::pin(Self::open_one(config, index, key, Purpose::Session)).await {
                 Ok(opened) => return Ok(opened),
                 // All servers share the same users, so trying another would not help.
                 Err(error @ MembershipError::Denied { .. }) => return Err(error),
@@ -83,68 +84,62 @@ impl Connection {
         &self,
         config: &EtcdConfig,
         key: &str,
+        purpose: Purpose,
     ) -> Result<Self, MembershipError> {
-        let options = ConnectOptions::new()
-            .with_keep_alive(PING_AFTER, self.request_timeout)
-            .with_keep_alive_while_idle(false);
-        Ok(Box::pin(Self::open_one(config, self.index, key, options)).await?.0)
+        Ok(Box::pin(Self::open_one(config, self.index, key, purpose)).await?.0)
     }
 
     async fn open_one(
         config: &EtcdConfig,
         index: usize,
         key: &str,
-        options: ConnectOptions,
+        purpose: Purpose,
     ) -> Result<(Self, GetResponse), MembershipError> {
         let endpoint = config.endpoints.get(index).ok_or_else(|| unavailable("no endpoint"))?;
         let request_timeout = config.request_timeout();
-        let mut options = options
-            .with_connect_timeout(request_timeout)
-            .with_require_leader(true)
-            .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));
-        if let Some(login) = &config.credentials {
-            let (user, password) = login.reload().await;
-            options = options.with_user(user, password);
-        }
-        let mut scheme = "http";
-        if let Some(tls) = &config.tls {
-            options = options.with_tls(tls_options(&tls.reload().await));
-            scheme = "https";
-        }
+        let options = options(config, purpose).await;
         let user = config.credentials.as_ref().map(|login| login.last().0);
-        let url = format!("{scheme}://{endpoint}");
-        let at = |error: MembershipError| {
+        let url = format!("{}://{endpoint}", if config.tls.is_some() { "https" } else { "http" });
+        let at = |failure: Failure| {
+            let error = failure.into_error(Intent::Read, 0);
             if let MembershipError::Unavailable { reason, .. } = error {
                 return unavailable(format!("{endpoint}: {reason}"));
             }
             error
         };
-        let opening = async {
-            let client = Client::connect([url], Some(options)).await?;
-            let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
-            // The client connects lazily. A linearizable read also checks that there is a leader.
-            let response = kv.clone().get(key, None).await?;
-            // Since 3.5.28, a server may deny the status request to unprivileged users.
-            let mut maintenance = client.maintenance_client();
-            let (status, is_proxy) =
-                tokio::join!(maintenance.status(), Box::pin(is_grpc_proxy(&client, key)));
-            let may_skip = status.is_ok_and(|status| may_skip(status.version()));
-            Ok((!is_proxy?).then_some((client, kv, response, may_skip)))
+        let connect = Box::pin(connect(url, options, user.clone()));
+        // Allow for two round trips: the handshake and a request.
+        let within = request_timeout * 2;
+        let late = |_elapsed| at(Failure::TimedOut(within));
+        let mut login = None;
+        let client = if user.is_some() {
+            let client =
+                login.insert(config.logins.resume_or_start((index, purpose), connect)).client();
+            match purpose {
+                // A timeout would also discard the session's connection, whose renewals detect a dead server.
+                Purpose::Feed => client.await,
+                Purpose::Session | Purpose::Bulk => timeout(within, client).await.map_err(late)?,
+            }
+        } else {
+            connect.await
         };
-        // Allow for two round trips: the login and the read.
-        match timeout(request_timeout * 2, opening).await {
-            Ok(Ok(None)) => Err(misconfigured(format!("{endpoint} {UNSUPPORTED_ENDPOINT}"))),
-            Ok(Ok(Some((client, kv, response, may_skip)))) => {
-                let term = term(response.header());
-                Ok((Self { client, kv, index, term, may_skip, user, request_timeout }, response))
-            }
-            Ok(Err(error)) => {
-                Err(at(Failure::of(&error, user.as_deref()).into_error(Intent::Read, 0)))
-            }
-            Err(_late) => {
-                Err(at(unavailable(format!("no response within {:?}", request_timeout * 2))))
-            }
+        let client = client.map_err(at)?;
+        // A fast login is cheap to repeat, and the next attempt is safer on a new connection.
+        if let Some(login) = login.as_ref().filter(|it| it.age() < request_timeout) {
+            config.logins.remove(login);
         }
+        let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
+        let checked = timeout(within, Box::pin(inspect(&client, key))).await.map_err(late)?;
+        if let Some(login) = login.as_ref().filter(|_| checked.is_err()) {
+            config.logins.remove(login);
+        }
+        let Inspection { response, may_skip, is_proxy } =
+            checked.map_err(|error| at(Failure::of(&error, user.as_deref())))?;
+        if is_proxy {
+            return Err(misconfigured(format!("{endpoint} {UNSUPPORTED_ENDPOINT}")));
+        }
+        let term = term(response.header());
+        Ok((Self { client, kv, index, term, may_skip, user, request_timeout }, response))
     }
 
     pub(crate) fn failure(&self, error: &etcd_client::Error) -> Failure {
@@ -197,6 +192,59 @@ impl Connection {
             found: response.op_responses().into_iter().map(found).collect(),
         })
     }
+}
+
+/// Returns the client's options, with the current content of the password and TLS files.
+async fn options(config: &EtcdConfig, purpose: Purpose) -> ConnectOptions {
+    let mut options = ConnectOptions::new()
+        .with_connect_timeout(config.request_timeout())
+        .with_require_leader(true)
+        .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));
+    if purpose != Purpose::Session {
+        options = options
+            .with_keep_alive(PING_AFTER, config.request_timeout())
+            .with_keep_alive_while_idle(false);
+    } else if config.credentials.is_some() {
+        // Pings distinguish a slow login from a dead connection.
+        options = options.with_keep_alive(PING_AFTER, PING_AFTER).with_keep_alive_while_idle(false);
+    }
+    if let Some(login) = &config.credentials {
+        let (user, password) = login.reload().await;
+        options = options.with_user(user, password);
+    }
+    if let Some(tls) = &config.tls {
+        options = options.with_tls(tls_options(&tls.reload().await));
+    }
+    options
+}
+
+/// Creates a client and logs in. Without a user, this sends nothing.
+async fn connect(
+    url: String,
+    options: ConnectOptions,
+    user: Option<String>,
+) -> Result<Client, Failure> {
+    Client::connect([url], Some(options))
+        .await
+        .map_err(|error| Failure::of(&error, user.as_deref()))
+}
+
+/// The responses to a connection's first requests.
+struct Inspection {
+    response: GetResponse,
+    may_skip: bool,
+    is_proxy: bool,
+}
+
+async fn inspect(client: &Client, key: &str) -> Result<Inspection, etcd_client::Error> {
+    // The client connects lazily. A linearizable read also checks that there is a leader.
+    let response = client.kv_client().get(key, None).await?;
+    // Since 3.5.28, a server may deny the status request to unprivileged users.
+    let mut maintenance = client.maintenance_client();
+    let (status, is_proxy) =
+        tokio::join!(maintenance.status(), Box::pin(is_grpc_proxy(client, key)));
+    let may_skip = status.is_ok_and(|status| may_skip(status.version()));
+    Ok(Inspection { response, may_skip, is_proxy: is_proxy? })
 }
 
 /// The result of a read through the Raft log.

@@ -20,6 +20,7 @@ use crate::{
     connect::{Connection, revision, term},
     error::{Failure, Intent, unavailable},
     keys::ParsedKey,
+    login::Purpose,
     ranges::end_of,
     session::Shared,
     snapshot::Snapshot,
@@ -127,10 +128,11 @@ impl Feed {
     /// Emits changes until the connection fails or the session ends, and returns the reason.
     pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Disconnect {
         // Use a separate connection, because the watch delivers the bulk state of all members.
-        let connection = &match connection.another(&shared.config, &shared.keys.epoch()).await {
-            Ok(connection) => connection,
-            Err(error) => return Disconnect::Broken(error),
-        };
+        let connection =
+            &match connection.another(&shared.config, &shared.keys.epoch(), Purpose::Feed).await {
+                Ok(connection) => connection,
+                Err(error) => return Disconnect::Broken(error),
+            };
         let (mut overtaken, mut logins) = (0, 0);
         loop {
             if self.emitted == 0 {

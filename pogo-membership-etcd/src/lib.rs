@@ -20,6 +20,7 @@ mod generation;
 mod joining;
 mod keys;
 mod lease;
+mod login;
 mod maintenance;
 mod membership;
 mod name_conflict;

@@ -27,6 +27,7 @@ use crate::{
     early_lease_expiry::EarlyExpiry,
     error::{Failure, Intent, unavailable},
     keys::Keys,
+    login::Purpose,
     membership::RetainedState,
     snapshot::Snapshot,
 };
@@ -117,7 +118,7 @@ impl Shared {
     /// Waits until a request that transfers `bytes` of record values may be sent.
     async fn admit(&self, bytes: usize) -> Result<Admitted<'_, Connection>, MembershipError> {
         let open = |main: Arc<Connection>| async move {
-            main.another(&self.config, &self.keys.epoch()).await.ok()
+            main.another(&self.config, &self.keys.epoch(), Purpose::Bulk).await.ok()
         };
         self.lanes.admit(&self.link, bytes, open).await
     }

@@ -38,6 +38,8 @@ mod etcd_access;
 #[cfg(test)]
 mod etcd_large_leases;
 #[cfg(test)]
+mod etcd_slow_login;
+#[cfg(test)]
 mod etcd_token_expiry;
 #[cfg(test)]
 mod fenced_writers;

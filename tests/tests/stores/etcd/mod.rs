@@ -290,6 +290,14 @@ impl EtcdServer {
         Ok(messages)
     }
 
+    /// Returns the number of logins that the server has begun.
+    pub(crate) async fn logins(&self) -> u64 {
+        let metrics = self.http("/metrics").await.expect("no metrics");
+        let name = r#"grpc_server_started_total{grpc_method="Authenticate""#;
+        let count = metrics.lines().find_map(|it| it.strip_prefix(name)?.rsplit_once(' '));
+        count.map_or(0, |(_, count)| count.parse().expect("valid number"))
+    }
+
     /// Returns whether the server responds and has a leader.
     pub(crate) async fn answers(&self) -> bool {
         self.health().await.is_ok()
