@@ -87,6 +87,8 @@ impl Failure {
         if code == UNAUTHENTICATED || mentions("invalid auth token") {
             return Self::AuthExpired(format!("the login of {who} has expired ({message})"));
         }
+        // Some versions report a denied maintenance request with a generic status code.
+        let code = if message == "auth: permission denied" { PERMISSION_DENIED } else { code };
         match code {
             PERMISSION_DENIED => Self::Denied(format!(
                 "{who} may not read and write the keys under /pogo/: grant a role with `etcdctl role \
@@ -220,6 +222,14 @@ pub(crate) fn misconfigured(reason: impl Into<String>) -> MembershipError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denial_with_a_generic_code_is_recognized() {
+        const UNKNOWN: i32 = 2;
+        let error = Error::WatchError(String::new());
+        let failure = Failure::of_status(UNKNOWN, "auth: permission denied", &error, None);
+        assert!(matches!(failure, Failure::Denied(_)), "{failure:?}");
+    }
 
     #[test]
     fn compaction_is_distinguished_from_a_broken_connection() {

@@ -24,6 +24,7 @@ use crate::{
     connect::{Connection, ConsensusRead},
     error::{Failure, Intent, unavailable},
     keys::Keys,
+    records::MAX_BATCH,
     session::Shared,
 };
 
@@ -163,11 +164,20 @@ async fn begin(
     Ok(response.map_err(|it| it.into_error(Intent::Write, 0))?.succeeded())
 }
 
-/// Returns the leases attached to any of the cluster's keys.
+/// Returns the leases of the cluster's members, names and claim delay.
 async fn leases(connection: &Connection, keys: &Keys) -> Result<BTreeSet<i64>, MembershipError> {
     let options = GetOptions::new().with_prefix().with_keys_only();
     let response = connection.get(keys.cluster(), Some(options)).await.map_err(read_error)?;
-    Ok(response.kvs().iter().map(KeyValue::lease).filter(|lease| *lease != 0).collect())
+    // etcd 3.7 omits the lease from a keys-only read (etcd issue 22209), so read these small keys again.
+    let leased: Vec<_> =
+        response.kvs().iter().map(KeyValue::key).filter(|it| keys.identifies_lease(it)).collect();
+    let mut leases = BTreeSet::new();
+    for batch in leased.chunks(MAX_BATCH) {
+        let batch: Vec<_> = batch.iter().map(|it| it.to_vec()).collect();
+        let read = connection.get_via_consensus(batch).await.map_err(read_error)?;
+        leases.extend(read.found.iter().flatten().map(KeyValue::lease).filter(|lease| *lease != 0));
+    }
+    Ok(leases)
 }
 
 fn read_error(failure: Failure) -> MembershipError {

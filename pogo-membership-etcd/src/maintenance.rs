@@ -1,7 +1,12 @@
 //! Keeps etcd from filling up unnoticed: measures its size, compacts it if that is enabled, and lets the keys of
 //! departed members expire. An idle cluster causes none of these requests.
 
-use std::{collections::VecDeque, convert::Infallible, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    sync::{Once, atomic::Ordering},
+    time::Duration,
+};
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
 use pogo_core::{membership::Storage, store::lock, time::WallTime};
@@ -22,6 +27,9 @@ const NAME_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// Names are checked every this many rounds. By then, the members that knew of lost data have reported it, and no longer
 /// need their keys unchanged.
 const NAME_ROUNDS: u32 = 8;
+/// The consequence and remedy of a denied status request.
+const STATUS_DENIED: &str = "the storage warning is off, because this etcd does not let the user read its status: \
+     monitor `etcd_mvcc_db_total_size_in_bytes` on the servers, or upgrade etcd";
 /// The cause and remedy of a denied compaction.
 const NEEDS_ROOT: &str = "this etcd lets only users with the root role compact: start the servers with \
      `--auto-compaction-mode=periodic --auto-compaction-retention=10m`, and remove `compact` from the URL";
@@ -63,7 +71,14 @@ async fn measure(shared: &Shared, connection: &Connection) -> bool {
     let status =
         match connection.with_timeout(connection.client.maintenance_client().status()).await {
             Ok(status) => status,
-            Err(failure) => return matches!(failure, Failure::Denied(_)),
+            Err(Failure::Denied(_)) => {
+                static WARNED: Once = Once::new();
+                WARNED.call_once(|| tracing::warn!(target: LOG, "{STATUS_DENIED}"));
+                // An earlier measurement would never be updated.
+                *lock(&shared.storage) = None;
+                return true;
+            }
+            Err(_) => return false,
         };
     let positive = |bytes: i64| u64::try_from(bytes).ok().filter(|it| *it > 0);
     // The file does not shrink after a compaction, but etcd reuses its free pages.
@@ -172,11 +187,9 @@ async fn expire_names(shared: &Shared, connection: &Connection) -> Result<(), Fa
     Ok(())
 }
 
+/// Reads the values too, because etcd 3.7 omits the lease from a keys-only read (etcd issue 22209).
 async fn list_keys(connection: &Connection, prefix: String) -> Result<Vec<KeyValue>, Failure> {
-    Ok(connection
-        .get(prefix, Some(GetOptions::new().with_prefix().with_keys_only()))
-        .await?
-        .take_kvs())
+    Ok(connection.get(prefix, Some(GetOptions::new().with_prefix())).await?.take_kvs())
 }
 
 #[cfg(test)]
