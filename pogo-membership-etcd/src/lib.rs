@@ -20,6 +20,7 @@ mod generation;
 mod joining;
 mod keys;
 mod lease;
+mod login;
 mod maintenance;
 mod membership;
 mod name_conflict;
@@ -30,6 +31,7 @@ mod reconnect;
 mod records;
 mod session;
 mod snapshot;
+mod stamps;
 mod url;
 
 pub use self::{

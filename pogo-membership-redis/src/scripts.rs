@@ -32,6 +32,8 @@ scripts! {
     PUT: "scripts/index.lua" "scripts/put.lua",
     /// Reads a page of shared records for a snapshot.
     SCAN: "scripts/index.lua" "scripts/scan.lua",
+    /// Reads the stamps of shared records.
+    READ_STAMPS: "scripts/index.lua" "scripts/read_stamps.lua",
     /// Acquires claims.
     ACQUIRE: "scripts/members.lua" "scripts/acquire.lua",
     /// Garbage-collects shared records.
@@ -40,6 +42,8 @@ scripts! {
     RELEASE: "scripts/members.lua" "scripts/release.lua",
     /// Reads the state needed to detect data loss.
     READ_GENERATION: "scripts/read_generation.lua",
+    /// Replaces the nonce that identifies the server to a member.
+    PROBE: "scripts/probe.lua",
     /// Starts a new store generation.
     SET_GENERATION: "scripts/members.lua" "scripts/set_generation.lua",
 }
