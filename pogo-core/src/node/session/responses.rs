@@ -191,20 +191,7 @@ impl Node {
                     }
                 }
             }
-            Open::Get(mut batch) => {
-                batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
-                batch.retain(|(_, lookup)| match lookup {
-                    Lookup::Change(id) => !self.on_change_unreadable(id),
-                    Lookup::State { .. }
-                    | Lookup::Value(_)
-                    | Lookup::Gone(_)
-                    | Lookup::Stamp { .. } => true,
-                });
-                for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
-                    self.note_request_failure(request, error);
-                }
-                self.outbox.failed.gets.extend(batch);
-            }
+            Open::Get(batch) => self.on_read_failed(batch, error),
             Open::Acquire(mut ids) => {
                 let is_releasing = |child: &Child| child.detail().claim.is_releasing();
                 ids.retain(|id| !self.children.get(id).is_some_and(is_releasing));
@@ -219,6 +206,24 @@ impl Node {
             Open::Leave => return self.on_left(),
         }
         self.retry_later();
+    }
+
+    fn on_read_failed(&mut self, mut batch: Vec<(Key, Lookup)>, error: &MembershipError) {
+        batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
+        batch.retain(|(_, lookup)| match lookup {
+            Lookup::Change(id) => !self.on_change_unreadable(id),
+            Lookup::Stamp { id, run, number, .. } if !error.is_retryable() => {
+                self.with_child(id, |view| state::confirm_by_commit(view, *run, *number));
+                false
+            }
+            Lookup::State { .. } | Lookup::Value(_) | Lookup::Gone(_) | Lookup::Stamp { .. } => {
+                true
+            }
+        });
+        for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
+            self.note_request_failure(request, error);
+        }
+        self.outbox.failed.gets.extend(batch);
     }
 
     /// Handles a write that the backend rejected permanently.

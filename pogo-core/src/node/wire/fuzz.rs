@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::{
     CrashesRecord, DrainRecord, Encoding, FailuresRecord, MemberRecord, MetadataRecord, More,
     OwnedKey, Report, ReportPhase, SharedKey, SpecRecord, StateRecord, ViewRecord, from_json,
-    from_packed, to_json, to_packed,
+    to_json,
 };
 use crate::{
     id::{BootId, ChildId, Kind, StateSequence},

@@ -34,6 +34,7 @@ pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 pub(super) use self::state_record::StateRecord;
 pub use self::state_summary::StateSummary;
+pub(super) use self::view_record::{QuorumView, ViewRecord};
 use super::{StopDelay, history::Branch};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},

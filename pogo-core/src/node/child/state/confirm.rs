@@ -22,7 +22,7 @@ pub(in crate::node) fn on_confirm(view: &mut ChildView<'_>, run: RunId, number: 
     let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
     // The inherited entry of a quorum child may exist only on a minority. A commit ranks it above any such entry.
     if view.member.state_quorum(local.spec()).is_some() || is_replaced(view, local) {
-        submit(view, Commit::unchanged(Waiters::of_request(run, number)));
+        confirm_by_commit(view, run, number);
     } else {
         let quorum = view.member.primary_side(local.spec());
         view.push(Effect::ReadState(Lookup::Stamp { id: view.id.clone(), run, number, quorum }));
@@ -37,15 +37,19 @@ pub(in crate::node) fn on_stamp_read(
     found: Option<Stamp>,
 ) {
     let Some(local) = view.child.local().filter(|it| it.run() == Some(run)) else { return };
-    let waiters = Waiters::of_request(run, number);
     if found == view.child.stored().stamp()
         && is_at_stored(view, local)
         && !is_replaced(view, local)
     {
-        respond(view, &waiters, Outcome::Stored);
+        respond(view, &Waiters::of_request(run, number), Outcome::Stored);
     } else {
-        submit(view, Commit::unchanged(waiters));
+        confirm_by_commit(view, run, number);
     }
+}
+
+/// Answers a confirmation with the result of a commit that changes nothing.
+pub(in crate::node) fn confirm_by_commit(view: &mut ChildView<'_>, run: RunId, number: u64) {
+    submit(view, Commit::unchanged(Waiters::of_request(run, number)));
 }
 
 fn is_replaced(view: &ChildView<'_>, local: &Local) -> bool {

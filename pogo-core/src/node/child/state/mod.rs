@@ -57,7 +57,7 @@ pub(in crate::node) use self::{
     alarm_copy::{AlarmCopy, replace_alarm_copy, sweep_alarm_copy},
     commit::{on_alarm_change, on_alarm_handled, on_checkpoint, on_unranked_checkpoint},
     completion::delete_completed,
-    confirm::{on_confirm, on_stamp_read},
+    confirm::{confirm_by_commit, on_confirm, on_stamp_read},
     forks::{FORKED, Forks, on_new_fork},
     import::{STATE_IS_MISSING, await_operator, on_usage},
     marks::store_crashes,
