@@ -36,6 +36,11 @@ pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
     let published = node.members.voters().filter_map(|it| it.record.as_ref()?.quorum);
     let size = published.min().or_else(|| node.session.configured_quorum())?;
     let voters = Voters { live: node.members.voters().count(), ..node.losses.voters.clone() };
+    let in_use = node.validity.quorum_sizes().max();
+    if voters.live < size.get() as usize && in_use.is_some_and(|it| it < size) {
+        // The last voter with the smaller size is being restarted.
+        return in_use;
+    }
     let larger = node.validity.quorum_sizes().filter(|it| *it > size);
     Some([size].into_iter().chain(larger).find(|it| voters.gate(*it).is_none()).unwrap_or(size))
 }

@@ -200,12 +200,7 @@ impl Node {
             // With quorum children, the published view must list every visible member.
             self.publisher.view_changed();
         }
-        // A member that already has a majority of the voters has missed nothing, so a further size is no gain.
-        let has_majority = self.validity.quorums.iter().any(|(other, until)| {
-            *until > self.now.mono && self.losses.voters.gate(*other).is_none()
-        });
-        let until = self.validity.liveness.until(Requirement::Quorum { size }, &self.members);
-        self.validity.quorums.insert(size, if has_majority { until } else { Timestamp::ZERO });
+        self.validity.quorums.insert(size, Timestamp::ZERO);
         self.recount_losses();
         // The lease that was read last may already give this quorum. That must count as a gain before any start.
         self.check_validity();
@@ -321,6 +316,14 @@ impl Node {
         }
     }
 
+    /// Returns whether this member has kept the quorum that the configured `size` replaces. It has then missed nothing (R39).
+    fn has_other_majority(&self, size: NonZeroU32) -> bool {
+        let is_kept = |(other, until): (&NonZeroU32, &Timestamp)| {
+            *until > self.now.mono && self.losses.voters.is_majority(*other)
+        };
+        self.session.configured_quorum() == Some(size) && self.validity.quorums.iter().any(is_kept)
+    }
+
     /// Updates the quorum deadlines and detects a gained quorum.
     ///
     /// If the known deadline had passed, the quorum may have been interrupted. Members that this
@@ -330,8 +333,9 @@ impl Node {
         let quorums: Vec<_> = self.validity.quorums.iter().map(|(size, it)| (*size, *it)).collect();
         for (size, known) in quorums {
             let until = self.validity.liveness.until(Requirement::Quorum { size }, &self.members);
+            let is_gain = known <= now && until > now && !self.has_other_majority(size);
             self.validity.quorums.insert(size, until);
-            if known <= now && until > now {
+            if is_gain {
                 self.validity.note_gain(until, now);
                 self.losses.reset_agreement();
                 self.recount_losses();

@@ -48,6 +48,8 @@ struct Loss {
     at: Timestamp,
     /// Whether a later process with this name has left gracefully.
     has_name_left: bool,
+    /// Whether the longest wait for this member has ended, and no view has listed it since.
+    has_stopped: bool,
     /// Entry `n` is the time since which the lost member has been absent from `n + 1` members'
     /// views.
     lacked: Vec<Timestamp>,
@@ -85,7 +87,21 @@ impl LostMembers {
     /// Restarts every wait, because earlier agreement was among other voters.
     pub(in crate::node) fn restart_waits(&mut self) {
         self.reset_agreement();
-        self.lost.values_mut().for_each(|loss| loss.lacked.clear());
+        for loss in self.lost.values_mut() {
+            loss.lacked.clear();
+            loss.has_stopped = false;
+        }
+    }
+
+    /// Records that every lost or unknown voter has stopped its quorum children, so that none delays a later start.
+    fn end_waits(&mut self) {
+        self.has_unknown_loss = false;
+        self.is_newcomer = false;
+        self.exemptions = Exemptions::default();
+        self.unknown.forget_sightings();
+        for loss in self.lost.values_mut() {
+            loss.has_stopped = true;
+        }
     }
 
     /// Records that an unidentified member was lost. It may still run children even if the cluster
@@ -103,7 +119,8 @@ impl LostMembers {
         harmless: &[BootId],
     ) -> Wait {
         let mut last = None;
-        let awaited = self.lost.iter().filter(|(boot, _)| !harmless.contains(boot));
+        let awaited =
+            self.lost.iter().filter(|(boot, loss)| !loss.has_stopped && !harmless.contains(boot));
         for (_, loss) in awaited.filter(|_| !is_mutated("lost members are not waited for")) {
             let Some(since) = loss.lacked.get(self.voters.needed_for_takeover(size) - 1) else {
                 let member = loss.name.clone();
@@ -188,13 +205,15 @@ impl Node {
         if !self.validity.uses_quorum() {
             return;
         }
-        let is_complete =
-            |size| self.losses.knows_every_voter() && self.context().are_all_here(size);
+        let has_no_unknown = |size| {
+            (self.losses.knows_every_voter() && self.context().are_all_here(size))
+                || self.have_peers_waited(size)
+        };
         if self.losses.unknown.is_awaited()
             && self
                 .validity
                 .quorum_sizes()
-                .all(|size| is_complete(size) || self.have_peers_waited(size))
+                .all(|size| self.is_growing_to(size) || has_no_unknown(size))
         {
             self.losses.unknown.rule_out();
             self.children.unblock();
@@ -216,12 +235,18 @@ impl Node {
         if std::mem::replace(&mut self.losses.awaits_nobody, awaits_nobody) != awaits_nobody {
             self.publisher.view_changed();
             if awaits_nobody {
-                self.losses.has_unknown_loss = false;
-                self.losses.is_newcomer = false;
-                self.losses.exemptions = Exemptions::default();
-                self.losses.unknown.forget_sightings();
+                self.losses.end_waits();
             }
         }
+    }
+
+    /// Returns whether entities are changing to the quorum `size`, and the next smaller one still bounds the voters (R39).
+    fn is_growing_to(&self, size: NonZeroU32) -> bool {
+        let is_former = |it: NonZeroU32| {
+            it.get() == size.get() - 1 && it.get() > 1 && self.losses.voters.is_majority(it)
+        };
+        self.session.configured_quorum() == Some(size)
+            && self.validity.quorum_sizes().any(is_former)
     }
 
     /// Returns whether enough voters have waited for every member that was lost before this process joined.
@@ -252,6 +277,7 @@ impl Node {
                 name: member.name.clone(),
                 at: now,
                 has_name_left: false,
+                has_stopped: false,
                 lacked: Vec::new(),
             };
             self.losses.lost.insert(member.boot, loss);
@@ -288,6 +314,7 @@ impl Node {
         for (boot, loss) in &mut self.losses.lost {
             let lacking = views().filter(|view| !view.names(*boot)).count();
             loss.lacked.resize(lacking + 1, now);
+            loss.has_stopped &= lacking == views().count();
         }
         self.losses.left.retain(|boot| views().any(|view| view.names(*boot)));
         let mut known = members.boots();

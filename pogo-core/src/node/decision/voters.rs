@@ -20,6 +20,10 @@ impl Voters {
         self.live + self.failed.len()
     }
 
+    pub(super) fn is_majority(&self, size: NonZeroU32) -> bool {
+        self.total() / 2 < size.get() as usize
+    }
+
     /// Returns how many members must agree on a takeover, so that the rest are too few for a
     /// quorum of `size`.
     pub(super) fn needed_for_takeover(&self, size: NonZeroU32) -> usize {
