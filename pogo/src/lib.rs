@@ -136,4 +136,6 @@ mod manual {
     mod alarms {}
     #[doc = include_str!("../../docs/library/on-demand.md")]
     mod on_demand {}
+    #[doc = include_str!("../../docs/production/voters.md")]
+    mod voters {}
 }
