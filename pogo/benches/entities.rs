@@ -48,6 +48,10 @@ impl Counter {
     async fn add(&mut self, bytes: usize, _: &mut Context<Self>) -> Reply<u64> {
         Ok(self.increment(bytes))
     }
+
+    async fn count(&self, (): (), _: &Context<Self>) -> Reply<u64> {
+        Ok(self.count)
+    }
 }
 
 impl Entity for Counter {
@@ -59,7 +63,7 @@ impl Entity for Counter {
     type Shared = ();
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {
-        on.write("add", Self::add)
+        on.write("add", Self::add).read("count", Self::count)
     }
 }
 
@@ -93,10 +97,11 @@ enum Variant {
     HandWritten,
     Entity,
     Keyed,
+    Read,
 }
 
 /// Sends one request after another until `end`, and returns their number. It sends at least one.
-async fn write(
+async fn send(
     member: Supervisor,
     variant: Variant,
     name: String,
@@ -106,19 +111,20 @@ async fn write(
     static KEYS: AtomicU64 = AtomicU64::new(0);
     let (child, entity) =
         (member.on_demand::<HandWritten>(&name, &())?, Counter::named(&member, &name)?);
-    let mut writes = 0;
-    while writes == 0 || Instant::now() < end {
+    let mut requests = 0;
+    while requests == 0 || Instant::now() < end {
         match variant {
             Variant::HandWritten => child.call(&bytes).within(TIMEOUT).await?,
             Variant::Entity => entity.write(Counter::add, bytes).within(TIMEOUT).await?,
+            Variant::Read => entity.read(Counter::count, ()).within(TIMEOUT).await?,
             Variant::Keyed => {
                 let key = KEYS.fetch_add(1, Ordering::Relaxed);
                 entity.write(Counter::add, bytes).key(key).within(TIMEOUT).await?
             }
         };
-        writes += 1;
+        requests += 1;
     }
-    Ok(writes)
+    Ok(requests)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -129,7 +135,7 @@ struct Workload {
 }
 
 impl Workload {
-    /// Returns the writes a second of one trial.
+    /// Returns the requests a second of one trial.
     async fn rate(self, members: &[Supervisor], variant: Variant, time: Duration) -> Outcome<f64> {
         let Self { callers, children, bytes } = self;
         // A lone caller runs on each member in turn, so that the placement of the children does not matter.
@@ -139,7 +145,7 @@ impl Workload {
             let (mut tasks, end) = (JoinSet::new(), Instant::now() + time / u32::try_from(turns)?);
             for (caller, member) in members.iter().cycle().skip(turn).take(callers).enumerate() {
                 let name = format!("{callers}-{bytes}-{}", caller % children);
-                tasks.spawn(write(member.clone(), variant, name, bytes, end));
+                tasks.spawn(send(member.clone(), variant, name, bytes, end));
             }
             total += tasks.join_all().await.into_iter().sum::<Outcome<u32>>()?;
         }
@@ -147,8 +153,8 @@ impl Workload {
     }
 
     async fn compare(self, members: &[Supervisor]) -> Outcome {
-        let mut rates =
-            [Variant::HandWritten, Variant::Entity, Variant::Keyed].map(|it| (it, Vec::new()));
+        let mut rates = [Variant::HandWritten, Variant::Entity, Variant::Keyed, Variant::Read]
+            .map(|it| (it, Vec::new()));
         for (variant, _) in rates.iter().take(2) {
             self.rate(members, *variant, Duration::ZERO).await?;
         }
@@ -157,12 +163,12 @@ impl Workload {
                 rates.push(self.rate(members, *variant, TRIAL_TIME).await?);
             }
         }
-        let [hand_written, entity, keyed] = rates.map(|(_, mut rates)| {
+        let [hand_written, entity, keyed, reads] = rates.map(|(_, mut rates)| {
             rates.sort_by(f64::total_cmp);
             rates.get(TRIALS / 2).copied().unwrap_or_default()
         });
         println!(
-            "  {self:?}: hand-written {hand_written:.0} writes a second, entity {entity:.0} ({:.2} times), with keys {keyed:.0} ({:.2} times)",
+            "  {self:?}: hand-written {hand_written:.0} writes a second, entity {entity:.0} ({:.2} times), with keys {keyed:.0} ({:.2} times), reads {reads:.0}",
             entity / hand_written,
             keyed / hand_written
         );

@@ -228,6 +228,24 @@ mod tests {
     }
 
     #[test]
+    fn quorum_that_is_regained_after_the_grace_period_revives_no_run() {
+        let clock = Arc::<ManualClock>::default();
+        let quorum = Arc::<ManualLease>::default();
+        quorum.renew(Timestamp::from_nanos(seconds(10)));
+        let fences = [1, 5].map(|grace| {
+            Fence::of_quorum(
+                Arc::clone(&quorum),
+                Arc::<ManualClock>::clone(&clock),
+                Duration::from_secs(grace),
+            )
+        });
+        clock.now.store(seconds(12), Ordering::SeqCst);
+        fences.iter().for_each(Fence::close_if_past);
+        quorum.renew(Timestamp::from_nanos(seconds(20)));
+        assert_eq!(fences.map(|it| it.valid_for().as_secs()), [0, 13]);
+    }
+
+    #[test]
     fn strict_child_without_a_session_is_never_polled() {
         let fence = Fence::new(None, Arc::<ManualClock>::default(), Duration::from_secs(10));
         let mut child = Fenced::new(Some(&fence), std::future::ready(()));

@@ -6,6 +6,7 @@ mod limits;
 mod members;
 mod metrics;
 mod paused;
+mod quorum;
 
 use std::time::Duration;
 

@@ -9,6 +9,7 @@ mod balancing;
 mod busy;
 mod checkpoints;
 mod claims;
+mod confirmations;
 mod crash_loops;
 mod eviction;
 mod exits_during_leave;
@@ -40,6 +41,7 @@ mod state_loss;
 mod stopping;
 mod summaries;
 mod suspension;
+mod voters;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -317,8 +319,8 @@ impl TestNode {
                 return self.answer(MembershipRequest::Put(batch));
             }
             MembershipRequest::Stamps(keys) => {
-                let answer = self.answer(MembershipRequest::Get(keys));
-                let Answer::Got(records) = answer else { return answer };
+                let answer = self.answer(MembershipRequest::Get(keys))?;
+                let Answer::Got(records) = answer else { return Some(answer) };
                 Answer::Stamps(records.into_iter().map(|it| Some(it?.stamp)).collect())
             }
             MembershipRequest::GetFromQuorum(keys, size) => {

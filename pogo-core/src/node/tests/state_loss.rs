@@ -94,8 +94,24 @@ fn member_waits_for_a_late_holder_to_write_its_checkpoint_back() {
 }
 
 #[test]
-fn older_checkpoint_is_inherited_if_the_holder_does_not_return() {
+#[cfg(feature = "runtime")]
+fn strict_child_waits_until_an_operator_accepts_an_older_checkpoint() {
     let (mut solo, child, [older, _]) = witness(&strict());
+    solo.store.insert(state_key(&id(&child)), older.clone());
+    roll_back(&mut solo);
+    solo.advance(DETECTION * 60);
+    assert!(solo.started.is_empty());
+    assert!(waits_for(&solo, &child).unwrap().contains("missing"));
+
+    let query = solo.node.inspect().rollback_query(&id(&child)).unwrap();
+    let accepted = query.found(vec![Some(older)]).accept_rollback().unwrap();
+    write(&mut solo, &child, &accepted.record);
+    assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"1"[..]));
+}
+
+#[test]
+fn available_child_inherits_an_older_checkpoint_if_the_holder_does_not_return() {
+    let (mut solo, child, [older, _]) = witness(&Config::default());
     solo.store.insert(state_key(&id(&child)), older);
     roll_back(&mut solo);
     solo.advance(DETECTION);

@@ -13,6 +13,7 @@ mod partial_mesh;
 mod persistence;
 mod quorum_probes;
 mod refused_dials;
+mod roles;
 mod slow_links;
 mod writing;
 

@@ -12,6 +12,7 @@ use pogo_core::{
     id::{BootId, MemberId, MemberName, Scope},
     membership::{
         Event, Expect, MemberMetadata, MemberStatus, MembershipError, NameChoice, OwnedUpdate, Put,
+        Role,
     },
     node::{Answer, MembershipRequest},
     record::{Key, Record, Stage, Stamp, Version},
@@ -39,6 +40,7 @@ pub(super) struct Host {
     pub(super) engine: Option<Engine>,
     pub(super) seeds: Vec<usize>,
     pub(super) form: Form,
+    pub(super) metadata: MemberMetadata,
     /// Offset of the host's wall clock.
     pub(super) ahead: Duration,
     pub(super) paused: bool,
@@ -135,6 +137,7 @@ impl Net {
             engine: None,
             seeds: if number == 0 { vec![] } else { vec![0] },
             form: Form::Alone,
+            metadata: MemberMetadata::default(),
             ahead: Duration::ZERO,
             paused: false,
             stays_joining: false,
@@ -174,7 +177,15 @@ impl Net {
 
     /// Forms a converged cluster of `count` members named m0, m1 and so on.
     pub(super) fn formed(count: usize) -> Self {
+        Self::with_roles(count, count, Role::Voter)
+    }
+
+    /// Like [`formed`](Self::formed), but the hosts after the first `voters` have `role`.
+    pub(super) fn with_roles(count: usize, voters: usize, role: Role) -> Self {
         let mut net = Self::new(count);
+        for host in &mut net.hosts[voters..] {
+            host.metadata.set_role(role);
+        }
         for host in 0..count {
             net.join(host, &format!("m{host}"));
             net.run(Duration::from_millis(300));
@@ -235,7 +246,7 @@ impl Net {
             scope: scope(),
             name,
             boot: boot(u128::from(session.0)),
-            metadata: MemberMetadata::default(),
+            metadata: self.hosts[host].metadata.clone(),
             within: Duration::from_secs(15),
         };
         self.handle(host, input);

@@ -152,3 +152,46 @@ fn ended_life_is_deleted_below_the_entries_of_the_next() {
     replica.end_life(SECOND_LIFE);
     assert!(!replica.has_copy());
 }
+
+#[test]
+fn longer_copy_replaces_only_an_ancestor_or_a_history_that_began_empty_on_a_store() {
+    let base = checkpoint();
+    let copy = run(Some(&base), 2, &[Step::Checkpoint; 5]);
+    let continued = run(Some(&base), 3, &[Step::Checkpoint]);
+    let began_empty = run(None, 4, &[Step::Checkpoint]);
+    let observer = Observer { defers_to_store: true, ..OBSERVER };
+    for (stored, fork, is_written_back) in [
+        (&base, None, true),
+        (&began_empty, Some(&began_empty), true),
+        (&continued, Some(&copy), false),
+    ] {
+        let mut replica = seen_by(observer, &copy);
+        assert_eq!(show(&mut replica, stored, observer).as_ref(), fork);
+        assert_eq!(replica.repair(FIRST_LIFE, true).is_some(), is_written_back);
+    }
+}
+
+#[test]
+fn entry_that_has_met_a_deletion_marker_outranks_an_old_disk() {
+    let key = crate::record::Key::new("state/a");
+    let merge = |replaced: &crate::record::Record, stored: &crate::record::Record| {
+        after_state_merge(&key, replaced, stored, crate::time::WallTime::from_millis(0))
+            .map(|it| it.1)
+    };
+    let old_disk = run(None, 1, &[Step::Checkpoint; 10]).to_record().unwrap();
+    let tombstone =
+        crate::record::Record { stamp: live(deletion_of(10, SECOND_LIFE)), value: None };
+    // The writer knows neither the stop nor its tombstone.
+    let unaware = Draft { life: RESTARTED.life, ..draft(Step::Checkpoint) };
+    let created = Writer::default().append(&mut Replica::default(), unaware, author(2), None);
+    let mut created = created.unwrap().to_record().unwrap();
+
+    let written_back = merge(&created, &tombstone).unwrap();
+    created.stamp = written_back.stamp;
+    let amended = merge(&tombstone, &created).unwrap();
+
+    for survivor in [written_back, amended] {
+        assert_eq!(merge(&old_disk, &survivor), None);
+        assert_eq!(merge(&tombstone, &survivor), None);
+    }
+}
