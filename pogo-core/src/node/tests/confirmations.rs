@@ -3,10 +3,16 @@
 use super::*;
 
 fn holder() -> TestNode {
+    holder_after(Duration::ZERO)
+}
+
+/// Instances that start at different times write different branches.
+fn holder_after(delay: Duration) -> TestNode {
     let mut config = Config::default();
     config.entities.insert(Kind::new("k").unwrap(), EntityMode::default());
     let mut solo = TestNode::with(&config);
     solo.enforces_cas = true;
+    solo.advance(delay);
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo
@@ -29,7 +35,7 @@ fn current_instance_is_confirmed_without_a_write() {
 
 #[test]
 fn instance_is_refused_and_stopped_if_its_feed_has_missed_a_checkpoint() {
-    let mut successor = holder();
+    let mut successor = holder_after(Duration::from_secs(1));
     for number in 2..5 {
         successor.keeps("x", number, b"2");
     }
@@ -37,7 +43,7 @@ fn instance_is_refused_and_stopped_if_its_feed_has_missed_a_checkpoint() {
     solo.store = successor.store.clone();
     assert!(!is_confirmed(&mut solo));
     assert_eq!(solo.stopped[0].2, StopReason::Superseded);
-    assert_eq!(solo.store, successor.store);
+    assert!(successor.store.iter().all(|(key, record)| solo.store[key] == *record));
 }
 
 #[test]

@@ -11,6 +11,12 @@ const GRACE: Duration = Duration::from_millis(500);
 
 /// Creates a node whose backend provides either leases or probe results.
 pub(super) fn solo(leases: bool) -> TestNode {
+    let mut solo = reading_snapshot(leases);
+    solo.event(membership::Event::Synced);
+    solo
+}
+
+pub(super) fn reading_snapshot(leases: bool) -> TestNode {
     let mut solo = TestNode::joining(&Config::default());
     let mut told = capabilities();
     told.lease_ttl = leases.then_some(TTL);
@@ -19,7 +25,6 @@ pub(super) fn solo(leases: bool) -> TestNode {
     solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(7) });
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
-    solo.event(membership::Event::Synced);
     solo
 }
 
@@ -64,7 +69,7 @@ impl TestNode {
             digest: 0,
             cordons: 0,
             inactive: Vec::new(),
-            quorum: crate::node::wire::QuorumView::default(),
+            quorum: wire::QuorumView::default(),
         };
         self.owned(name, &OwnedKey::View, Some(to_packed(&record).unwrap()));
     }

@@ -472,7 +472,7 @@ impl TestNode {
             digest: view.digest,
             cordons: 0,
             inactive: Vec::new(),
-            quorum: super::wire::QuorumView::default(),
+            quorum: wire::QuorumView::default(),
         };
         self.owned(name, &OwnedKey::View, Some(to_packed(&record).unwrap()));
     }

@@ -1,7 +1,7 @@
 //! Non-voters, and the takeover waits that a quorum child can skip (R17).
 
 use super::{
-    lease_validity::{quorum, solo},
+    lease_validity::{quorum, reading_snapshot, solo},
     *,
 };
 use crate::{membership::Role, node::wire::QuorumView};
@@ -124,8 +124,10 @@ fn cordon_or_break_in_the_quorum_ends_the_exemption() {
 #[test]
 fn newcomer_waits_for_an_old_crash_only_if_its_peers_still_do() {
     for have_waited in [true, false] {
-        let mut solo = solo(false);
+        let mut solo = reading_snapshot(false);
+        arrive(&mut solo, "b", Role::Voter, MemberStatus::Active);
         solo.event(membership::Event::StrangerLost);
+        solo.event(membership::Event::Synced);
         meet_peers(&mut solo, have_waited);
         assert_eq!(start_children(&mut solo, &PEERS).is_empty(), !have_waited);
     }

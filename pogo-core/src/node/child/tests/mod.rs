@@ -90,7 +90,7 @@ impl Fixture {
         if self.has_store {
             capabilities.compare_and_set = Guarantee::Linearizable;
         }
-        let mut members = Members::new(self.boot, crate::spec::Exclusivity::Available);
+        let mut members = Members::new(self.boot, Exclusivity::Available);
         members.try_settle(self.now.mono);
         let member = &MemberFacts {
             boot: self.boot,

@@ -121,11 +121,7 @@ impl World {
     }
 
     fn observer(&self, at: usize) -> Observer {
-        Observer {
-            life: self.life(at),
-            keeps_value: self.members[at].run.is_some(),
-            ..super::OBSERVER
-        }
+        Observer { life: self.life(at), keeps_value: self.members[at].run.is_some(), ..OBSERVER }
     }
 
     fn is_store(&self) -> bool {
