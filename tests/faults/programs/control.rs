@@ -5,6 +5,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+/// The address of the HTTP API in the network namespace of each member.
+pub(crate) const API_ADDRESS: &str = "127.0.0.1:7900";
+
 /// A line of the member's stdin. The member runs its requests concurrently.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Input<T> {

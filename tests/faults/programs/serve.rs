@@ -6,7 +6,7 @@ use pogo::Supervisor;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-use crate::control::{Input, Output, Response, now};
+use crate::control::{API_ADDRESS, Input, Output, Response, now};
 
 /// Runs each request from stdin with `execute`. On SIGTERM, drains the member and returns.
 pub(crate) async fn serve<R, F>(
@@ -18,6 +18,7 @@ where
     F: Future<Output: Serialize> + Send + 'static,
 {
     let shutdown = member.shutdown_requested();
+    let _api = pogo::http::serve(&member, API_ADDRESS).await?;
     print(&Output::<()>::Started)?;
     let requests = async {
         let mut lines = BufReader::new(stdin()).lines();

@@ -35,7 +35,7 @@ pub(crate) trait Workload {
         &mut self,
         cluster: &mut Cluster,
         what: &str,
-        holds: impl Fn(&mut Cluster) -> bool,
+        mut holds: impl FnMut(&mut Cluster) -> bool,
     ) {
         let deadline = now() + WITHIN;
         while !holds(cluster) {
@@ -156,7 +156,13 @@ pub(crate) fn restart(
     load.run_until(cluster, "all members are ready", Cluster::is_ready);
 }
 
-fn stop(cluster: &mut Cluster, load: &mut impl Workload, members: &[usize], with: Signal) {
+/// Sends the signal, and waits until `members` have exited.
+pub(crate) fn stop(
+    cluster: &mut Cluster,
+    load: &mut impl Workload,
+    members: &[usize],
+    with: Signal,
+) {
     signal(cluster, load, members, with);
     for &at in members {
         load.run_until(cluster, "the member exits", |it| it.members[at].exit_status().is_some());

@@ -5,6 +5,8 @@
 #![cfg(target_os = "linux")]
 
 #[cfg(test)]
+mod carts;
+#[cfg(test)]
 mod cluster;
 #[cfg(test)]
 #[path = "../programs/control.rs"]
@@ -13,3 +15,5 @@ mod control;
 mod fault;
 #[cfg(test)]
 mod linearizability;
+#[cfg(test)]
+mod roles;

@@ -54,7 +54,7 @@ impl<const IDLES: bool> Cart<IDLES> {
         if let Some(key) = request.key {
             call = call.key(key);
         }
-        match call.await {
+        match call.within(request.timeout).await {
             Ok(items) => Outcome::Ok(items),
             Err(EntityError::Rejected(items)) => Outcome::Rejected(items),
             Err(EntityError::Missing) => Outcome::Missing,

@@ -1,4 +1,6 @@
-//! A member process that hosts carts and calls them for a test. Its argument is the backend URL.
+//! A member process that hosts carts and calls them for a test.
+//!
+//! Usage: `cart_member URL [--client] [--singleton]`
 
 #[cfg(target_os = "linux")]
 mod cart;
@@ -10,6 +12,8 @@ mod requests;
 #[cfg(target_os = "linux")]
 #[path = "../serve.rs"]
 mod serve;
+#[cfg(target_os = "linux")]
+mod singleton;
 
 #[cfg(target_os = "linux")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -22,8 +26,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let result = runtime.block_on(async {
         let builder = Supervisor::builder("shop").backend(url);
-        let builder =
+        let mut builder =
             builder.kind(cart::Cart::<false>::kind(())).kind(cart::Cart::<true>::kind(()));
+        for flag in std::env::args().skip(2) {
+            builder = match flag.as_str() {
+                "--client" => builder.client(),
+                "--singleton" => {
+                    builder.kind(singleton::Singleton).declare("singleton", [singleton::spec()?])
+                }
+                _ => return Err(format!("unknown flag {flag:?}").into()),
+            };
+        }
         serve::serve(builder.start().await?, cart::execute).await
     });
     // A read from stdin cannot be cancelled.

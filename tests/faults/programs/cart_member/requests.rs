@@ -1,5 +1,7 @@
 //! The requests that a test sends to carts, and their outcomes.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// The most items in a cart.
@@ -15,6 +17,7 @@ pub(crate) struct Request {
     pub(crate) idles: bool,
     pub(crate) action: Action,
     pub(crate) key: Option<usize>,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

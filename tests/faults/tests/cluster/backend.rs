@@ -4,6 +4,9 @@ use std::{net::Ipv4Addr, process::Command};
 
 use pogo_test_support::namespace::kill_with_parent;
 
+use super::{Role, Settings};
+use crate::control::now;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backend {
     Gossip,
@@ -17,19 +20,24 @@ impl Backend {
         matches!(self, Self::Etcd | Self::Redis)
     }
 
-    /// Returns the production URL of docs/backends/choosing.md, without a quorum and without the store's TLS and login.
-    pub(super) fn url(self, name: &str, server: Ipv4Addr) -> String {
+    /// Returns the production URL of docs/backends/choosing.md, without the store's TLS and login.
+    pub(super) fn url(self, name: &str, settings: Settings, server: Ipv4Addr) -> String {
         let seeds = "10.0.0.1,10.0.0.2";
         let calls = "calls=0.0.0.0:7947&calls_key=pogo.key";
-        let url = match self {
-            Self::Gossip => format!("gossip://0.0.0.0:7946?seeds={seeds}&key=pogo.key&data={name}"),
-            Self::Libp2p => {
-                format!("libp2p://0.0.0.0:7947?bootstrap={seeds}&psk=pogo.key&data={name}")
-            }
+        let mut parts = vec![match self {
+            Self::Gossip => format!("gossip://0.0.0.0:7946?seeds={seeds}&key=pogo.key"),
+            Self::Libp2p => format!("libp2p://0.0.0.0:7947?bootstrap={seeds}&psk=pogo.key"),
             Self::Etcd => format!("etcd://{server}/shop?{calls}"),
             Self::Redis => format!("redis://{server}/shop?{calls}&accept_best_effort_claims=yes"),
-        };
-        format!("{url}&name={name}")
+        }];
+        parts.extend(settings.quorum.filter(|_| !self.is_store()).map(|it| format!("quorum={it}")));
+        match settings.role {
+            Role::Voter if self.is_store() => parts.push(format!("name={name}")),
+            Role::Voter => parts.push(format!("name={name}&data={name}")),
+            Role::NonVoter => parts.push(format!("name={name}-{}&voter=no", now().as_millis())),
+            Role::Client => {}
+        }
+        parts.join("&")
     }
 
     /// Returns the command that runs the store at `address`, and its port.

@@ -9,16 +9,18 @@ use std::{
         mpsc::{self, Sender},
     },
     thread,
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::control::{Input, Output, Response};
+use crate::control::{Input, Output, Response, now};
 
 /// A member process, which is killed on drop.
 pub(crate) struct Member {
+    pub(crate) started: Duration,
     process: Child,
     /// A queue, because the pipe of a frozen member fills up.
     input: Sender<String>,
@@ -39,7 +41,7 @@ impl Member {
         let (input, lines) = mpsc::channel::<String>();
         thread::spawn(move || lines.iter().try_for_each(|line| stdin.write_all(line.as_bytes())));
 
-        let member = Self { process, input, status: Arc::default() };
+        let member = Self { started: now(), process, input, status: Arc::default() };
         let status = Arc::clone(&member.status);
         thread::spawn(move || {
             // A kill can truncate the last line.
@@ -65,6 +67,11 @@ impl Member {
 
     pub(crate) fn is_ready(&self) -> bool {
         self.is_serving() && self.status.is_ready.load(SeqCst)
+    }
+
+    /// Makes workloads avoid this member, as a load balancer does before a planned stop.
+    pub(crate) fn stop_serving(&self) {
+        self.status.is_serving.store(false, SeqCst);
     }
 
     /// Returns the number of requests without a response.

@@ -1,6 +1,7 @@
 //! Member processes on a private LAN. Each has its own machine, and a further machine runs the store.
 
 mod backend;
+mod cli;
 mod member;
 
 use std::{
@@ -28,15 +29,42 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(120);
 /// The free space that is required to use tmpfs. etcd preallocates 128 MB.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 
+/// The number of members that can be added after the start.
+const SPARE_MACHINES: usize = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Keeps its name and data directory across restarts.
+    Voter,
+    /// Has a new name at each start, and no data directory.
+    NonVoter,
+    /// The program gets the flag `--client`.
+    Client,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Settings {
+    pub(crate) role: Role,
+    /// Applies only to gossip and libp2p.
+    pub(crate) quorum: Option<u32>,
+    /// The program's arguments after the URL.
+    pub(crate) flags: &'static [&'static str],
+}
+
+impl Settings {
+    pub(crate) const VOTER: Self = Self { role: Role::Voter, quorum: Some(2), flags: &[] };
+}
+
 pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
-    /// For each member, the text that is appended to its URL at the next start, such as `&quorum=2`.
-    pub(crate) parameters: Vec<String>,
+    /// The settings for the next start of each member.
+    pub(crate) settings: Vec<Settings>,
+    pub(crate) server_machine: usize,
     pub(crate) lan: Lan,
     pub(crate) began: Duration,
     /// The injected faults and their times.
     pub(crate) events: Vec<(Duration, String)>,
-    backend: Backend,
+    pub(crate) backend: Backend,
     program: PathBuf,
     server: Option<Child>,
     sender: Sender<Response<Value>>,
@@ -46,19 +74,16 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the example `program` once for each entry of `parameters`, and waits until all members are ready.
-    pub(crate) fn start(backend: Backend, program: &str, parameters: &[&str]) -> Self {
-        let program = env::current_exe().unwrap().with_file_name("../examples").join(program);
-        assert!(
-            program.exists(),
-            "{}: `scripts/test.sh faults` builds it first",
-            program.display()
-        );
+    /// Starts the example `program` once for each entry of `settings`, and waits until all members are ready.
+    pub(crate) fn start(backend: Backend, program: &str, settings: &[Settings]) -> Self {
+        let program = built(&format!("examples/{program}"));
+        let server_machine = settings.len() + SPARE_MACHINES;
         let (sender, responses) = mpsc::channel();
         let mut cluster = Self {
             members: Vec::new(),
-            parameters: parameters.iter().map(|&it| it.to_owned()).collect(),
-            lan: Lan::new(parameters.len() + 1),
+            settings: settings.to_vec(),
+            server_machine,
+            lan: Lan::new(server_machine + 1),
             began: now(),
             events: Vec::new(),
             backend,
@@ -70,14 +95,25 @@ impl Cluster {
         };
         cluster.start_server();
         let first_start = if backend.is_store() { "&new=yes" } else { "" };
-        cluster.members = (0..parameters.len()).map(|at| cluster.spawn(at, first_start)).collect();
+        cluster.members = (0..settings.len()).map(|at| cluster.spawn(at, first_start)).collect();
         eventually("all members are ready", WITHIN, || cluster.is_ready().then_some(()).ok_or(()));
         cluster
     }
 
-    /// Returns the index of the store's machine.
-    pub(crate) const fn server_machine(&self) -> usize {
-        self.parameters.len()
+    /// Starts a further member, and returns its index.
+    pub(crate) fn add(&mut self, settings: Settings) -> usize {
+        let at = self.members.len();
+        assert!(at < self.server_machine, "no machine is free");
+        self.record(format!("m{at} is added"));
+        self.settings.push(settings);
+        self.members.push(self.spawn(at, ""));
+        at
+    }
+
+    /// Removes the last member, and kills it if it still runs.
+    pub(crate) fn remove_last(&mut self) {
+        self.members.pop();
+        self.settings.pop();
     }
 
     /// Returns the indices of all members.
@@ -104,11 +140,11 @@ impl Cluster {
     /// Partitions a member from the other members and the store.
     pub(crate) fn isolate(&self, member: usize) {
         let mut others = self.all_except(member);
-        others.push(self.server_machine());
+        others.push(self.server_machine);
         self.lan.partition(&[&others, &[member]]);
     }
 
-    /// Starts a member that has exited, with the same name and data directory.
+    /// Starts a member that has exited.
     pub(crate) fn restart(&mut self, at: usize) {
         self.record(format!("m{at} starts"));
         self.members[at] = self.spawn(at, "");
@@ -127,10 +163,10 @@ impl Cluster {
     }
 
     fn start_server(&mut self) {
-        let address = Lan::address(self.server_machine());
+        let address = Lan::address(self.server_machine);
         let Some((mut command, port)) = self.backend.server(address) else { return };
         command.current_dir(self.directory()).stdout(self.log("server")).stderr(self.log("server"));
-        self.server = Some(self.lan.machine(self.server_machine()).start(command));
+        self.server = Some(self.lan.machine(self.server_machine).start(command));
         eventually("the store listens", WITHIN, || {
             self.lan.machine(0).inside(move || TcpStream::connect((address, port)).map(drop))
         });
@@ -138,9 +174,10 @@ impl Cluster {
 
     fn spawn(&self, at: usize, suffix: &str) -> Member {
         let name = format!("m{at}");
-        let url = self.backend.url(&name, Lan::address(self.server_machine()));
+        let url = self.backend.url(&name, self.settings[at], Lan::address(self.server_machine));
         let mut command = kill_with_parent(&self.program);
-        command.arg(url + &self.parameters[at] + suffix).current_dir(self.directory());
+        command.arg(url + suffix).args(self.settings[at].flags).current_dir(self.directory());
+        command.args((self.settings[at].role == Role::Client).then_some("--client"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(self.log(&name));
         Member::new(self.lan.machine(at).start(command), self.sender.clone())
     }
@@ -162,6 +199,13 @@ impl Drop for Cluster {
             println!("the logs and data of all processes are in {}", self.directory().display());
         }
     }
+}
+
+/// Returns the path of a program in Cargo's target directory.
+fn built(program: &str) -> PathBuf {
+    let path = env::current_exe().unwrap().parent().unwrap().with_file_name(program);
+    assert!(path.exists(), "{}: `scripts/test.sh faults` builds it first", path.display());
+    path
 }
 
 /// Creates a directory with a cluster key. It prefers tmpfs, because an fsync on a shared disk can outlast a lease.

@@ -1,25 +1,18 @@
-//! Entities with default settings are linearizable under faults. Each cart yields one history.
+//! Entities with default settings are linearizable under faults.
 
-mod clients;
-mod history;
-mod model;
-#[path = "../../programs/cart_member/requests.rs"]
-mod requests;
-
-use std::{
-    env, fs,
-    ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
-    time::Duration,
-};
+use std::{env, ops::Range, time::Duration};
 
 use pogo_core::random::Rng;
 use pogo_test_support::by_tier;
 use rustix::process::Signal;
 
-use self::{clients::Clients, model::Verdict, requests::Action};
 use crate::{
-    cluster::{Backend, Cluster},
+    carts::{
+        self, Clients, PROGRAM, history,
+        model::{self, Verdict},
+        requests::Action,
+    },
+    cluster::{Backend, Cluster, Settings},
     fault::{Fault, Until, Workload},
 };
 
@@ -36,8 +29,7 @@ fn seeds() -> Range<u64> {
 }
 
 fn start(backend: Backend) -> Cluster {
-    let parameters = if backend.is_store() { "" } else { "&quorum=2" };
-    Cluster::start(backend, "cart_member", &[parameters; MEMBERS])
+    Cluster::start(backend, PROGRAM, &[Settings::VOTER; MEMBERS])
 }
 
 /// Returns each kind of fault, with random members and in random order.
@@ -54,7 +46,7 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
     ];
     if by_tier(false, true) {
         let to = rng.below(MEMBERS);
-        let from = if backend.is_store() { cluster.server_machine() } else { (to + 1) % MEMBERS };
+        let from = if backend.is_store() { cluster.server_machine } else { (to + 1) % MEMBERS };
         faults.extend([
             Fault::CutLink { from, to, duration: Duration::from_secs(12) },
             Fault::Isolate(rng.below(MEMBERS), within(rng, 10_000)),
@@ -70,53 +62,20 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-/// Saves and checks every history. Returns the number that fail, and prints an excerpt of the first three.
-fn check_histories(cluster: &Cluster, clients: &Clients) -> usize {
-    let mut failures = 0;
-    for (cart, history) in clients.histories().iter().enumerate() {
-        let verdict = model::check(history);
-        let marked = if let Verdict::Violation(at) = verdict { Some(at) } else { None };
-        let lines = history::describe(history, marked, cluster);
-        let path = cluster.directory().join(format!("cart-{cart}.history"));
-        fs::write(&path, lines.join("\n") + "\n").unwrap();
-        let reason = match verdict {
-            Verdict::Linearizable => continue,
-            Verdict::Violation(_) => "no valid order explains the marked call",
-            Verdict::TimedOut => "the checker timed out",
-        };
-        failures += 1;
-        if failures <= 3 {
-            let mark = lines.iter().position(|it| it.starts_with('>')).unwrap_or(0);
-            let excerpt = &lines[mark.saturating_sub(25)..lines.len().min(mark + 5)];
-            println!("{}: {reason}\n{}", path.display(), excerpt.join("\n"));
-        }
-    }
-    failures
-}
-
 fn histories_are_linearizable(backend: Backend) {
     let carts = by_tier(36, 156);
     for seed in seeds() {
         let mut rng = Rng::new(seed);
         let mut clients = Clients::new(carts, rng.next_u64());
         let mut cluster = start(backend);
-        // The histories are checked even if the cluster does not recover from a fault.
-        let run = catch_unwind(AssertUnwindSafe(|| {
-            clients.advance(&cluster, &cluster.all());
-            for fault in plan(backend, &cluster, &mut rng) {
-                clients.run_for(&cluster, Duration::from_secs(by_tier(1, 2)));
-                fault.inject(&mut cluster, &mut clients);
+        cluster.record(format!("seed {seed}"));
+        carts::run(&mut cluster, &mut clients, |cluster, clients| {
+            for fault in plan(backend, cluster, &mut rng) {
+                clients.run_for(cluster, Duration::from_secs(by_tier(1, 2)));
+                fault.inject(cluster, clients);
             }
-            clients.read_all(&cluster);
-        }));
-
-        let failed = check_histories(&cluster, &clients);
+        });
         let counts = history::count(&clients.calls);
-        println!(
-            "histories: {carts} checked, {failed} failed ({backend:?}, seed {seed}); calls: {counts:?}"
-        );
-        assert_eq!(failed, 0, "histories of seed {seed} are not linearizable");
-        assert!(run.is_ok(), "the run of seed {seed} did not finish");
         for result in RESULTS {
             assert!(
                 counts.get(result) >= Some(&(carts / 3)),

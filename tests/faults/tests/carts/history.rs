@@ -7,22 +7,22 @@ use crate::cluster::Cluster;
 
 /// One attempt of a request.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
-    pub(super) member: usize,
-    pub(super) request: Request,
-    pub(super) began: Duration,
+pub(crate) struct Call {
+    pub(crate) member: usize,
+    pub(crate) request: Request,
+    pub(crate) began: Duration,
     /// `None` until the member responds.
-    pub(super) ended: Option<Duration>,
-    pub(super) outcome: Outcome,
+    pub(crate) ended: Option<Duration>,
+    pub(crate) outcome: Outcome,
 }
 
 impl Call {
-    pub(super) const fn is_write(&self) -> bool {
+    pub(crate) const fn is_write(&self) -> bool {
         matches!(self.request.action, Action::Add(_) | Action::Delete(_))
     }
 
     /// Returns the items that the caller saw, or `None` if the call failed.
-    pub(super) fn items(&self) -> Option<&[Item]> {
+    pub(crate) fn items(&self) -> Option<&[Item]> {
         match &self.outcome {
             Outcome::Ok(items) | Outcome::Rejected(items) => Some(items),
             Outcome::Missing => Some(&[]),
@@ -32,7 +32,7 @@ impl Call {
 }
 
 /// Counts the calls by result. `calls` must be all calls of a run, because a key is the index of its first attempt.
-pub(super) fn count(calls: &[Call]) -> BTreeMap<&'static str, usize> {
+pub(crate) fn count(calls: &[Call]) -> BTreeMap<&'static str, usize> {
     let mut counts = BTreeMap::new();
     for (id, call) in calls.iter().enumerate() {
         let result = match (&call.outcome, call.request.action) {
@@ -52,7 +52,7 @@ pub(super) fn count(calls: &[Call]) -> BTreeMap<&'static str, usize> {
 }
 
 /// Returns a line for each call and fault, in order of time. The line of the call `marked` starts with `>`.
-pub(super) fn describe(history: &[Call], marked: Option<usize>, cluster: &Cluster) -> Vec<String> {
+pub(crate) fn describe(history: &[Call], marked: Option<usize>, cluster: &Cluster) -> Vec<String> {
     let seconds =
         |time: Duration| format!("{:.4}", time.saturating_sub(cluster.began).as_secs_f64());
     let mut lines = Vec::new();

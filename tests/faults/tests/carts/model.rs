@@ -5,19 +5,21 @@
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
-use porcupine_rs::{CheckResult, Model, Operation, check_operations_info_timeout};
+use porcupine_rs::{
+    CheckResult, Model, Operation, check_operations_info, check_operations_timeout,
+};
 
 use super::{
     history::Call,
     requests::{Action, CAPACITY, Item, Outcome, Request},
 };
 
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// A time after the end of every call.
 const END: i64 = i64::MAX - 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Linearizable,
     /// Has the index of the first call that the longest valid order cannot explain.
     Violation(usize),
@@ -88,7 +90,7 @@ impl Model for Cart {
 }
 
 /// Checks the calls to one cart.
-pub(super) fn check(history: &[Call]) -> Verdict {
+pub(crate) fn check(history: &[Call]) -> Verdict {
     let mut operations: Vec<_> =
         (0..history.len()).filter_map(|at| operation(history, at)).collect();
     operations.push(Operation {
@@ -98,11 +100,12 @@ pub(super) fn check(history: &[Call]) -> Verdict {
         op: Step::End,
         metadata: None,
     });
-    let (result, info) = check_operations_info_timeout(&operations, SEARCH_TIMEOUT);
-    match result {
+    // `check_operations_info_timeout` would report a timeout as a violation.
+    match check_operations_timeout(&operations, SEARCH_TIMEOUT) {
         CheckResult::Ok => Verdict::Linearizable,
         CheckResult::Unknown => Verdict::TimedOut,
         CheckResult::Illegal => {
+            let (_, info) = check_operations_info(&operations);
             let longest = info.partial_linearizations[0].iter().max_by_key(|it| it.len());
             let operations = info.partition_ops[0].iter().enumerate();
             let rest = operations.filter(|(at, _)| longest.is_none_or(|it| !it.contains(at)));
@@ -164,6 +167,7 @@ mod tests {
             request: Request {
                 cart: 0,
                 idles: false,
+                timeout: Duration::ZERO,
                 action,
                 key: (action == Add(9)).then_some(9),
             },

@@ -14,11 +14,12 @@ use crate::{
     fault::Workload,
 };
 
-const STEP: Duration = Duration::from_millis(25);
 /// The shortest time between two attempts to reach a cart.
 const RETRY: Duration = Duration::from_millis(250);
 /// A member with this many pending requests gets no random ones. This limits the load on a slow machine.
 const MAX_PENDING: usize = 100;
+/// The same limit for one cart and member. The checker's time is exponential in the number of concurrent calls.
+const MAX_PENDING_PER_CART: usize = 2;
 
 /// How the clients use a cart, and what they know about it.
 #[derive(Default)]
@@ -30,18 +31,26 @@ struct Cart {
     is_read_mostly: bool,
     last_seen: Vec<Item>,
     keyed_writes: Vec<Request>,
+    /// The ids of the calls without a response.
+    pending: Vec<usize>,
 }
 
-pub(super) struct Clients {
+pub(crate) struct Clients {
     /// The index of a call is also its id, its item and its key.
-    pub(super) calls: Vec<Call>,
-    pub(super) read_action: Action,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) read_action: Action,
+    /// The timeout of each call.
+    pub(crate) timeout: Duration,
+    /// The duration of a step, which sends two random requests on average.
+    pub(crate) interval: Duration,
+    /// The carts below this index get no random requests.
+    pub(crate) dormant: usize,
     carts: Vec<Cart>,
     rng: Rng,
 }
 
 impl Clients {
-    pub(super) fn new(carts: usize, seed: u64) -> Self {
+    pub(crate) fn new(carts: usize, seed: u64) -> Self {
         let cart = |at| Cart {
             idles: at % 2 == 1,
             has_keys: at % 4 < 2,
@@ -51,13 +60,16 @@ impl Clients {
         Self {
             calls: Vec::new(),
             read_action: Action::Read,
+            timeout: Duration::from_secs(5),
+            interval: Duration::from_millis(25),
+            dormant: 0,
             carts: (0..carts).map(cart).collect(),
             rng: Rng::new(seed),
         }
     }
 
     /// Returns the calls to each cart.
-    pub(super) fn histories(&self) -> Vec<Vec<Call>> {
+    pub(crate) fn histories(&self) -> Vec<Vec<Call>> {
         let mut histories = vec![Vec::new(); self.carts.len()];
         for call in &self.calls {
             histories[call.request.cart].push(call.clone());
@@ -66,14 +78,52 @@ impl Clients {
     }
 
     /// Runs until every member has read every cart.
-    pub(super) fn read_all(&mut self, cluster: &Cluster) {
+    pub(crate) fn read_all(&mut self, cluster: &Cluster) {
         for member in cluster.all() {
             self.reach_all(cluster, &[member], |clients, cart| clients.read(cart));
         }
     }
 
+    /// Waits until every call has ended. No member may have exited during a call.
+    pub(crate) fn await_responses(&mut self, cluster: &Cluster) {
+        while self.carts.iter().any(|it| !it.pending.is_empty()) {
+            self.record(cluster.receive(now() + WITHIN).expect("a member does not respond"));
+        }
+    }
+
+    /// Reads a cart once, and waits for the outcome.
+    pub(crate) fn read_once(&mut self, cluster: &Cluster, member: usize, cart: usize) -> Outcome {
+        let id = self.send(cluster, member, self.read(cart));
+        self.await_responses(cluster);
+        self.calls[id].outcome.clone()
+    }
+
+    fn random_cart(&mut self) -> usize {
+        self.rng.below(self.carts.len())
+    }
+
+    fn send_random(&mut self, cluster: &Cluster, member: usize, cart: usize) {
+        let pending = self.carts[cart].pending.iter().map(|&id| &self.calls[id]);
+        // The calls of a killed member never end.
+        let pending =
+            pending.filter(|it| it.member == member && it.began >= cluster.members[member].started);
+        if cart >= self.dormant
+            && cluster.members[member].is_serving()
+            && pending.count() < MAX_PENDING_PER_CART
+        {
+            let request = self.random_request(cart);
+            self.send(cluster, member, request);
+        }
+    }
+
     fn read(&self, cart: usize) -> Request {
-        Request { cart, idles: self.carts[cart].idles, action: self.read_action, key: None }
+        Request {
+            cart,
+            idles: self.carts[cart].idles,
+            action: self.read_action,
+            key: None,
+            timeout: self.timeout,
+        }
     }
 
     fn write(&mut self, cart: usize, deletes: bool) -> Request {
@@ -85,7 +135,7 @@ impl Clients {
             Action::Add(id)
         };
         let key = (*has_keys && self.rng.below(3) > 0).then_some(id);
-        let request = Request { cart, idles: *idles, action, key };
+        let request = Request { cart, idles: *idles, action, key, timeout: self.timeout };
         keyed_writes.extend(key.map(|_| request));
         request
     }
@@ -105,12 +155,14 @@ impl Clients {
         let id = self.calls.len();
         let outcome = Outcome::Unknown("the member did not respond".to_owned());
         self.calls.push(Call { member, request, began: now(), ended: None, outcome });
+        self.carts[request.cart].pending.push(id);
         cluster.members[member].send(id, request);
         id
     }
 
     fn record(&mut self, response: Response<Outcome>) {
         let call = &mut self.calls[response.id];
+        self.carts[call.request.cart].pending.retain(|&id| id != response.id);
         call.began = response.began;
         call.ended = Some(response.ended);
         call.outcome = response.outcome;
@@ -168,28 +220,24 @@ impl Clients {
 impl Workload for Clients {
     fn step(&mut self, cluster: &Cluster) {
         // The members often call the same cart, so that their requests race.
-        let mut cart = self.rng.below(self.carts.len());
+        let mut cart = self.random_cart();
         for (at, member) in cluster.members.iter().enumerate() {
             if self.rng.below(4) == 0 {
-                cart = self.rng.below(self.carts.len());
+                cart = self.random_cart();
             }
-            if member.is_serving() && member.pending() < MAX_PENDING && self.rng.below(3) > 0 {
-                let request = self.random_request(cart);
-                self.send(cluster, at, request);
+            if member.pending() < MAX_PENDING && self.rng.below(cluster.members.len()) < 2 {
+                self.send_random(cluster, at, cart);
             }
         }
-        let deadline = now() + STEP;
+        let deadline = now() + self.interval;
         while let Some(response) = cluster.receive(deadline) {
             self.record(response);
         }
     }
 
     fn burst(&mut self, cluster: &Cluster, member: usize) {
-        if cluster.members[member].is_serving() {
-            for cart in 0..self.carts.len() {
-                let request = self.random_request(cart);
-                self.send(cluster, member, request);
-            }
+        for cart in 0..self.carts.len() {
+            self.send_random(cluster, member, cart);
         }
     }
 
