@@ -3,6 +3,7 @@
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 mod cart;
+mod consistency;
 mod fencing;
 mod journal;
 #[path = "../../service_monitor/monitor.rs"]

@@ -46,8 +46,10 @@ impl Course<'_> {
         };
         let is_replicated = match options.backend {
             BackendKind::Store => false,
-            // An injected partition gives each side its own copy of the records.
-            BackendKind::Hub => self.faults.ops.iter().any(|(_, op)| matches!(op, Op::Cut(_))),
+            // An injected partition gives each side its own copy of the records. Gated entities use only one side.
+            BackendKind::Hub => {
+                !model.is_gated() && self.faults.ops.iter().any(|(_, op)| matches!(op, Op::Cut(_)))
+            }
             BackendKind::Gossip => true,
         };
         let is_linearizable = if model.is_entity() {

@@ -4,6 +4,7 @@ use std::{env, fmt, rc::Rc, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
+    node::Consistency,
     runtime::ChildKinds,
     spec::{ChildSpec, Exclusivity},
 };
@@ -129,7 +130,7 @@ impl FaultTest {
     /// faults and the child's events are printed to stderr. Other errors mean that a kind, workload or list is invalid.
     #[expect(clippy::print_stderr, reason = "the test harness shows stderr on failure")]
     pub fn run(&self) -> Result<FaultReport, KitError> {
-        let mut plan = self.plan();
+        let mut plan = self.plan()?;
         let mut run = FaultRun::new(self, &plan)?;
         let mut violation = match run.execute() {
             Ok(report) => return Ok(report),
@@ -150,12 +151,14 @@ impl FaultTest {
         Err(run.cluster.print_failure(KitError::broken(run.cluster.world.time(), violation)))
     }
 
-    fn plan(&self) -> Plan {
+    fn plan(&self) -> Result<Plan, KitError> {
+        let entities = (self.kinds)()?.entities();
+        let needs_quorum = entities.values().any(|it| it.consistency == Consistency::Linearizable);
         let shape = self.shape();
         let draws = Draws::new(self.seed);
         let mut plan = application::plan(shape, self.seed, self.has_faults());
         if shape.backend == BackendKind::Gossip
-            && draws.chance("configured quorum", "", 0, 700)
+            && (needs_quorum || draws.chance("configured quorum", "", 0, 700))
             && let Exclusivity::Quorum { size } = Mode::Quorum.exclusivity(shape.nodes as u64)
         {
             plan.options.quorum = Some(size);
@@ -169,7 +172,7 @@ impl FaultTest {
             plan.at(at, Op::Step { members: [member].into(), millis });
             plan.ops.sort_by_key(|(at, _)| *at);
         }
-        plan
+        Ok(plan)
     }
 
     pub(super) fn has_fast_clock(&self) -> bool {

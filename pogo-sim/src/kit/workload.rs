@@ -12,7 +12,7 @@ use pogo_core::{
     runtime::Supervisor,
     spec::{ChildSpec, Exclusivity},
 };
-use pogo_entity::{Call, Entity, EntityError, EntityKind, EntityRef, Json};
+use pogo_entity::{Call, Consistency, Entity, EntityError, EntityKind, EntityRef, Json};
 use serde::Deserialize;
 
 use super::Contents;
@@ -90,7 +90,7 @@ pub struct Model {
     /// Whether a state shows which writes it has.
     pub(super) records_writes: bool,
     /// The requirement of an entity, or `None` for a hand-written child.
-    consistency: Option<()>,
+    consistency: Option<Consistency>,
 }
 
 impl Model {
@@ -117,7 +117,7 @@ impl Model {
 
     /// Returns whether this is an entity that is linearizable if its deployment allows that.
     pub(super) fn is_gated(&self) -> bool {
-        self.is_entity()
+        self.consistency.is_some_and(|it| it != Consistency::Available)
     }
 }
 
@@ -153,7 +153,7 @@ impl<E: Entity> Entities<E> {
         let exclusivity = ChildSpec::new::<EntityKind<E>>(0, &())
             .ok()
             .and_then(|it| E::configure(it).exclusivity);
-        let consistency = Some(());
+        let consistency = Some(E::CONSISTENCY);
         Self {
             model: Model { is_idempotent: true, exclusivity, consistency, ..Model::new(E::KIND) },
             write: Box::new(move |entity, number, key| {
