@@ -11,6 +11,7 @@ use pogo_core::{
 use crate::{
     observed_state::Picture,
     oracle::{Expected, Oracle},
+    plan::roles::{is_client, votes},
 };
 
 /// The number of observed member crashes after which a child may be quarantined. The real limit is
@@ -100,25 +101,33 @@ impl Rest<'_> {
         })
     }
 
-    /// Returns whether all nodes agree that the child has no owner because all members are
+    /// Returns whether all nodes agree that the child has no owner because all voters are
     /// cordoned.
     pub fn nobody_may_run(&self, child: &ChildId) -> bool {
+        let is_non_voter = |boot: &BootId| {
+            self.picture.hosts.iter().any(|(name, it)| it.boot == *boot && !votes(name))
+        };
         self.nodes.values().all(|node| {
             let known = node.known.get(child);
-            known.is_some_and(|known| known.owner.is_none()) && node.members == node.cordoned
+            known.is_some_and(|known| known.owner.is_none())
+                && node.members.iter().all(|it| node.cordoned.contains(it) || is_non_voter(it))
         })
     }
 
     /// Returns whether the child waits for more members than exist, either for its quorum (R17) or
     /// for the minimum cluster size (R12).
     pub fn is_short_of_members(&self, child: &ChildId) -> bool {
-        let asks_for = |node: &NodeView| match &node.children.get(child)?.status {
-            Status::Pending { why: PendingReason::NoQuorum { size } } => Some(size.get()),
-            Status::Pending { why: PendingReason::WaitingForMembers { want, .. } } => Some(*want),
-            _ => None,
-        };
-        let there = self.nodes.len();
-        self.nodes.values().filter_map(asks_for).any(|asked| asked as usize > there)
+        let voters = self.nodes.keys().filter(|it| votes(it)).count();
+        let serving = self.nodes.keys().filter(|it| !is_client(it)).count();
+        self.nodes.values().filter_map(|it| it.children.get(child)).any(|it| match &it.status {
+            Status::Pending { why: PendingReason::NoQuorum { size } } => {
+                size.get() as usize > voters
+            }
+            Status::Pending { why: PendingReason::WaitingForMembers { want, .. } } => {
+                *want as usize > serving
+            }
+            _ => false,
+        })
     }
 
     /// Returns whether the child can be expected to run and stay running.

@@ -24,6 +24,7 @@ use crate::{
     observation::Observation,
     observed_state::{Host, Instance, Picture},
     plan::Options,
+    plan::roles::votes,
     trace_event::{Fact, Started},
 };
 
@@ -188,7 +189,8 @@ impl Law for BoundedMovement {
         if let Fact::Stopped { host } = fact {
             // A cordoned member may have been forgotten, and then counts towards no quorum (R17).
             let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
-            let voters = others.filter(|(name, _)| !picture.cordoned.contains_key(*name));
+            let voters =
+                others.filter(|(name, _)| votes(name) && !picture.cordoned.contains_key(*name));
             self.shrunk.insert(voters.count(), now);
             // A leaving holder offers its children (R21). A partition can delay that offer until another member has started one.
             for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {

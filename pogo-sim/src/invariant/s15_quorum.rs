@@ -22,6 +22,7 @@ use pogo_core::{
 use super::{Law, Violation, knowledge::sees};
 use crate::{
     observed_state::{Instance, Picture},
+    plan::roles::votes,
     store::ELECTION,
     trace_event::{Fact, Started},
 };
@@ -34,7 +35,7 @@ pub(super) struct Quorum {
     has_twins: bool,
     /// Until this time, the store may have no leader.
     elected: Timestamp,
-    /// When a process last exited, by the number of processes at that time.
+    /// When a process last exited, by the number of voters at that time.
     ended_among: BTreeMap<usize, Timestamp>,
     /// The instances on the minority side, ordered by the time they must have exited.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
@@ -63,7 +64,7 @@ impl Quorum {
         let Exclusivity::Quorum { size } = one.exclusivity else { return false };
         let many = 2 * size.get() as usize;
         let were = self.ended_among.range(many..).any(|(_, at)| now <= *at + self.lingers(one));
-        self.has_twins && (were || picture.hosts.len() >= many)
+        self.has_twins && (were || voters(picture) >= many)
     }
 
     /// Returns whether a recent clock jump explains the overlap. A jump on a third member counts
@@ -92,7 +93,8 @@ impl Quorum {
         {
             let Exclusivity::Quorum { size } = one.exclusivity else { continue };
             let mine = side(&one.host);
-            let near = picture.hosts.keys().filter(|host| side(host) == mine).count();
+            let near =
+                picture.hosts.keys().filter(|host| votes(host) && side(host) == mine).count();
             if near < size.get() as usize {
                 let within = (self.window + one.plan.grace).mul_f64(1.01) + self.slack;
                 self.due
@@ -116,6 +118,10 @@ impl Quorum {
     }
 }
 
+fn voters(picture: &Picture) -> usize {
+    picture.hosts.keys().filter(|it| votes(it)).count()
+}
+
 impl Law for Quorum {
     fn name(&self) -> &'static str {
         "S15 quorum"
@@ -127,7 +133,7 @@ impl Law for Quorum {
             Fact::Cut(groups) => self.on_cut(now, groups, picture),
             Fact::Twin { .. } => self.has_twins = true,
             Fact::Crashed { .. } | Fact::Stopped { .. } => {
-                self.ended_among.insert(picture.hosts.len(), now);
+                self.ended_among.insert(voters(picture), now);
             }
             Fact::Disturbed("the store") => {
                 self.elected = now + ELECTION * 2;
@@ -141,6 +147,11 @@ impl Law for Quorum {
             | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
+                if !votes(&started.host) {
+                    let what =
+                        format_args!("the child started on {}, which does not vote", started.host);
+                    return self.broken(Some(&started.child), what);
+                }
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })

@@ -18,6 +18,7 @@ use super::{Law, Violation};
 use crate::{
     observation::Observation,
     observed_state::{Instance, Picture},
+    plan::roles::votes,
     plan::{Options, groups::Rule},
     trace_event::{Fact, STORE_SPACE},
 };
@@ -92,7 +93,7 @@ impl SafeStops {
 
     /// Returns whether a running quorum child has no member to spare.
     fn is_at_quorum(picture: &Picture) -> bool {
-        let members = picture.hosts.values().filter(|it| it.synced).count();
+        let members = picture.hosts.iter().filter(|(name, it)| votes(name) && it.synced).count();
         picture.instances.values().flatten().any(|it| {
             matches!(it.exclusivity, Exclusivity::Quorum { size } if members <= size.get() as usize)
         })

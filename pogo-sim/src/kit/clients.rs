@@ -3,14 +3,15 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
 
 use pogo_core::{
     id::{ChildId, MemberName},
     membership::MemberStatus,
-    runtime::{ChildStateError, RestoreOptions, StateChoice, StateVersion, Supervisor},
+    node::ChildInfo,
+    runtime::{ChildState, ChildStateError, RestoreOptions, StateChoice, StateVersion, Supervisor},
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -135,6 +136,16 @@ impl Client {
         }
     }
 
+    /// Sends requests as long as `phase` exists, and leaves most writes for later. The child `b` gets only one write.
+    pub(super) async fn run_while(mut self, target: Arc<Target>, phase: Weak<()>) {
+        self.write(&target).await;
+        while phase.strong_count() > 0 && target.name != "b" {
+            self.think(RETRY_DELAY).await;
+            let has_writes = target.history().writes.len() < target.model.max_writes as usize / 2;
+            self.request(&target, if has_writes { 25 } else { 0 }).await;
+        }
+    }
+
     async fn request(&mut self, target: &Target, change_percent: u64) {
         if self.below(100) >= change_percent {
             self.read(target).await;
@@ -255,27 +266,25 @@ impl Client {
         }
     }
 
-    /// Records the stored state and the forks without waking the child. If its checkpoint is missing, lets it start empty.
+    /// Records the stored state and the forks without waking the child. If its checkpoint is lost, lets it continue.
     pub(super) async fn inspect(&mut self, target: &Target) -> Result<(), String> {
         let member = self.member().await;
-        let (current, forks) = match member.child_state(&target.id).await {
-            Ok(state) if state.is_missing => {
-                target.history().last_report = Some(self.began.elapsed());
-                let chosen = member.choose_state(&target.id, StateChoice::Empty).await;
-                return Err(format!(
-                    "its checkpoint is missing, and choosing `empty` returns {chosen:?}"
-                ));
+        let state = match member.child_state(&target.id).await {
+            Err(ChildStateError::NotFound { .. }) => {
+                target.history().last = Contents::default();
+                return Ok(());
             }
-            Ok(state) => (state.current, state.forks),
-            Err(ChildStateError::NotFound { .. }) => (None, Vec::new()),
-            Err(error) => return Err(error.to_string()),
+            state => state.map_err(|it| it.to_string())?,
         };
         let decode =
-            |it: StateVersion| target.workload.decode(it.state.get()).map_err(|it| it.to_string());
-        let mut history = target.history();
-        history.last = current.map(decode).transpose()?.unwrap_or_default();
-        history.forks = forks.into_iter().map(decode).collect::<Result<_, _>>()?;
-        Ok(())
+            |it: &StateVersion| target.workload.decode(it.state.get()).map_err(|it| it.to_string());
+        target.history().last = state.current.as_ref().map(decode).transpose()?.unwrap_or_default();
+        target.history().forks = state.forks.iter().map(decode).collect::<Result<_, _>>()?;
+        let child = member.lookup(&target.id).await.map_err(|it| it.to_string())?;
+        let Some(choice) = choice_after_loss(child.as_ref(), &state) else { return Ok(()) };
+        target.history().last_report = Some(self.began.elapsed());
+        let chosen = member.choose_state(&target.id, choice).await;
+        Err(format!("its checkpoint is missing, and choosing a state returns {chosen:?}"))
     }
 
     /// Saves and restores snapshots, applies parts of the lists, and restarts or pauses children. None of this may lose a write.
@@ -320,6 +329,21 @@ impl Client {
             self.think(time / 10).await;
         }
     }
+}
+
+/// Returns the choice that lets a child continue, if its latest checkpoint is lost.
+pub(super) fn choice_after_loss(
+    child: Option<&ChildInfo>,
+    state: &ChildState,
+) -> Option<StateChoice> {
+    if state.is_missing {
+        return Some(StateChoice::Empty);
+    }
+    child?
+        .waits_for
+        .as_ref()?
+        .starts_with("its checkpoint is missing")
+        .then_some(StateChoice::Current)
 }
 
 /// Runs a request in a member's process. Returns `None` if the process ends first.

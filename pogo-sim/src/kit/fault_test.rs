@@ -1,6 +1,6 @@
 //! The public interface of a test with random faults.
 
-use std::{env, fmt, rc::Rc, sync::Arc, time::Duration};
+use std::{env, fmt, num::NonZeroU32, rc::Rc, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
@@ -11,7 +11,7 @@ use pogo_core::{
 
 use super::{
     FaultReport, KitError, States, Workload,
-    fault_run::{FAULT_TIME, FaultRun},
+    fault_run::{FAULT_TIME, FaultRun, QuorumChange},
 };
 use crate::{
     keyed_random::Draws,
@@ -25,7 +25,7 @@ type Invariant = dyn Fn(&States) -> Result<(), String>;
 
 /// Runs your children under random faults, and checks what their clients saw.
 ///
-/// The seed chooses the backend, the mode, three or five members, the requests and the faults. The test checks that:
+/// The seed chooses the backend, the mode, three or five voters, other members, the requests and the faults. The test checks that:
 ///
 /// * An acknowledged write is in the final state. If the history may fork, it can instead be in a fork or reported as lost.
 /// * No write is applied twice, and no refused write is applied.
@@ -152,13 +152,11 @@ impl FaultTest {
     }
 
     fn plan(&self) -> Result<Plan, KitError> {
-        let entities = (self.kinds)()?.entities();
-        let needs_quorum = entities.values().any(|it| it.consistency == Consistency::Linearizable);
         let shape = self.shape();
         let draws = Draws::new(self.seed);
         let mut plan = application::plan(shape, self.seed, self.has_faults());
         if shape.backend == BackendKind::Gossip
-            && (needs_quorum || draws.chance("configured quorum", "", 0, 700))
+            && (self.needs_quorum()? || draws.chance("configured quorum", "", 0, 700))
             && let Exclusivity::Quorum { size } = Mode::Quorum.exclusivity(shape.nodes as u64)
         {
             plan.options.quorum = Some(size);
@@ -173,6 +171,30 @@ impl FaultTest {
             plan.ops.sort_by_key(|(at, _)| *at);
         }
         Ok(plan)
+    }
+
+    fn needs_quorum(&self) -> Result<bool, KitError> {
+        Ok((self.kinds)()?
+            .entities()
+            .values()
+            .any(|it| it.consistency == Consistency::Linearizable))
+    }
+
+    /// Returns how the cluster reaches the quorum of `plan`, unless it starts with that.
+    pub(super) fn quorum_change(&self, plan: &Plan) -> Result<Option<QuorumChange>, KitError> {
+        // A mode in the code does not follow the URL.
+        let size = plan.options.quorum.filter(|_| plan.options.mode == Exclusivity::Available);
+        Ok(
+            match (
+                size.map(NonZeroU32::get),
+                Draws::new(self.seed).below("quorum change", "", 0, 5),
+            ) {
+                (Some(_), 0) if !self.needs_quorum()? => Some(QuorumChange::Introduce),
+                (Some(2), 1) => Some(QuorumChange::Shrink),
+                (Some(3), 1..=3) => Some(QuorumChange::Grow),
+                _ => None,
+            },
+        )
     }
 
     pub(super) fn has_fast_clock(&self) -> bool {

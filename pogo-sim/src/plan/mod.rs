@@ -10,6 +10,7 @@ pub(crate) mod groups;
 mod mode;
 mod op;
 mod options;
+pub(crate) mod roles;
 mod store_op;
 
 use std::{fmt, str::FromStr, time::Duration};

@@ -65,6 +65,7 @@ impl World {
             clock,
             session: None,
             joins: 0,
+            quorum: self.options.quorum.filter(|_| self.options.backend == BackendKind::Gossip),
             wakes_at: None,
             delivers_at: None,
             view: None,
@@ -122,10 +123,8 @@ impl World {
         let host = &process.host;
         match what {
             BackendOutput::Joined(session, me, mut capabilities) => {
-                if self.options.backend == BackendKind::Gossip {
-                    capabilities.quorum = self.options.quorum;
-                }
                 if let Some(up) = self.current(process) {
+                    capabilities.quorum = up.quorum;
                     up.session = Some(session);
                     up.delivers_at = None;
                 }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::{ChildId, MemberName},
+    id::{BootId, ChildId, MemberName},
     node::MembershipRequest,
     record::{Stamp, Version},
     time::Timestamp,
@@ -17,7 +17,7 @@ use crate::{
     observation::Observation,
     observed_state::Host,
     oracle::{Change, Heard, Outcome},
-    plan::BackendKind,
+    plan::{BackendKind, roles::is_client},
     trace_event::Fact,
 };
 
@@ -38,7 +38,9 @@ impl World {
         let Some(seen) = self.picture.hosts.get(host) else { return };
         let is_own = stamp.version.is_by(seen.boot);
         // A joining process does not count as a replica, because its join may still be rejected.
-        let is_alone = !seen.sees.keys().any(|boot| *boot != seen.boot && seen.sees_member(*boot));
+        let is_alone = !seen.sees.keys().any(|boot| {
+            *boot != seen.boot && seen.sees_member(*boot) && !self.is_client_process(*boot)
+        });
         // A member that is unsynced, leaving, paused or slow may have the change without showing
         // it.
         let all_show = self.picture.hosts.values().all(|other| {
@@ -142,8 +144,11 @@ impl World {
             return;
         }
         // Handover state is lost with the last running member. A paused member may not have it.
-        let nobody_is_left =
-            !self.picture.hosts.values().any(|host| host.joined && host.paused.is_none());
+        let nobody_is_left = !self
+            .picture
+            .hosts
+            .iter()
+            .any(|(name, host)| host.joined && host.paused.is_none() && !is_client(name));
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
             self.record(Fact::Disturbed("the last member has ended"));
             self.observe(&Observation::WritesLost);
@@ -186,8 +191,13 @@ impl World {
             || !(self.has_lost_data && self.oracle.is_pause_or_resume(child, change))
     }
 
+    fn is_client_process(&self, process: BootId) -> bool {
+        self.trace.iter().any(|(_, fact)| matches!(fact, Fact::Booted { host, boot } if *boot == process && is_client(host)))
+    }
+
     fn is_held_elsewhere(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {
-        self.expected_hosts().any(|other| other != host && self.has(other, child, stamp))
+        self.expected_hosts()
+            .any(|other| other != host && !is_client(other) && self.has(other, child, stamp))
     }
 
     fn has(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {

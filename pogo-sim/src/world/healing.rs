@@ -8,7 +8,10 @@ use std::{collections::BTreeSet, time::Duration};
 use pogo_core::{id::MemberName, spec::Exclusivity};
 
 use super::{World, clients::Action};
-use crate::{plan::Plan, trace_event::Fact};
+use crate::{
+    plan::{Plan, roles::votes},
+    trace_event::Fact,
+};
 
 /// A pause duration longer than any simulation.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -79,19 +82,21 @@ impl World {
 
     /// Boots and readmits every member. Returns whether the effects of all faults have ended.
     pub(crate) fn recover(&mut self) -> bool {
-        self.needed = usize::MAX;
-        self.boot_enough(true);
+        for name in self.expected_hosts().cloned().collect::<Vec<_>>() {
+            self.boot(&name);
+        }
         self.readmit_members();
         self.now >= self.earliest_convergence
             && self.picture.hosts.values().all(|it| it.synced && !it.leaving)
             && self.check_converged().is_ok()
     }
 
-    /// Boots members until every quorum and minimum size is met. If none is running, does so only
+    /// Boots voters until every quorum and minimum size is met. If none is running, does so only
     /// if `even_alone` is set: a child could crash a lone member forever, with no peer to count it
     /// (R11).
     pub(super) fn boot_enough(&mut self, even_alone: bool) {
-        let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
+        let names: Vec<MemberName> =
+            self.expected_hosts().filter(|it| votes(it)).cloned().collect();
         let down = names.iter().filter(|name| self.process(name).is_none());
         let down: Vec<MemberName> = down.cloned().collect();
         let live = names.len() - down.len();

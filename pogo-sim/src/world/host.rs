@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    num::NonZeroU32,
     sync::{Mutex, PoisonError},
     time::Duration,
 };
@@ -53,6 +54,8 @@ pub(super) struct RunningProcess {
     pub(super) clock: HostClock,
     pub(super) session: Option<Session>,
     pub(super) joins: u64,
+    /// The quorum in the URL with which the process was started.
+    pub(super) quorum: Option<NonZeroU32>,
     pub(super) wakes_at: Option<Timestamp>,
     pub(super) delivers_at: Option<Timestamp>,
     pub(super) view: Option<u64>,

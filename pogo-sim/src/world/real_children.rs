@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fmt,
+    num::NonZeroU32,
     rc::Rc,
     sync::Arc,
     task::{Context, Poll},
@@ -29,7 +30,7 @@ use crate::{
     invariant::{Laws, Violation},
     observation::Observation,
     observed_state::Picture,
-    plan::Plan,
+    plan::{Plan, roles::is_client},
     trace_event::Fact,
 };
 
@@ -65,7 +66,7 @@ impl Application {
         let clock = Arc::new(SharedClock::since(self.began, clock));
         let mut runner = ChildRunner::new(kinds, self.runtime.clone())
             .with_leases(Arc::<SharedClock>::clone(&clock), ttl);
-        for (set, specs) in &self.declared {
+        for (set, specs) in self.declared.iter().filter(|_| !is_client(host)) {
             drop(runner.declare(set, specs.clone(), config, seed));
         }
         let (runner, driver) = self.net.join(host, runner);
@@ -95,6 +96,18 @@ impl World {
     pub(crate) fn declare(&mut self, sets: Sets) {
         if let Some(application) = &mut self.application {
             application.declared = sets;
+        }
+    }
+
+    /// Sets the quorum in the URL of the processes that start from now on.
+    pub(crate) const fn configure_quorum(&mut self, quorum: Option<NonZeroU32>) {
+        self.options.quorum = quorum;
+    }
+
+    /// Keeps a member that has left from being started again.
+    pub(crate) fn retire(&mut self, member: &MemberName) {
+        if let Some(host) = self.hosts.get_mut(member) {
+            host.is_abandoned = true;
         }
     }
 

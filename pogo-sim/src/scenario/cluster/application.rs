@@ -30,6 +30,7 @@ pub(crate) fn plan(shape: Shape, seed: u64, has_faults: bool) -> Plan {
     } else {
         cluster.add_rolling_restart();
     }
+    cluster.add_non_voters(1, 300, has_faults);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);

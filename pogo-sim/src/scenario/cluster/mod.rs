@@ -11,6 +11,7 @@ pub(crate) mod infrastructure_faults;
 mod life_cycle;
 mod member_failures;
 mod moves;
+mod non_voters;
 mod options;
 mod races;
 mod store;
@@ -81,6 +82,11 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
         cluster.add_member_failures(from);
     }
     cluster.add_life_cycles(from);
+    // The invariants of rebalancing assume that every member can run every child.
+    let options = &cluster.builder.plan.options;
+    if !options.groups && options.max_load.is_none() {
+        cluster.add_non_voters(from, 600, true);
+    }
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -235,6 +241,8 @@ mod tests {
             "state=huge",
             "=panic",
             "core=m",
+            " boot nonvoter0",
+            " boot client0",
             "exclusivity=",
         ] {
             let with = plans.iter().filter(|plan| plan.contains(word)).count();

@@ -52,7 +52,7 @@ use super::{
     host::HostClock,
 };
 use crate::{
-    plan::{Op, Plan},
+    plan::{Op, Plan, roles::votes},
     queue::Queue,
 };
 
@@ -149,9 +149,9 @@ impl Net<Engine> {
 impl<E: Endpoint> Net<E> {
     pub(super) fn new(plan: &Plan) -> Self {
         let options = &plan.options;
-        // Machines that only run a process with a duplicate name are never seed nodes.
+        // Non-voters, and machines that only run a process with a duplicate name, are never seed nodes.
         let booted = plan.ops.iter().filter_map(|(_, op)| match op {
-            Op::Boot(name) => Some((name, true)),
+            Op::Boot(name) => Some((name, votes(name))),
             Op::Twin { host, .. } => Some((host, false)),
             _ => None,
         });

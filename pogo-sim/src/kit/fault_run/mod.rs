@@ -1,6 +1,9 @@
 //! The phases of one fault test: form the cluster, inject faults under load, heal, and read the final states.
 
+mod quorum_change;
+
 use std::{
+    collections::BTreeSet,
     env,
     fmt::Write as _,
     hash::BuildHasher,
@@ -11,17 +14,19 @@ use std::{
 
 use futures_util::future::join_all;
 use pogo_core::{
-    id::ChildId,
+    id::{ChildId, MemberName},
     node::{Config, Status},
-    runtime::{ChildKinds, ChildRunner, StateChoice},
+    runtime::{ChildKinds, ChildRunner},
     spec::Exclusivity,
 };
 use rustc_hash::FxBuildHasher;
+use tokio::task::JoinHandle;
 
+pub(super) use self::quorum_change::QuorumChange;
 use super::{
     FaultReport, FaultTest, KitError, SimCluster, States,
     checker::{ALARM_OVERDUE, AVAILABLE, Checker, INVARIANT, Outcome},
-    clients::{Client, DELETED, Target},
+    clients::{Client, DELETED, Target, choice_after_loss},
     conditions::Course,
     failure_report::full_trace,
 };
@@ -56,6 +61,7 @@ pub(super) struct FaultRun<'a> {
     faults_began: Duration,
     targets: Vec<Arc<Target>>,
     clients: u64,
+    quorum_change: Option<QuorumChange>,
     pub(super) cluster: SimCluster,
 }
 
@@ -71,7 +77,9 @@ impl<'a> FaultRun<'a> {
                 "`outage` and `clock_error` must be at most a year".to_owned(),
             ));
         }
-        let cluster = SimCluster::create(plan, Rc::clone(&test.kinds), Laws::basic())?;
+        let quorum_change = test.quorum_change(plan)?;
+        let initial = quorum_change.map_or_else(|| plan.clone(), |it| it.initial_plan(plan));
+        let cluster = SimCluster::create(&initial, Rc::clone(&test.kinds), Laws::basic())?;
         let kinds = (test.kinds)()?;
         let targets = targets(test, &kinds)?;
         let (mut runner, mut config) =
@@ -84,7 +92,15 @@ impl<'a> FaultRun<'a> {
         }
         let mut faults = plan.clone();
         faults.ops.retain(|(at, _)| !at.is_zero());
-        Ok(Self { test, faults, faults_began: Duration::ZERO, targets, clients: 0, cluster })
+        Ok(Self {
+            test,
+            faults,
+            faults_began: Duration::ZERO,
+            targets,
+            clients: 0,
+            quorum_change,
+            cluster,
+        })
     }
 
     pub(super) fn execute(&mut self) -> Result<FaultReport, Violation> {
@@ -95,6 +111,9 @@ impl<'a> FaultRun<'a> {
         self.cluster.world.declare(first_lists);
         self.converge()?;
         self.cluster.world.declare(self.test.declared.clone());
+        if let Some(change) = self.quorum_change {
+            self.change_quorum(change)?;
+        }
         self.write_first()?;
         self.inject_faults()?;
         if is_update {
@@ -155,7 +174,7 @@ impl<'a> FaultRun<'a> {
             for client in [self.client(), self.client()] {
                 tasks.push(self.cluster.spawn(client.run(Arc::clone(&target), time)).0);
             }
-            for member in self.cluster.members().into_iter().filter(|_| target.model.is_entity()) {
+            for member in self.all_members().into_iter().filter(|_| target.model.is_entity()) {
                 let client = self.client().run_on(member, Arc::clone(&target), time);
                 tasks.push(self.cluster.spawn(client).0);
             }
@@ -178,6 +197,10 @@ impl<'a> FaultRun<'a> {
             self.cluster.change(|world| world.skip(self.test.clock_error));
         }
         self.converge()?;
+        self.join_clients(tasks)
+    }
+
+    fn join_clients(&mut self, tasks: Vec<JoinHandle<()>>) -> Result<(), Violation> {
         for ended in self.complete(join_all(tasks))? {
             ended.map_err(|error| unavailable(None, format!("a client has failed: {error}")))?;
         }
@@ -235,11 +258,11 @@ impl<'a> FaultRun<'a> {
                         member.resume_child(id).await?;
                     } else if matches!(child.status, Status::Quarantined { .. }) {
                         return Err(format!("{id} is still quarantined").into());
-                    } else if child.waits_for.is_some()
-                        && listed.contains(id)
-                        && member.child_state(id).await?.is_missing
-                    {
-                        member.choose_state(id, StateChoice::Empty).await?;
+                    } else if child.waits_for.is_some() && listed.contains(id) {
+                        let state = member.child_state(id).await?;
+                        if let Some(choice) = choice_after_loss(Some(&child), &state) {
+                            member.choose_state(id, choice).await?;
+                        }
                     }
                 }
                 Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
@@ -392,6 +415,9 @@ impl<'a> FaultRun<'a> {
             options.mode,
             ops.len()
         );
+        if let Some(change) = self.quorum_change {
+            let _written = write!(text, "\n  first, a change of the quorum: {change:?}");
+        }
         for (at, op) in ops {
             let _written =
                 write!(text, "\n  {:>9.3} s  {op}", (self.faults_began + *at).as_secs_f64());
@@ -451,6 +477,15 @@ impl<'a> FaultRun<'a> {
                 result => return result,
             }
         }
+    }
+
+    /// Returns the members that run now, or that the plan starts.
+    fn all_members(&self) -> BTreeSet<MemberName> {
+        let started = self.faults.ops.iter().filter_map(|(_, op)| match op {
+            Op::Boot(member) => Some(member.clone()),
+            _ => None,
+        });
+        started.chain(self.cluster.members()).collect()
     }
 
     fn children(&self) -> Vec<ChildId> {
