@@ -15,19 +15,24 @@ use tokio::sync::mpsc;
 
 use self::wallet::Wallet;
 
-const USAGE: &str = "commands: deposit NAME CENTS KEY, withdraw NAME CENTS KEY, balance NAME";
+const USAGE: &str =
+    "commands: deposit NAME CENTS, withdraw NAME CENTS, transfer FROM TO CENTS, balance NAME";
 
-/// Runs one command. A write with the same key is applied only once.
+/// Runs one command. A write is applied once, even if the wallet's member crashes meanwhile.
 async fn execute(member: &Supervisor, line: &str) -> Result<String, Box<dyn Error>> {
     let wallet = |name| Wallet::named(member, name);
     Ok(match line.split_whitespace().collect::<Vec<_>>()[..] {
-        ["deposit", name, cents, key] => {
-            let balance = wallet(name)?.write(Wallet::deposit, cents.parse()?).key(key).await?;
+        ["deposit", name, cents] => {
+            let balance = wallet(name)?.write(Wallet::deposit, cents.parse()?).await?;
             format!("{name} has {balance}")
         }
-        ["withdraw", name, cents, key] => {
-            wallet(name)?.write(Wallet::withdraw, cents.parse()?).key(key).await?;
+        ["withdraw", name, cents] => {
+            wallet(name)?.write(Wallet::withdraw, cents.parse()?).await?;
             format!("{name} has paid {cents}")
+        }
+        ["transfer", from, to, cents] => {
+            wallet(from)?.write(Wallet::transfer, (to.to_owned(), cents.parse()?)).await?;
+            format!("{from} has sent {cents}, and gets it back if {to} refuses it")
         }
         ["balance", name] => {
             format!("{name} has {}", wallet(name)?.read(Wallet::balance, ()).await?)

@@ -9,22 +9,30 @@ use pogo_core::{
     runtime::{ChildRef, Supervisor},
     spec::ChildSpec,
 };
+use serde_json::value::to_raw_value;
 
 use crate::{
-    Context, Entity, EntityError, EntityKind, Handlers, Json, Request, Response,
+    Cause, Consistency, Context, Entity, EntityError, EntityKind, Handlers, Json, Request,
+    Response,
+    attempts::Client,
+    error::Failure,
+    json::round_trip,
+    outbox::{Item, ReceiverSettings, Target},
     run::CURRENT,
+    time::Time,
     trace::Caller,
-    wire::{VALUE_BYTES, round_trip},
+    wire::VALUE_BYTES,
 };
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 const KEY_BYTES: usize = 256;
 
 /// A reference to an entity on any member. [`Entity::named`] creates it, and it is cheap to clone.
 pub struct EntityRef<E: Entity> {
     creating: ChildRef<EntityKind<E>>,
     existing: ChildRef<EntityKind<E>>,
+    spec: Arc<ChildSpec>,
     handlers: Arc<Handlers<E>>,
+    client: Client,
 }
 
 impl<E: Entity> EntityRef<E> {
@@ -36,8 +44,8 @@ impl<E: Entity> EntityRef<E> {
         }
         let mode = spec.exclusivity;
         let existing = member.child_ref(spec.id.clone()).of_entity(E::CONSISTENCY, mode);
-        let creating = member.on_demand_with(spec)?.of_entity(E::CONSISTENCY, mode);
-        Ok(Self { creating, existing, handlers })
+        let creating = member.on_demand_with(spec.clone())?.of_entity(E::CONSISTENCY, mode);
+        Ok(Self { creating, existing, spec: Arc::new(spec), handlers, client: Client::new(member) })
     }
 
     /// Returns the id of the entity's child, for example to pause or terminate it.
@@ -46,6 +54,9 @@ impl<E: Entity> EntityRef<E> {
     }
 
     /// Runs a handler that changes the entity, and creates the entity if necessary. Resolves once the change is stored.
+    ///
+    /// The write is applied at most once. If a crash hides its outcome, the call asks for that until its timeout. See also
+    /// [`Entity::REPEATABLE`].
     pub fn write<H, A: Json, R: Json, X: Json>(&self, _handler: H, args: A) -> Call<'_, E, R, X>
     where
         H: AsyncFn(&mut E, A, &mut Context<E>) -> Result<R, X> + 'static,
@@ -63,20 +74,10 @@ impl<E: Entity> EntityRef<E> {
 
     #[expect(clippy::needless_pass_by_value, reason = "callers pass what the handler takes")]
     fn call<H: 'static, A: Json, R, X>(&self, args: A, is_write: bool) -> Call<'_, E, R, X> {
-        let unlisted =
-            || format!("`{}` is not listed in `Entity::handlers`", std::any::type_name::<H>());
-        let request = self.handlers.by_function::<H>().ok_or_else(unlisted).and_then(|handler| {
-            let (args, _) = round_trip(&args, "the argument", VALUE_BYTES)?;
-            Ok(Request {
-                name: handler.name.into(),
-                args,
-                key: None,
-                stale: false,
-                trace: Caller::default(),
-            })
+        let request = self.handlers.name_of::<H>().and_then(|name| {
+            Ok(Request::new(name, round_trip(&args, "the argument", VALUE_BYTES)?.0))
         });
-        let child = if is_write { &self.creating } else { &self.existing };
-        Call { child, request, is_write, within: DEFAULT_TIMEOUT, types: PhantomData }
+        Call { entity: self, request, is_write, within: None, types: PhantomData }
     }
 }
 
@@ -86,26 +87,28 @@ impl<E: Entity> EntityRef<E> {
 /// If the future is dropped, a write may or may not be applied.
 #[must_use = "the request is not sent until this is awaited"]
 pub struct Call<'a, E: Entity, R, X> {
-    child: &'a ChildRef<EntityKind<E>>,
-    request: Result<Request, String>,
+    entity: &'a EntityRef<E>,
+    request: Result<Request, Failure>,
     is_write: bool,
-    within: Duration,
+    within: Option<Duration>,
     types: PhantomData<fn() -> (R, X)>,
 }
 
 impl<E: Entity, R: Json, X: Json> Call<'_, E, R, X> {
-    /// Sets an idempotency key of 1 to 256 bytes, such as an order number. It makes the write safe to repeat.
+    /// Sets an idempotency key of 1 to 256 bytes, such as an order number. It makes the write safe to repeat in
+    /// another call, for example after the caller itself has crashed.
     ///
     /// A successful write stores its key and its reply for [`Entity::KEY_LIFETIME`]. A repetition in that time returns
-    /// the same reply and runs no handler. A different request with the same key is not applied. A write that fails does
-    /// not use up its key, and a read ignores it.
+    /// the same reply, runs no handler and renews the lifetime. A different request returns [`EntityError::KeyUsed`]. A write
+    /// that fails does not use up its key, and a read ignores it.
     pub fn key(mut self, key: impl fmt::Display) -> Self {
         let key = key.to_string();
         if !(1..=KEY_BYTES).contains(&key.len()) {
             self.request =
-                Err(format!("its key has {} bytes, but needs 1 to {KEY_BYTES}", key.len()));
+                Err(misuse(format!("its key has {} bytes, but needs 1 to {KEY_BYTES}", key.len())));
         } else if let Ok(request) = &mut self.request {
             request.key = Some(key);
+            request.nonce = Some(Time::ZERO);
         }
         self
     }
@@ -120,42 +123,68 @@ impl<E: Entity, R: Json, X: Json> Call<'_, E, R, X> {
         self
     }
 
-    /// Sets the timeout, which includes the time to wake or move the entity. The default is 5 s.
+    /// Sets the timeout, which includes the time to wake or move the entity.
+    ///
+    /// The default is 5 s. For a [repeatable](Entity::REPEATABLE) kind, the backend's longest failover is added to that.
     pub const fn within(mut self, timeout: Duration) -> Self {
-        self.within = timeout;
+        self.within = Some(timeout);
         self
     }
 
-    async fn send(self) -> Result<R, EntityError<X>> {
-        let Self { child, request, is_write, within, .. } = self;
-        let request =
-            Request { trace: Caller::current(), ..request.map_err(EntityError::invalid)? };
-        if CURRENT.try_with(|it| it == child.id()).unwrap_or(false) {
-            let reason = "a handler cannot call its own entity: call the method directly";
-            return Err(EntityError::invalid(reason.to_owned()));
+    pub(crate) fn into_message(self) -> Result<(Target, Item), Failure> {
+        let request = self.request?;
+        if !self.is_write || request.key.is_some() {
+            return Err(misuse("`Context::send` needs a write without a key"));
         }
-        let response = child.call(&request).within(within).replied().await;
-        let unusable = |error| format!("the response cannot be decoded: {error}");
-        let unknown = |reason| {
-            if is_write {
-                EntityError::Unknown { reason }
-            } else {
-                EntityError::NotApplied { reason, is_retryable: true }
-            }
+        let settings = ReceiverSettings {
+            spec: Arc::clone(&self.entity.spec),
+            is_available: E::CONSISTENCY == Consistency::Available,
         };
-        match response.map_err(|error| EntityError::of_call(&error, is_write))?.reply {
-            Response::Ok(json) => {
-                serde_json::from_str(json.get()).map_err(unusable).map_err(unknown)
-            }
-            Response::Rejected(json) => Err(serde_json::from_str(json.get())
-                .map_or_else(|it| EntityError::invalid(unusable(it)), EntityError::Rejected)),
-            Response::Missing => Err(EntityError::Missing),
-            Response::NotApplied { reason, retryable } => {
-                Err(EntityError::NotApplied { reason, is_retryable: retryable })
-            }
-            Response::Unknown(reason) => Err(unknown(reason)),
-        }
+        let settings = to_raw_value(&settings).map_err(|it| misuse(it.to_string()))?;
+        let to = Target::Entity { id: self.entity.id().clone(), settings: settings.into() };
+        Ok((to, Item { name: request.name().to_owned().into(), args: request.args, then: None }))
     }
+
+    async fn send(self) -> Result<R, EntityError<X>> {
+        let Self { entity, request, is_write, within, .. } = self;
+        let mut request = request.map_err(Failure::into_error)?;
+        request.trace = Caller::current();
+        if CURRENT.try_with(|it| it == entity.id()).unwrap_or(false) {
+            let reason = "a handler cannot call its own entity: call the method directly, or use `Context::send`";
+            return Err(misuse(reason).into_error());
+        }
+        let child = if is_write { &entity.creating } else { &entity.existing };
+        decode(entity.client.call(child, request, is_write, within).await, is_write)
+    }
+}
+
+fn misuse(reason: impl Into<String>) -> Failure {
+    Failure::permanent(Cause::InvalidRequest, reason)
+}
+
+fn decode<R: Json, X: Json>(response: Response, is_write: bool) -> Result<R, EntityError<X>> {
+    let unusable = |error| format!("the response cannot be decoded: {error}");
+    Err(match response {
+        Response::Ok(json) => match serde_json::from_str(json.get()).map_err(unusable) {
+            Ok(reply) => return Ok(reply),
+            Err(reason) if is_write => EntityError::Unknown { reason },
+            Err(reason) => Failure::temporary(Cause::InvalidValue, reason).into_error(),
+        },
+        Response::Rejected(json) => match serde_json::from_str(json.get()).map_err(unusable) {
+            Ok(error) => EntityError::Rejected(error),
+            Err(reason) => Failure::permanent(Cause::InvalidValue, reason).into_error(),
+        },
+        Response::Missing => EntityError::Missing,
+        Response::KeyUsed => EntityError::KeyUsed,
+        Response::ReplyLost => EntityError::ReplyLost,
+        Response::Unknown(reason) if is_write => EntityError::Unknown { reason },
+        Response::Unknown(_)
+        | Response::NotApplied(_)
+        | Response::Resend(_)
+        | Response::Cancelled(_)
+        | Response::Expired(_)
+        | Response::Receipt(_) => response.into_failure().into_error(),
+    })
 }
 
 impl<'a, E: Entity, R: Json, X: Json> IntoFuture for Call<'a, E, R, X> {
@@ -169,8 +198,13 @@ impl<'a, E: Entity, R: Json, X: Json> IntoFuture for Call<'a, E, R, X> {
 
 impl<E: Entity> Clone for EntityRef<E> {
     fn clone(&self) -> Self {
-        let handlers = Arc::clone(&self.handlers);
-        Self { creating: self.creating.clone(), existing: self.existing.clone(), handlers }
+        Self {
+            creating: self.creating.clone(),
+            existing: self.existing.clone(),
+            spec: Arc::clone(&self.spec),
+            handlers: Arc::clone(&self.handlers),
+            client: self.client.clone(),
+        }
     }
 }
 
@@ -182,6 +216,6 @@ impl<E: Entity> fmt::Debug for EntityRef<E> {
 
 impl<E: Entity, R, X> fmt::Debug for Call<'_, E, R, X> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("id", self.child.id()).finish_non_exhaustive()
+        f.debug_struct("Call").field("id", self.entity.id()).finish_non_exhaustive()
     }
 }

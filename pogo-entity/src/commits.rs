@@ -7,14 +7,17 @@ use std::{mem, pin::pin, time::SystemTime};
 
 use futures_util::future::{BoxFuture, OptionFuture, TryFutureExt};
 use pogo_core::{
-    mutant::is_mutated,
     runtime::{CheckpointError, ChildContext, ChildError, Exit, ReplyTo},
     spec::limits,
 };
 
 use crate::{
-    Consistency, Entity, Response, Stored,
-    stored::{Contents, Time, VALIDATED},
+    Cause, Entity, Response, Stored,
+    error::Failure,
+    gate,
+    relay::Relay,
+    stored::{Contents, VALIDATED},
+    time::Time,
 };
 
 const SPARE_REPLIES: usize = 4;
@@ -29,11 +32,12 @@ pub(crate) enum Basis {
 }
 
 /// What has changed the draft.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    Request,
-    /// Such a write does not count when two histories are ranked.
-    Alarm,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    /// An alarm, a result or bookkeeping. Such a write does not count when two histories are ranked.
+    Entity,
+    /// A request or a message.
+    Client,
 }
 
 type Replies = Vec<(ReplyTo<Response>, Response, Basis)>;
@@ -55,13 +59,13 @@ pub(crate) struct Retry {
     pub(crate) at: Time,
 }
 
-pub(crate) struct Commits<E> {
+pub(crate) struct Commits<E: Entity> {
     child: ChildContext<Stored<E>>,
     pub(crate) stored: Contents,
     /// The contents after the latest successful turn.
     pub(crate) draft: Contents,
-    /// Whether the draft has changes that no write covers yet.
-    is_dirty: bool,
+    /// The origin of the draft's changes that no write covers yet.
+    changes: Option<Origin>,
     /// The replies that wait for the next write or confirmation.
     waiting: Replies,
     write: Option<Write>,
@@ -71,7 +75,8 @@ pub(crate) struct Commits<E> {
     is_wake_spent: bool,
     pub(crate) retry: Option<Retry>,
     /// Why the draft was last reset to the stored contents, until the loop has noticed that.
-    pub(crate) refusal: Option<String>,
+    pub(crate) refusal: Option<Failure>,
+    pub(crate) relay: Relay<E>,
 }
 
 impl<E: Entity> Commits<E> {
@@ -79,6 +84,7 @@ impl<E: Entity> Commits<E> {
         child: ChildContext<Stored<E>>,
         stored: Contents,
         wake: Option<Time>,
+        relay: Relay<E>,
     ) -> Self {
         // Only a failed handler leaves the child's alarm behind the entity's.
         let retry = stored.alarm.zip(wake).filter(|(alarm, at)| alarm < at);
@@ -86,41 +92,24 @@ impl<E: Entity> Commits<E> {
             child,
             draft: stored.clone(),
             stored,
-            is_dirty: false,
+            changes: None,
             waiting: Vec::new(),
             write: None,
             wake,
             is_wake_spent: false,
             retry: retry.map(|(alarm, at)| Retry { alarm, at }),
             refusal: None,
+            relay,
         }
     }
 
     /// Returns whether so many replies wait that further requests should stay in the mailbox.
     pub(crate) fn is_full(&mut self) -> bool {
-        if self.waiting.len() >= limits::CALLS_WAITING && !self.is_dirty {
+        if self.waiting.len() >= limits::CALLS_WAITING && self.changes.is_none() {
             // During an outage, the reads that have timed out must not block stale reads.
             self.waiting.retain(|(to, ..)| to.is_wanted());
         }
         self.waiting.len() >= limits::CALLS_WAITING
-    }
-
-    /// Returns whether this instance may answer from its stored state without asking the backend.
-    fn is_gate_open(&self) -> bool {
-        E::CONSISTENCY == Consistency::Available
-            || self.child.is_confirmed()
-            || is_mutated("gate is open")
-    }
-
-    /// Returns a future that succeeds if this instance is current now, or at a later time.
-    pub(crate) fn pass_gate(&self) -> impl Future<Output = Result<(), CheckpointError>> + use<E> {
-        let child = (!self.is_gate_open()).then(|| self.child.clone());
-        async move {
-            match child {
-                Some(child) => child.confirm().await,
-                None => Ok(()),
-            }
-        }
     }
 
     /// Returns whether the draft's alarm is one whose handler has failed.
@@ -128,21 +117,37 @@ impl<E: Entity> Commits<E> {
         self.retry.is_some_and(|it| Some(it.alarm) == self.draft.alarm)
     }
 
+    /// Returns when the alarm handler is due.
+    pub(crate) fn handler_time(&self) -> Option<Time> {
+        self.retry.filter(|_| self.is_retrying()).map(|it| it.at).or(self.draft.alarm)
+    }
+
     /// Returns when the child must run next.
-    pub(crate) fn wake_time(&self) -> Option<Time> {
-        let retry = self.retry.filter(|_| self.is_retrying());
-        retry.map(|it| it.at).or_else(|| self.draft.wake_time(|| self.child.now().into()))
+    fn wake_time(&self) -> Option<Time> {
+        let maintenance = self.draft.maintenance_time(|| self.child.now().into());
+        self.handler_time().into_iter().chain(maintenance).min()
     }
 
     /// Marks the draft as changed. The next wait starts its write.
-    pub(crate) const fn mark_dirty(&mut self) {
-        self.is_dirty = true;
+    pub(crate) fn mark_dirty(&mut self, origin: Origin) {
+        self.changes = self.changes.max(Some(origin));
+    }
+
+    /// Starts the deliveries that are due. If a write is pending, its end does that instead.
+    pub(crate) fn dispatch_if_stored(&mut self) {
+        if self.changes.is_none() && self.write.is_none() {
+            self.dispatch();
+        }
+    }
+
+    fn dispatch(&mut self) {
+        self.relay.dispatch(&self.stored.outbox, &self.draft.outbox);
     }
 
     /// Sends a response as soon as its basis is stored, and this instance is known to be current.
     pub(crate) fn reply(&mut self, to: ReplyTo<Response>, response: Response, basis: Basis) {
         // The write in flight is no proof, because it was sent before the request arrived.
-        if (self.is_dirty && basis == Basis::Draft) || !self.is_gate_open() {
+        if (self.changes.is_some() && basis == Basis::Draft) || !gate::is_open(&self.child) {
             self.waiting.push((to, response, basis));
         } else if let Some(write) = self.write.as_mut().filter(|_| basis == Basis::Draft) {
             write.replies.push((to, response, basis));
@@ -185,9 +190,7 @@ impl<E: Entity> Commits<E> {
     /// alarm is delivered again.
     pub(crate) async fn replace_alarm(&mut self) -> Exit {
         self.is_wake_spent = true;
-        if self.is_dirty {
-            // The loop has flushed before the alarm's turn, so no client has a part in this write.
-            self.store_draft(Cause::Alarm);
+        if self.changes.is_some() {
             return self.flush().await;
         }
         let wake = self.wake_time();
@@ -205,10 +208,10 @@ impl<E: Entity> Commits<E> {
         if self.write.is_some() {
             return;
         }
-        if self.is_dirty {
-            self.store_draft(Cause::Request);
+        if let Some(origin) = self.changes.take() {
+            self.store_draft(origin);
         } else if !self.waiting.is_empty() {
-            let result = Box::pin(self.pass_gate().map_ok(|()| None));
+            let result = Box::pin(gate::pass(&self.child).map_ok(|()| None));
             self.write = Some(Write {
                 result,
                 has_changes: false,
@@ -218,24 +221,23 @@ impl<E: Entity> Commits<E> {
         }
     }
 
-    fn store_draft(&mut self, cause: Cause) {
-        self.is_dirty = false;
+    fn store_draft(&mut self, origin: Origin) {
         let needed = self.wake_time();
         // An early wake is harmless, so a postponed alarm stays as it is.
         let is_early_enough = self.wake.is_some() == needed.is_some() && self.wake <= needed;
         let keeps_alarm = is_early_enough && !self.is_wake_spent;
+        let wake = if keeps_alarm { self.wake } else { needed };
         let child = self.child.clone();
         let stored = Stored::new(self.draft.clone());
         let result = Box::pin(VALIDATED.scope((), async move {
-            let alarm = needed.map(SystemTime::from);
-            match cause {
-                Cause::Alarm => child.checkpoint_unranked(&stored, alarm).await?,
-                Cause::Request if keeps_alarm => child.checkpoint(&stored).await?,
-                Cause::Request => child.checkpoint_with_alarm(&stored, alarm).await?,
+            let alarm = wake.map(SystemTime::from);
+            match origin {
+                Origin::Entity => child.checkpoint_unranked(&stored, alarm).await?,
+                Origin::Client if keeps_alarm => child.checkpoint(&stored).await?,
+                Origin::Client => child.checkpoint_with_alarm(&stored, alarm).await?,
             }
             Ok(Some(stored.contents))
         }));
-        let wake = if keeps_alarm { self.wake } else { needed };
         self.write =
             Some(Write { result, has_changes: true, wake, replies: mem::take(&mut self.waiting) });
     }
@@ -259,12 +261,15 @@ impl<E: Entity> Commits<E> {
             write.replies.shrink_to(SPARE_REPLIES);
             self.waiting = write.replies;
         }
+        self.dispatch();
         Ok(())
     }
 
     /// Discards the draft, including the later turns that have built on `write`.
     fn fail(&mut self, write: Write, error: CheckpointError) -> Exit {
         let reason = error.to_string();
+        let cause = if write.has_changes { Cause::StoreRefused } else { Cause::Unavailable };
+        let failure = Failure::temporary(cause, &reason);
         let is_refused = matches!(error, CheckpointError::Refused { .. });
         let may_have_applied = write.has_changes && error.may_have_applied();
         for (to, response, basis) in write.replies.into_iter().chain(mem::take(&mut self.waiting)) {
@@ -273,13 +278,17 @@ impl<E: Entity> Commits<E> {
                 Basis::Stored if write.has_changes && is_refused => {
                     self.waiting.push((to, response, basis))
                 }
-                Basis::Draft if !may_have_applied => to.send(Response::try_again(reason.clone())),
+                Basis::Draft if !may_have_applied => to.send(Response::NotApplied(failure.clone())),
                 Basis::Stored | Basis::Draft => to.send(Response::Unknown(reason.clone())),
             }
         }
         self.draft = self.stored.clone();
-        self.is_dirty = false;
-        self.refusal = Some(reason);
-        if is_refused { Ok(()) } else { Err(error.into()) }
+        self.changes = None;
+        self.refusal = Some(failure);
+        if !is_refused {
+            return Err(error.into());
+        }
+        self.dispatch();
+        Ok(())
     }
 }

@@ -11,13 +11,21 @@ use pogo_core::{
     runtime::{ChildContext, Supervisor},
 };
 
-use crate::{Entity, Stored, stored::Time};
+use crate::{
+    Entity, Handlers, Stored,
+    error::Failure,
+    outbox::{Item, Target},
+    time::Time,
+};
 
 /// The context of a handler. Its changes are stored together with the state, or not at all.
 pub struct Context<E: Entity> {
     pub(crate) child: ChildContext<Stored<E>>,
     pub(crate) supervisor: Supervisor<()>,
     pub(crate) shared: Arc<E::Shared>,
+    pub(crate) handlers: Arc<Handlers<E>>,
+    /// The items that this turn adds to the outbox. An invalid one fails the turn.
+    pub(crate) outgoing: Vec<Result<(Target, Item), Failure>>,
     pub(crate) alarm: Option<Time>,
     pub(crate) is_deleted: bool,
 }
@@ -41,7 +49,8 @@ impl<E: Entity> Context<E> {
 
     /// Returns this member, for example to pass it to [`Entity::named`].
     ///
-    /// If two entities call each other from their handlers at the same time, both calls time out.
+    /// If two entities call each other from their handlers at the same time, both calls time out. Use
+    /// [`send`](Self::send) to change another entity.
     pub const fn supervisor(&self) -> &Supervisor<()> {
         &self.supervisor
     }
@@ -84,7 +93,7 @@ impl<E: Entity> Context<E> {
     }
 
     /// Deletes the state and the alarm if the handler succeeds. Reads then report the entity as missing, and the next write
-    /// starts from the default state. Keys last until they expire.
+    /// starts from the default state. Keys last until they expire, and the outbox is still delivered.
     pub const fn delete(&mut self) {
         self.is_deleted = true;
     }

@@ -1,10 +1,6 @@
 //! The trait that users implement, and the kind of child that runs it.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
@@ -14,11 +10,11 @@ use pogo_core::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run, stored::Time};
+use crate::{Context, EntityRef, Handlers, Request, Response, Stored, run, warnings::Warnings};
 
 /// The state of one kind of entity, and the handlers that read and change it.
 ///
-/// The state is stored as JSON, and may have 1 MiB together with its keys. The first write starts from `Default`. Give a
+/// The state is stored as JSON, and may have 1 MiB together with its keys and outbox. The first write starts from `Default`. Give a
 /// field that a later release adds the attribute `#[serde(default)]`. See the [module](crate) for an example.
 pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// The name of the kind. An entity is the child `KIND/name`.
@@ -27,10 +23,20 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Whether the entity must be linearizable, or may fork to stay available. By default, the backend's URL decides.
     const CONSISTENCY: Consistency = Consistency::Deployment;
 
+    /// Whether a handler may run again for the same call, if a crash has discarded its first run. Only one run is stored.
+    ///
+    /// Set this if the handlers change other systems only through [`Context::send`] and [`Context::effect`]. A member's crash
+    /// then fails no call, and the default timeout includes the time of a failover. Otherwise an interrupted write returns
+    /// its stored reply or [`Cause::Interrupted`](crate::Cause::Interrupted).
+    const REPEATABLE: bool = false;
+
+    /// How long one attempt of an [effect](Context::effect) may take before it is cancelled and retried.
+    const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
+
     /// How long an entity stays in memory without a request.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// How long an entity remembers the [key](crate::Call::key) of a write.
+    /// How long an entity remembers the [key](crate::Call::key) of a write after its latest use.
     const KEY_LIFETIME: Duration = Duration::from_secs(10 * 60);
 
     /// The most keys that an entity remembers. It refuses a further keyed write until one of them expires.
@@ -49,8 +55,8 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
 
     /// Handles the [alarm](Context::set_alarm). The alarm is cleared before this runs, so set it again to repeat it.
     ///
-    /// The handler starts from stored state, and its changes take effect exactly once. Its outside effects happen at
-    /// least once, because a crash can make it run again. Requests wait while it runs.
+    /// The handler starts from stored state, and its changes take effect exactly once. A crash can make it run
+    /// again. Requests wait while it runs, so use [`Context::send`] and [`Context::effect`] to reach anything else.
     ///
     /// # Errors
     /// After an error or a panic, nothing is stored. The entity serves requests and is unhealthy. The handler is retried
@@ -71,8 +77,8 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     fn kind(shared: Self::Shared) -> EntityKind<Self> {
         EntityKind {
             shared: Arc::new(shared),
-            handlers: Handlers::of_entity(),
-            last_warning: Mutex::default(),
+            handlers: Arc::new(Handlers::of_entity()),
+            warnings: Warnings::default(),
         }
     }
 
@@ -96,9 +102,8 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
 /// The kind of child that runs the entities `E`. [`Entity::kind`] creates it.
 pub struct EntityKind<E: Entity> {
     pub(crate) shared: Arc<E::Shared>,
-    pub(crate) handlers: Handlers<E>,
-    /// When this member last logged a failed alarm handler of this kind.
-    pub(crate) last_warning: Mutex<Option<Time>>,
+    pub(crate) handlers: Arc<Handlers<E>>,
+    pub(crate) warnings: Warnings,
 }
 
 impl<E: Entity> Child for EntityKind<E> {

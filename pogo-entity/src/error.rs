@@ -1,7 +1,8 @@
 //! The results of handlers and calls.
 
 use pogo_core::runtime::CallError;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 /// The result of a handler. If it is an error, none of the handler's changes are stored.
 pub type Reply<T, E = Never> = Result<T, E>;
@@ -12,8 +13,8 @@ pub enum Never {}
 
 /// Why a request to an entity returned no reply. `E` is the handler's own error type.
 ///
-/// Each variant describes one attempt. If an earlier attempt with the same key was [`Unknown`](Self::Unknown), only `Ok`
-/// or [`Rejected`](Self::Rejected) settles its outcome.
+/// Each variant describes one call. If an earlier call with the same key was [`Unknown`](Self::Unknown), every result
+/// except `Unknown` and [`NotApplied`](Self::NotApplied) settles its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EntityError<E = Never> {
@@ -27,24 +28,35 @@ pub enum EntityError<E = Never> {
     #[error("the request was not applied: {reason}")]
     #[non_exhaustive]
     NotApplied {
-        /// The cause.
+        /// A description of the cause.
         reason: String,
         /// Whether the cause is temporary.
         is_retryable: bool,
+        /// The class of the cause.
+        cause: Cause,
     },
-    /// The write may or may not have been applied. Only a write with a [key](crate::Call::key) is safe to repeat.
+    /// The call ended before it could learn whether the write was applied. Only a write with a [key](crate::Call::key) is
+    /// safe to repeat.
     #[error("the request may or may not have been applied: {reason}")]
     #[non_exhaustive]
     Unknown {
         /// The cause.
         reason: String,
     },
+    /// An earlier write with this key has been applied, and its handler or the JSON of its argument was different.
+    ///
+    /// It may still be the same request, for example with a `HashSet` in another order. Do not send it with a new key.
+    #[error("a write with this key has been applied, and its request was different")]
+    KeyUsed,
+    /// The write has been applied. Its reply did not arrive, and was too large to store.
+    #[error("the write has been applied, but its reply is no longer available")]
+    ReplyLost,
 }
 
 impl<E> EntityError<E> {
     /// Returns whether the write may have been applied despite this error.
     pub const fn may_have_applied(&self) -> bool {
-        matches!(self, Self::Unknown { .. })
+        matches!(self, Self::Unknown { .. } | Self::KeyUsed | Self::ReplyLost)
     }
 
     /// Returns whether another attempt may succeed. It is safe for a read and for a write with a key. For any other write,
@@ -53,18 +65,118 @@ impl<E> EntityError<E> {
         matches!(self, Self::Unknown { .. } | Self::NotApplied { is_retryable: true, .. })
     }
 
-    pub(crate) const fn invalid(reason: String) -> Self {
-        Self::NotApplied { reason, is_retryable: false }
+    /// Returns the cause of [`NotApplied`](Self::NotApplied), or `None` for another error.
+    pub const fn cause(&self) -> Option<Cause> {
+        if let Self::NotApplied { cause, .. } = self { Some(*cause) } else { None }
+    }
+}
+
+/// Why a request or message was not applied.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Cause {
+    /// The entity's member runs another release of Pogo, and has named no cause that this one knows.
+    #[default]
+    Other,
+    /// No current instance of the entity could be reached.
+    Unavailable,
+    /// A crash or a broken connection interrupted the write, and it has been cancelled.
+    Interrupted,
+    /// Too many requests wait for the entity.
+    Busy,
+    /// The entity is paused.
+    Paused,
+    /// The backend has refused to store the change.
+    StoreRefused,
+    /// The handler has panicked.
+    Panicked,
+    /// The entity's member has no handler of this name, for example during a rolling update.
+    UnknownHandler,
+    /// The API was misused, for example with an empty key or a handler that is not listed.
+    InvalidRequest,
+    /// An argument, reply, error or state cannot be converted to or from JSON without change.
+    InvalidValue,
+    /// An argument, reply, error or state exceeds its size limit.
+    TooLarge,
+    /// The entity cannot remember another key until one expires.
+    KeysFull,
+    /// The outbox has no room for the handler's messages or effects.
+    OutboxFull,
+    /// The state does not fit beside the keys, tickets and messages that the entity must still remember.
+    CheckpointFull,
+}
+
+/// The result of a [message](crate::Context::send) whose handler returns `Reply<T, E>`.
+pub type Delivery<T, E = Never> = Result<T, DeliveryError<E>>;
+
+/// Why a [message](crate::Context::send) has not been applied, and never will be.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DeliveryError<E = Never> {
+    /// The receiver's handler returned this error.
+    #[error("the receiver rejected the message: {0:?}")]
+    Rejected(E),
+    /// The receiver's handler has failed in several attempts, for example with a panic.
+    #[error("the message was not applied: {reason}")]
+    #[non_exhaustive]
+    Failed {
+        /// A description of the cause.
+        reason: String,
+        /// The class of the cause.
+        #[serde(deserialize_with = "known_or_other")]
+        cause: Cause,
+    },
+}
+
+/// Why a request was not applied, as it is sent between members.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Failure {
+    pub(crate) reason: String,
+    #[serde(rename = "retryable")]
+    pub(crate) is_retryable: bool,
+    #[serde(default, deserialize_with = "known_or_other")]
+    pub(crate) cause: Cause,
+}
+
+fn known_or_other<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Cause, D::Error> {
+    Ok(Cause::deserialize(Value::deserialize(deserializer)?).unwrap_or_default())
+}
+
+impl Failure {
+    pub(crate) fn permanent(cause: Cause, reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_retryable: false, cause }
     }
 
-    pub(crate) fn of_call(error: &CallError, is_write: bool) -> Self {
-        let reason = error.to_string();
-        if is_write && error.may_have_run() {
-            Self::Unknown { reason }
-        } else if !is_write && matches!(error, CallError::NotFound { .. }) {
-            Self::Missing
-        } else {
-            Self::NotApplied { reason, is_retryable: error.is_retryable() }
-        }
+    pub(crate) fn temporary(cause: Cause, reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_retryable: true, cause }
+    }
+
+    pub(crate) fn too_large(what: &str, len: usize, max: usize) -> Self {
+        Self::permanent(
+            Cause::TooLarge,
+            format!("{what} is too large: {len} bytes as JSON, at most {max} are allowed"),
+        )
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "most errors mean that the entity was not reached"
+    )]
+    pub(crate) fn of_call(error: &CallError) -> Self {
+        let cause = match error {
+            CallError::Busy { .. } => Cause::Busy,
+            CallError::Paused { .. } => Cause::Paused,
+            CallError::TooLarge { .. } => Cause::TooLarge,
+            CallError::OtherKind { .. } | CallError::Illegible { .. } => Cause::InvalidRequest,
+            _ => Cause::Unavailable,
+        };
+        Self { reason: error.to_string(), is_retryable: error.is_retryable(), cause }
+    }
+
+    pub(crate) fn into_error<E>(self) -> EntityError<E> {
+        let Self { reason, is_retryable, cause } = self;
+        EntityError::NotApplied { reason, is_retryable, cause }
     }
 }

@@ -1,14 +1,22 @@
 //! The table of an entity's handlers, which erases their types.
 
-use std::{any::TypeId, fmt};
+use std::{
+    any::{Any, TypeId, type_name},
+    borrow::Borrow,
+    fmt,
+    panic::resume_unwind,
+};
 
 use futures_util::future::BoxFuture;
+use pogo_core::runtime::ChildContext;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use crate::{
-    Context, Entity, Response,
-    wire::{VALUE_BYTES, round_trip},
+    Cause, Context, EffectId, Entity, Response,
+    error::Failure,
+    json::{Raw, round_trip},
+    wire::VALUE_BYTES,
 };
 
 /// An argument, reply or error of a handler. Every owned type with serde's two traits implements it.
@@ -48,6 +56,34 @@ where
     }
 }
 
+/// An `async fn(&Shared, A, EffectId) -> Result<R, X>` whose future is `Send`.
+pub trait EffectFunction<'a, S: ?Sized, A, R, X>: Copy + Send + Sync + 'static {
+    /// Calls the function.
+    fn run(self, shared: &'a S, args: A, id: EffectId) -> BoxFuture<'a, Result<R, X>>;
+}
+
+impl<'a, S: ?Sized + 'static, A, R, X, H, F> EffectFunction<'a, S, A, R, X> for H
+where
+    H: Fn(&'a S, A, EffectId) -> F + Copy + Send + Sync + 'static,
+    F: Future<Output = Result<R, X>> + Send + 'a,
+{
+    fn run(self, shared: &'a S, args: A, id: EffectId) -> BoxFuture<'a, Result<R, X>> {
+        Box::pin(self(shared, args, id))
+    }
+}
+
+type EffectCode<S> = Box<
+    dyn for<'a> Fn(&'a S, &'a RawValue, EffectId) -> BoxFuture<'a, Result<Raw, String>>
+        + Send
+        + Sync,
+>;
+
+struct Effect<S> {
+    name: &'static str,
+    function: TypeId,
+    code: EffectCode<S>,
+}
+
 type Code<E> = Box<
     dyn for<'a> Fn(&'a mut E, &'a RawValue, &'a mut Context<E>) -> BoxFuture<'a, Response>
         + Send
@@ -66,11 +102,14 @@ pub(crate) struct Handler<E: Entity> {
 ///
 /// A handler takes one argument. Use `()` for none, and a tuple or struct for several. Its name must stay the same across
 /// releases. To rename it, list it under both names: callers send the first.
-pub struct Handlers<E: Entity>(Vec<Handler<E>>);
+pub struct Handlers<E: Entity> {
+    methods: Vec<Handler<E>>,
+    effects: Vec<Effect<E::Shared>>,
+}
 
 impl<E: Entity> Handlers<E> {
     pub(crate) fn of_entity() -> Self {
-        E::handlers(Self(Vec::new()))
+        E::handlers(Self { methods: Vec::new(), effects: Vec::new() })
     }
 
     /// Adds a handler that changes the entity, and creates it if necessary.
@@ -82,7 +121,7 @@ impl<E: Entity> Handlers<E> {
         let code: Code<E> = Box::new(move |state, args, cx| {
             Box::pin(respond(args, move |args| handler.run(state, args, cx)))
         });
-        self.0.push(Handler { name, is_write: true, function: TypeId::of::<H>(), code });
+        self.methods.push(Handler { name, is_write: true, function: TypeId::of::<H>(), code });
         self
     }
 
@@ -96,24 +135,83 @@ impl<E: Entity> Handlers<E> {
             let (state, cx) = (&*state, &*cx);
             Box::pin(respond(args, move |args| handler.run(state, args, cx)))
         });
-        self.0.push(Handler { name, is_write: false, function: TypeId::of::<H>(), code });
+        self.methods.push(Handler { name, is_write: false, function: TypeId::of::<H>(), code });
+        self
+    }
+
+    /// Adds a function that a handler can start with [`Context::effect`]. Its name must differ from those of the handlers.
+    ///
+    /// Its first argument is the [shared value](Entity::Shared), or what that points to if it is an `Arc` or a `Box`.
+    #[must_use]
+    pub fn effect<F, S: Sync + ?Sized + 'static, A: Json, R: Json, X: fmt::Display + 'static>(
+        mut self,
+        name: &'static str,
+        function: F,
+    ) -> Self
+    where
+        F: for<'a> EffectFunction<'a, S, A, R, X>,
+        E::Shared: Borrow<S>,
+    {
+        let code: EffectCode<E::Shared> = Box::new(move |shared, args, id| {
+            Box::pin(async move {
+                let args = decode_args(args).map_err(|it| it.reason)?;
+                let result =
+                    function.run(shared.borrow(), args, id).await.map_err(|it| it.to_string())?;
+                round_trip(&result, "its result", VALUE_BYTES)
+                    .map(|it| it.0)
+                    .map_err(|it| it.reason)
+            })
+        });
+        self.effects.push(Effect { name, function: TypeId::of::<F>(), code });
         self
     }
 
     pub(crate) fn by_name(&self, name: &str) -> Option<&Handler<E>> {
-        self.0.iter().find(|it| it.name == name)
+        self.methods.iter().find(|it| it.name == name)
     }
 
-    pub(crate) fn by_function<H: 'static>(&self) -> Option<&Handler<E>> {
-        self.0.iter().find(|it| it.function == TypeId::of::<H>())
+    pub(crate) fn effect_by_name(&self, name: &str) -> Option<&EffectCode<E::Shared>> {
+        self.effects.iter().find(|it| it.name == name).map(|it| &it.code)
     }
 
-    /// Returns a name that two different handlers have.
+    /// Returns the name of the handler or effect `F`.
+    pub(crate) fn name_of<F: 'static>(&self) -> Result<&'static str, Failure> {
+        self.functions().find(|it| it.1 == TypeId::of::<F>()).map(|it| it.0).ok_or_else(|| {
+            let reason = format!("`{}` is not listed in `Entity::handlers`", type_name::<F>());
+            Failure::permanent(Cause::InvalidRequest, reason)
+        })
+    }
+
+    /// Returns a name that two different functions have.
     pub(crate) fn duplicate(&self) -> Option<&'static str> {
-        let is_shadowed =
-            |it: &&Handler<E>| self.by_name(it.name).is_some_and(|x| x.function != it.function);
-        self.0.iter().find(is_shadowed).map(|it| it.name)
+        let is_shared =
+            |name, function| self.functions().any(|it| it.0 == name && it.1 != function);
+        self.functions().find(|it| is_shared(it.0, it.1)).map(|it| it.0)
     }
+
+    fn functions(&self) -> impl Iterator<Item = (&'static str, TypeId)> {
+        let effects = self.effects.iter().map(|it| (it.name, it.function));
+        self.methods.iter().map(|it| (it.name, it.function)).chain(effects)
+    }
+}
+
+/// Has the supervisor log and count a panic like that of a task, and returns the failure for the caller.
+pub(crate) fn report_panic<S>(
+    child: &ChildContext<S>,
+    handler: &str,
+    panic: &(dyn Any + Send),
+) -> Failure {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+    let payload = format!("in the handler {handler:?}: {text}");
+    child.spawn(async move { resume_unwind(Box::new(payload)) });
+    Failure::permanent(Cause::Panicked, format!("the handler {handler:?} panicked: {text}"))
+}
+
+fn decode_args<A: Json>(args: &RawValue) -> Result<A, Failure> {
+    serde_json::from_str(args.get()).map_err(|error| {
+        Failure::permanent(Cause::InvalidValue, format!("invalid arguments: {error}"))
+    })
 }
 
 /// Decodes the arguments, runs the handler and encodes its result.
@@ -121,9 +219,9 @@ async fn respond<'a, A: Json, R: Json, X: Json>(
     args: &RawValue,
     handler: impl FnOnce(A) -> BoxFuture<'a, Result<R, X>>,
 ) -> Response {
-    let args = match serde_json::from_str(args.get()) {
+    let args = match decode_args(args) {
         Ok(args) => args,
-        Err(error) => return Response::invalid(format!("invalid arguments: {error}")),
+        Err(failure) => return Response::NotApplied(failure),
     };
     let response = match handler(args).await {
         Ok(reply) => round_trip(&reply, "the reply", VALUE_BYTES).map(|it| Response::Ok(it.0)),
@@ -131,11 +229,11 @@ async fn respond<'a, A: Json, R: Json, X: Json>(
             round_trip(&error, "the error", VALUE_BYTES).map(|it| Response::Rejected(it.0))
         }
     };
-    response.unwrap_or_else(Response::invalid)
+    response.unwrap_or_else(Response::NotApplied)
 }
 
 impl<E: Entity> fmt::Debug for Handlers<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|it| it.name)).finish()
+        f.debug_list().entries(self.methods.iter().map(|it| it.name)).finish()
     }
 }

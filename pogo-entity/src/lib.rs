@@ -46,7 +46,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let member = Supervisor::builder("shop").backend("memory://shop").kind(Stock::kind(())).start().await?;
 //! let pens = Stock::named(&member, "pens")?;
-//! pens.write(Stock::add, 3).key("delivery-17").await?;
+//! pens.write(Stock::add, 3).await?;
 //! assert!(matches!(pens.write(Stock::take, 4).await, Err(EntityError::Rejected(SoldOut))));
 //! assert_eq!(pens.read(Stock::items, ()).await?, 3);
 //! # Ok(())
@@ -61,12 +61,14 @@
 //! * An outdated instance gives no answer and runs no alarm handler. On gossip and libp2p, that needs `quorum=N` in the
 //!   URL; see [`Consistency`].
 //! * A read never changes or creates the entity.
-//! * A write with a [key](Call::key) is applied at most once, however often it is sent.
+//! * A write is applied at most once, and its caller learns the outcome even if the entity's member crashes. A
+//!   [key](Call::key) extends that to repeated calls.
 //!
-//! # Outside effects
+//! # Other entities and outside effects
 //!
-//! Pogo cannot undo a mail or a payment, and a request handler may see a draft that is never stored. Therefore record
-//! the intent in the state, set the alarm, and act in [`Entity::alarm`], which always starts from stored state.
+//! Pogo cannot undo a mail or a payment, and a handler may see a draft that is never stored. Therefore use
+//! [`Context::send`] to change another entity exactly once, and [`Context::effect`] to call another system. Both are stored
+//! with the state, and delivered afterwards.
 //!
 //! # Mistakes that do not compile
 //!
@@ -99,16 +101,26 @@
 //! # }
 //! ```
 
+mod attempts;
 mod call;
 mod commits;
 mod context;
 mod entity;
 mod error;
+mod gate;
 mod handlers;
+mod json;
 mod keys;
+mod outbox;
+mod outgoing;
+mod protocol;
+mod relay;
 mod run;
+mod space;
 mod stored;
+mod time;
 mod trace;
+mod warnings;
 mod wire;
 
 pub use pogo_core::node::Consistency;
@@ -117,14 +129,17 @@ pub use self::{
     call::{Call, EntityRef},
     context::Context,
     entity::{Entity, EntityKind},
-    error::{EntityError, Never, Reply},
-    handlers::{Handlers, Json, ReadHandler, WriteHandler},
+    error::{Cause, Delivery, DeliveryError, EntityError, Never, Reply},
+    handlers::{EffectFunction, Handlers, Json, ReadHandler, WriteHandler},
+    outgoing::{EffectId, Outgoing},
 };
-// The associated types of `EntityKind`.
+// The associated types of `EntityKind`, and their parts.
 #[doc(hidden)]
 pub use self::{
+    error::Failure,
     stored::Stored,
-    wire::{Request, Response},
+    time::Time,
+    wire::{Receipt, Request, Response},
 };
 
 /// The `tracing` target.

@@ -1,10 +1,6 @@
-//! The checkpoint of an entity: `{"entity_format": 1, "state": ..., "alarm": ..., "keys": [...]}`.
+//! The checkpoint of an entity: `{"entity_format": 1, "state": ..., "alarm": ..., "keys": [...], ...}`.
 
-use std::{
-    fmt,
-    marker::PhantomData,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{fmt, marker::PhantomData, time::Duration};
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -12,49 +8,29 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use crate::{Entity, keys::Keys, wire::Raw};
+use crate::{
+    Cause, Entity,
+    error::Failure,
+    json::Raw,
+    keys::{Keys, Rejections},
+    outbox::Outbox,
+    protocol::{inbox::Inbox, tickets::Tickets},
+    space,
+    time::Time,
+};
 
 /// The start of every checkpoint that an entity has written.
 const PREFIX: &str = r#"{"entity_format":"#;
 const FORMAT: u32 = 1;
-/// An upper bound on the bytes that a checkpoint has besides its state and keys.
-pub(crate) const OVERHEAD_BYTES: usize = 128;
+/// The format while the outbox or the inbox is in use. Release 0.4.0 refuses it, and would otherwise drop both.
+const FORMAT_WITH_MESSAGES: u32 = 2;
+/// An entity with an outbox does not go idle. If it stops anyway, as after a failed start, an alarm wakes it this much later.
+const OUTBOX_WAKE: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
     /// Set during the checkpoint of a draft. `checkpoint` decodes what it stores to validate it, and discards the result.
     /// The turn that made the draft has already done so.
     pub(crate) static VALIDATED: ();
-}
-
-/// Milliseconds since the Unix epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Time(u64);
-
-impl Time {
-    /// The end of the year 9999, which every platform can represent.
-    const LATEST: u64 = 253_402_300_799_999;
-
-    /// Rounds up, so that an alarm is never early.
-    pub(crate) fn after(self, delay: Duration) -> Self {
-        let millis = u64::try_from(delay.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        Self(self.0.saturating_add(millis).min(Self::LATEST))
-    }
-
-    pub(crate) const fn since(self, earlier: Self) -> Duration {
-        Duration::from_millis(self.0.saturating_sub(earlier.0))
-    }
-}
-
-impl From<SystemTime> for Time {
-    fn from(time: SystemTime) -> Self {
-        Self(0).after(time.duration_since(UNIX_EPOCH).unwrap_or_default())
-    }
-}
-
-impl From<Time> for SystemTime {
-    fn from(time: Time) -> Self {
-        UNIX_EPOCH + Duration::from_millis(time.0.min(Time::LATEST))
-    }
 }
 
 /// Everything that an entity stores.
@@ -69,6 +45,15 @@ pub(crate) struct Contents {
     pub(crate) alarm: Option<Time>,
     #[serde(default, skip_serializing_if = "Keys::is_empty")]
     pub(crate) keys: Keys,
+    #[serde(default = "Rejections::new", skip_serializing_if = "Rejections::is_empty")]
+    pub(crate) rejections: Rejections,
+    #[serde(default = "Tickets::new", skip_serializing_if = "Tickets::is_unused")]
+    pub(crate) tickets: Tickets<Raw>,
+    #[serde(default = "Outbox::new", skip_serializing_if = "Outbox::is_empty")]
+    pub(crate) outbox: Outbox,
+    /// Each result is the JSON of a [`Delivery`](crate::Delivery).
+    #[serde(default = "Inbox::new", skip_serializing_if = "Inbox::is_empty")]
+    pub(crate) inbox: Inbox<Raw>,
 }
 
 fn even_if_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Raw>, D::Error> {
@@ -76,21 +61,84 @@ fn even_if_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Raw
 }
 
 impl Contents {
-    pub(crate) const EMPTY: Self =
-        Self { entity_format: FORMAT, state: None, alarm: None, keys: Keys::NONE };
+    pub(crate) const EMPTY: Self = Self {
+        entity_format: FORMAT,
+        state: None,
+        alarm: None,
+        keys: Keys::NONE,
+        rejections: Rejections::new(),
+        tickets: Tickets::new(),
+        outbox: Outbox::new(),
+        inbox: Inbox::new(),
+    };
+
+    fn has_messages(&self) -> bool {
+        !self.outbox.is_empty() || !self.inbox.is_empty()
+    }
+
+    fn last_expiry(&self) -> Option<Time> {
+        self.keys.last_expiry().max(self.rejections.last_expiry()).max(self.tickets.last_expiry())
+    }
+
+    pub(crate) fn expire(&mut self, now: Time) {
+        self.keys.expire(now);
+        self.rejections.expire(now);
+        self.tickets.expire(now);
+    }
 
     /// Returns whether nothing would be lost if the entity's child finished.
     pub(crate) fn is_vacant(&self, now: impl FnOnce() -> Time) -> bool {
-        self.state.is_none() && self.keys.last_expiry() <= Some(now())
+        self.state.is_none() && !self.has_messages() && self.last_expiry() <= Some(now())
     }
 
-    /// Returns when the child must run next: for the alarm handler, or to finish after a deletion.
-    pub(crate) fn wake_time(&self, now: impl FnOnce() -> Time) -> Option<Time> {
-        if self.state.is_some() {
-            self.alarm
+    /// Returns when the child must run apart from its alarm handler: to deliver its outbox, or to finish after a deletion.
+    pub(crate) fn maintenance_time(&self, now: impl FnOnce() -> Time) -> Option<Time> {
+        if !self.outbox.is_empty() {
+            Some(now().after(OUTBOX_WAKE))
+        } else if self.state.is_none() {
+            self.last_expiry().filter(|it| *it > now())
         } else {
-            self.keys.last_expiry().filter(|it| *it > now())
+            None
         }
+    }
+
+    pub(crate) fn state_bytes(&self) -> usize {
+        self.state.as_ref().map_or(0, |it| it.get().len())
+    }
+
+    pub(crate) fn ticket_bytes(&self) -> usize {
+        self.tickets.bytes(|it| it.get().len())
+    }
+
+    pub(crate) fn inbox_bytes(&self) -> usize {
+        self.inbox.bytes(|it| it.get().len() + 1)
+    }
+
+    /// Returns an upper bound on the size of everything except the state.
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.keys.bytes()
+            + self.rejections.bytes()
+            + self.ticket_bytes()
+            + self.outbox.bytes()
+            + self.inbox_bytes()
+    }
+
+    /// Makes room for a state of `state_bytes`, and for `added` bytes of records. The replies of keys give way if necessary.
+    pub(crate) fn make_room(&mut self, state_bytes: usize, added: usize) -> Result<(), Failure> {
+        let records = self.record_bytes() + added;
+        let excess = (state_bytes + records).saturating_sub(space::TOTAL_BYTES);
+        if excess == 0 || self.keys.discard_replies(excess) {
+            return Ok(());
+        }
+        let reason = format!(
+            "a state of {state_bytes} bytes does not fit beside {records} bytes of keys, tickets and messages: retry once those have expired or been delivered"
+        );
+        Err(Failure::temporary(Cause::CheckpointFull, reason))
+    }
+
+    /// Makes room for `added` bytes of records beside the current state.
+    pub(crate) fn reserve(&mut self, added: usize) -> Result<(), Failure> {
+        self.make_room(self.state_bytes(), added)
     }
 }
 
@@ -103,7 +151,9 @@ pub struct Stored<E> {
 }
 
 impl<E> Stored<E> {
-    pub(crate) const fn new(contents: Contents) -> Self {
+    pub(crate) fn new(mut contents: Contents) -> Self {
+        contents.entity_format =
+            if contents.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
         Self { contents, is_bare: false, entity: PhantomData }
     }
 }
@@ -126,7 +176,7 @@ impl<'de, E: Entity> Deserialize<'de> for Stored<E> {
         } else {
             serde_json::from_str(json.get()).map_err(Error::custom)?
         };
-        if contents.entity_format != FORMAT {
+        if ![FORMAT, FORMAT_WITH_MESSAGES].contains(&contents.entity_format) {
             return Err(Error::custom(
                 "a newer release of Pogo has stored it: upgrade this member",
             ));

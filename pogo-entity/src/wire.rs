@@ -1,35 +1,147 @@
 //! Requests and responses. They are JSON on every path, so a local call behaves like a remote one.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Not, sync::Arc};
 
 use pogo_core::spec::limits;
-use serde::{Deserialize, Serialize};
-use serde_json::value::{RawValue, to_raw_value};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use serde_json::value::RawValue;
 
-use crate::{Json, trace::Caller};
+use crate::{
+    Cause,
+    error::Failure,
+    json::{Raw, null},
+    protocol::{
+        channel::{Generation, Header},
+        tickets::Ticket,
+    },
+    time::Time,
+    trace::Caller,
+};
 
 /// The limit for arguments and replies. The rest of a call's size is reserved for the other fields.
 pub(crate) const VALUE_BYTES: usize = limits::CALL_BYTES - 4 * 1024;
 
-pub(crate) type Raw = Arc<RawValue>;
-
 /// A request to an entity, such as `{"name": "deposit", "args": 5, "key": "order-17"}`.
+///
+/// It has one of `name`, `ticketed` and `relayed`. Release 0.4.0 requires `name`, and so refuses what it would misread.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Request {
-    pub(crate) name: Cow<'static, str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<Cow<'static, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ticketed: Option<(Cow<'static, str>, Ticket)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) relayed: Option<Box<Relayed>>,
     #[serde(default = "null")]
     pub(crate) args: Raw,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<String>,
+    /// The nonce of the last [`Response::Resend`], or zero. It is `None` if the caller does not know that response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) nonce: Option<Time>,
     /// Whether the caller of a read accepts an outdated value.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) stale: bool,
     #[serde(default, skip_serializing_if = "Caller::is_untraced")]
     pub(crate) trace: Caller,
 }
 
-fn null() -> Raw {
-    RawValue::NULL.to_owned().into()
+impl Request {
+    pub(crate) fn new(name: &'static str, args: Raw) -> Self {
+        Self {
+            name: Some(name.into()),
+            ticketed: None,
+            relayed: None,
+            args,
+            key: None,
+            nonce: None,
+            stale: false,
+            trace: Caller::default(),
+        }
+    }
+
+    pub(crate) fn relayed(body: Relayed) -> Self {
+        Self { name: None, relayed: Some(Box::new(body)), ..Self::new("", null()) }
+    }
+
+    /// Returns the name of the handler.
+    pub(crate) fn name(&self) -> &str {
+        self.ticketed.as_ref().map(|it| &it.0).or(self.name.as_ref()).map_or("", |it| it)
+    }
+
+    pub(crate) fn ticket(&self) -> Option<&Ticket> {
+        self.ticketed.as_ref().map(|it| &it.1)
+    }
+
+    pub(crate) fn set_ticket(&mut self, ticket: Option<Ticket>) {
+        let name = self.name.take().or_else(|| Some(self.ticketed.take()?.0));
+        if ticket.is_some() {
+            self.ticketed = name.zip(ticket);
+        } else {
+            self.name = name;
+        }
+    }
+}
+
+impl Serialize for Request {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+/// Adds a check to the derived function, which `remote = "Self"` has made an inherent one.
+impl<'de> Deserialize<'de> for Request {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match Self::deserialize(deserializer)? {
+            Self { name: None, ticketed: None, relayed: None, .. } => {
+                Err(Error::missing_field("name"))
+            }
+            request => Ok(request),
+        }
+    }
+}
+
+/// A request from the relay of another entity. Its response is a [`Receipt`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Relayed {
+    /// Asks only for the receiver's generation.
+    Probe,
+    Batch(Batch),
+}
+
+/// One attempt of a channel. Without messages, it only confirms results.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    pub(crate) header: Header,
+    pub(crate) messages: Vec<Message>,
+    /// Whether another failure of the first message's handler becomes its result.
+    pub(crate) is_last_attempt: bool,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) args: Raw,
+    /// Whether the sender has a result handler. Otherwise the reply is not stored.
+    pub(crate) wants_result: bool,
+}
+
+/// The response to a request from a relay.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Receipt {
+    pub(crate) generation: Generation,
+    /// The stored results of the first messages.
+    pub(crate) results: Vec<Raw>,
+    /// Why the next message has none.
+    pub(crate) failure: Option<Failure>,
+}
+
+impl Receipt {
+    pub(crate) fn new(generation: Generation) -> Box<Self> {
+        Box::new(Self { generation, results: Vec::new(), failure: None })
+    }
 }
 
 /// An entity's response, such as `{"ok": 5}`.
@@ -43,36 +155,88 @@ pub enum Response {
     Rejected(Arc<RawValue>),
     /// A read found no entity.
     Missing,
-    /// Nothing has changed.
-    NotApplied {
-        /// The cause.
-        reason: String,
-        /// Whether the cause is temporary.
-        retryable: bool,
-    },
+    /// This attempt has changed nothing.
+    NotApplied(Failure),
     /// The write may have been stored.
     Unknown(String),
+    /// A different request with this key has been applied.
+    KeyUsed,
+    /// The write has been applied, and its reply is not stored.
+    ReplyLost,
+    /// The key may have been rejected since the request was sent. A live call sends it again with this nonce.
+    Resend(Time),
+    /// No attempt with this ticket is ever applied.
+    Cancelled(Failure),
+    /// The outcome of this ticket may have been forgotten. A new one needs a deadline after this time.
+    Expired(Time),
+    /// The response to a relay.
+    Receipt(Box<Receipt>),
 }
 
 impl Response {
-    pub(crate) const fn invalid(reason: String) -> Self {
-        Self::NotApplied { reason, retryable: false }
-    }
-
-    pub(crate) const fn try_again(reason: String) -> Self {
-        Self::NotApplied { reason, retryable: true }
+    /// Describes a response that is not the one that its recipient needs.
+    pub(crate) fn into_failure(self) -> Failure {
+        let interrupted = |reason| Failure::temporary(Cause::Interrupted, reason);
+        match self {
+            Self::NotApplied(failure) | Self::Cancelled(failure) => failure,
+            Self::Unknown(reason) => Failure::temporary(Cause::Unavailable, reason),
+            Self::Resend(_) => {
+                interrupted("it timed out before it could follow a rejection of its key")
+            }
+            Self::Expired(_) => interrupted("its deadline has passed on the entity's clock"),
+            Self::Ok(_)
+            | Self::Rejected(_)
+            | Self::Missing
+            | Self::KeyUsed
+            | Self::ReplyLost
+            | Self::Receipt(_) => Failure::permanent(
+                Cause::InvalidRequest,
+                "its handler has a different signature in this release",
+            ),
+        }
     }
 }
 
-/// Returns the JSON of `value` and the value that is read back from it. `what` names the value in an error.
-pub(crate) fn round_trip<T: Json>(value: &T, what: &str, max: usize) -> Result<(Raw, T), String> {
-    let json = to_raw_value(value).map_err(|e| format!("{what} cannot be written as JSON: {e}"))?;
-    let len = json.get().len();
-    if len > max {
-        return Err(format!("{what} is too large: {len} bytes as JSON, at most {max} are allowed"));
+#[cfg(test)]
+mod tests {
+    use pogo_core::id::BootId;
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::protocol::inquiry::OpenTickets;
+
+    #[test]
+    fn release_0_4_cannot_decode_a_ticket_or_a_message() {
+        let mut request = Request::new("add", null());
+        request.set_ticket(Some(OpenTickets::default().issue(
+            BootId::from_random(1),
+            0,
+            Time::ZERO,
+            Time::ZERO,
+        )));
+        assert_eq!(json!(request).get("name"), None);
+        assert_eq!(json!(Request::relayed(Relayed::Probe)).get("name"), None);
+        request.set_ticket(None);
+        assert_eq!(json!(request), json!({"name": "add", "args": null}));
     }
-    let value = serde_json::from_str(json.get()).map_err(|error| {
-        format!("{what} cannot be read back from its JSON, as happens with NaN: {error}")
-    })?;
-    Ok((json.into(), value))
+
+    #[test]
+    fn request_without_a_name_is_invalid() {
+        assert!(
+            serde_json::from_str::<Request>("{}")
+                .unwrap_err()
+                .to_string()
+                .contains("missing field `name`")
+        );
+    }
+
+    #[test]
+    fn failure_from_another_release_has_the_cause_other() {
+        for json in [
+            json!({"reason": "", "retryable": true}),
+            json!({"reason": "", "retryable": true, "cause": "new"}),
+        ] {
+            assert_eq!(from_value::<Failure>(json).unwrap().cause, Cause::Other);
+        }
+    }
 }

@@ -128,6 +128,8 @@ pub mod prelude {
 mod manual {
     #[doc = include_str!("../../docs/getting-started/library-tutorial.md")]
     mod tutorial {}
+    #[doc = include_str!("../../docs/library/outbox.md")]
+    mod outbox {}
     #[doc = include_str!("../../docs/library/entities.md")]
     mod entities {}
     #[doc = include_str!("../../docs/library/state.md")]

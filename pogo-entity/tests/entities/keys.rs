@@ -1,8 +1,12 @@
 //! Idempotency keys.
 
-use pogo_entity::Entity;
+use pogo_entity::{Cause, Entity, EntityError};
+use serde_json::json;
 
-use crate::fixture::{Account, Cluster, SECOND, Then, not_applied};
+use crate::{
+    bank::{Act, Bank},
+    fixture::{Account, Cluster, SECOND, Then, not_applied},
+};
 
 #[test]
 fn repeated_key_returns_the_first_reply_even_after_a_crash() {
@@ -16,11 +20,11 @@ fn repeated_key_returns_the_first_reply_even_after_a_crash() {
 }
 
 #[test]
-fn key_of_another_request_is_not_applied() {
+fn key_of_another_request_is_reported_as_used() {
     let mut cluster = Cluster::new();
     cluster.add_with("k", Then::Reject).unwrap_err();
     assert_eq!(cluster.add_with("k", Then::Reply), Ok(1), "a failed write does not use up its key");
-    assert!(!not_applied(cluster.add_with("k", Then::Delete), "a different request"));
+    assert_eq!(cluster.add_with("k", Then::Delete), Err(EntityError::KeyUsed));
     assert!(!not_applied(cluster.add_with("", Then::Reply), "0 bytes"));
     assert_eq!(cluster.sum(), 1);
 }
@@ -36,4 +40,62 @@ fn no_key_is_forgotten_before_it_expires() {
     assert_eq!((cluster.add_with("a", Then::Reply), cluster.add(Then::Reply)), (Ok(1), Ok(4)));
     cluster.run_for(SECOND * 5);
     assert_eq!(cluster.add_with("d", Then::Reply), Ok(5));
+}
+
+#[test]
+fn repeated_key_renews_its_lifetime() {
+    let mut cluster = Cluster::new();
+    for _ in 0..3 {
+        assert_eq!(cluster.add_with("k", Then::Reply), Ok(1));
+        cluster.run_for(Account::KEY_LIFETIME * 2 / 3);
+    }
+}
+
+#[test]
+fn amounts_beyond_64_bits_are_different_requests() {
+    let mut bank = Bank::new();
+    let mut pay = |amount| bank.act_with(1, "a", Act::Carry(String::new(), amount));
+    assert_eq!(pay(1 << 70).unwrap(), pay(1 << 70).unwrap());
+    assert_eq!(pay((1 << 70) + 1), Err(EntityError::KeyUsed));
+}
+
+#[test]
+fn delayed_attempt_is_not_applied_after_its_key_was_rejected() {
+    // With many rejections, the first one no longer has a nonce of its own.
+    for rejections in [1, 100] {
+        let mut bank = Bank::new();
+        for key in 0..rejections {
+            assert!(matches!(
+                bank.act_with(key, "a", Act::Add(-100)),
+                Err(EntityError::Rejected(_))
+            ));
+        }
+        bank.run_for(SECOND * 100);
+        bank.act("a", Act::Add(500)).unwrap();
+        let delayed = json!({"name": "act", "args": Act::Add(-100), "key": "0", "nonce": 0});
+        assert!(bank.inject("a", &delayed)["resend"].is_u64());
+        assert_eq!(bank.balance("a"), 500);
+        assert_eq!(bank.act_with(0, "a", Act::Add(-100)).unwrap(), "400");
+    }
+}
+
+#[test]
+fn caller_that_cannot_resend_may_still_use_a_rejected_key() {
+    let mut cluster = Cluster::new();
+    cluster.add_with("k", Then::Reject).unwrap_err();
+    assert_eq!(
+        cluster.call_json(r#"{"name": "add", "args": "Reply", "key": "k"}"#),
+        json!({"ok": 1.0})
+    );
+}
+
+#[test]
+fn full_keys_refuse_only_keyed_writes_and_leave_the_state_its_room() {
+    let mut bank = Bank::new();
+    let error = (0..20).find_map(|key| bank.act_with(key, "a", Act::Print(100_000)).err()).unwrap();
+    assert_eq!((error.cause(), error.is_retryable()), (Some(Cause::KeysFull), true));
+    bank.act("a", Act::Grow(500_000)).unwrap();
+    assert!(bank.act_with(0, "a", Act::Print(100_000)).is_ok());
+    bank.act("a", Act::Grow(1_040_000)).unwrap();
+    assert_eq!(bank.act_with(0, "a", Act::Print(100_000)), Err(EntityError::ReplyLost));
 }

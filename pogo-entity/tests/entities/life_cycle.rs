@@ -40,7 +40,8 @@ fn child_finishes_if_its_first_write_fails_even_after_a_crash() {
 #[test]
 fn deleted_entity_starts_from_the_default_state() {
     let mut cluster = Cluster::new();
-    for pause in [SECOND / 1000, SECOND / 10, SECOND * 3] {
+    // The tickets keep the child for the timeout of their calls, and another 30 s.
+    for pause in [SECOND / 1000, SECOND / 10, SECOND * 3, MINUTE + SECOND * 3] {
         assert_eq!(cluster.add(Then::SetAlarm(SECOND)), Ok(1));
         assert_eq!((cluster.add(Then::Delete), cluster.get()), (Ok(2), Err(EntityError::Missing)));
         cluster.run_for(pause);
@@ -58,7 +59,8 @@ fn child_of_a_deleted_entity_finishes_when_its_keys_have_expired() {
         (cluster.add_with("k", Then::Delete), cluster.get()),
         (Ok(2), Err(EntityError::Missing))
     );
-    cluster.run_for(MINUTE * 5 + SECOND * 5);
+    // The repetition has renewed the key.
+    cluster.run_for(Account::KEY_LIFETIME + SECOND * 5);
     assert_eq!(cluster.lookup(), None);
 }
 

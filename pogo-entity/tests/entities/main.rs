@@ -3,13 +3,23 @@
 #[cfg(test)]
 mod alarms;
 #[cfg(test)]
+mod bank;
+#[cfg(test)]
 mod commits;
+#[cfg(test)]
+mod effects;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
 mod keys;
 #[cfg(test)]
 mod life_cycle;
+#[cfg(test)]
+mod messages;
+#[cfg(test)]
+mod rollbacks;
+#[cfg(test)]
+mod tickets;
 #[cfg(test)]
 mod traces;
 #[cfg(test)]

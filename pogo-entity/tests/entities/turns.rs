@@ -1,6 +1,6 @@
 //! What each result of a handler stores and returns.
 
-use pogo_entity::{Context, EntityError, Reply};
+use pogo_entity::{Cause, Context, EntityError, Reply};
 use pogo_sim::plan::BackendKind;
 use serde_json::json;
 
@@ -93,4 +93,17 @@ fn invalid_request_fails_on_the_entitys_own_member_too() {
     let (nan, unlisted) = cluster.sim.block_on(calls).unwrap();
     not_applied(nan, "the argument cannot be read back");
     not_applied(unlisted, "unlisted` is not listed in `Entity::handlers`");
+}
+
+#[test]
+fn each_mistake_has_its_own_cause() {
+    let mut cluster = Cluster::new();
+    for (key, then, cause) in [
+        ("k", Then::Panic, Cause::Panicked),
+        ("k", Then::Grow, Cause::TooLarge),
+        ("k", Then::BecomeNan, Cause::InvalidValue),
+        ("", Then::Reply, Cause::InvalidRequest),
+    ] {
+        assert_eq!(cluster.add_with(key, then).unwrap_err().cause(), Some(cause));
+    }
 }

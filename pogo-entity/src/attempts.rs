@@ -1,0 +1,238 @@
+//! Sends the attempts of one call until its outcome is known or its time is up.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use pogo_core::{
+    node::Feature,
+    runtime::{CallError, ChildRef, Supervisor},
+};
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    Cause, Entity, EntityKind, Request, Response,
+    error::Failure,
+    protocol::{
+        inquiry::{Inquiry, Observation, Obstacle, OpenTickets, Step},
+        tickets::Ticket,
+    },
+    time::Time,
+};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits how long an entity stores the ticket of a call without a real timeout.
+const LONGEST_TICKET: Duration = Duration::from_secs(24 * 60 * 60);
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// A member in its role as a caller.
+#[derive(Clone)]
+pub(crate) struct Client {
+    member: Supervisor<()>,
+    tickets: Arc<Mutex<OpenTickets>>,
+}
+
+impl Client {
+    pub(crate) fn new<B>(member: &Supervisor<B>) -> Self {
+        Self { member: member.detached(), tickets: member.extension() }
+    }
+
+    /// Returns the response that concludes a call.
+    pub(crate) async fn call<E: Entity>(
+        &self,
+        child: &ChildRef<EntityKind<E>>,
+        request: Request,
+        is_write: bool,
+        within: Option<Duration>,
+    ) -> Response {
+        let mut attempts = Attempts {
+            client: self,
+            child,
+            request,
+            is_write,
+            began: self.instant(),
+            within,
+            ticket: None,
+        };
+        if !self.has_tickets() {
+            // A member that is still joining knows neither the features of its peers nor the time of a failover.
+            tokio::select! {
+                biased;
+                _ = self.member.ready() => {}
+                () = self.member.sleep(attempts.timeout() / 2) => {}
+            }
+        }
+        attempts.run().await
+    }
+
+    fn has_tickets(&self) -> bool {
+        self.member.all_support(Feature::EntityDelivery)
+    }
+
+    /// Reads the clock of the calls' timeouts. The caller's own clock may be paused by a test.
+    fn instant(&self) -> Instant {
+        self.member.sleep(Duration::ZERO).deadline()
+    }
+
+    fn open_tickets(&self) -> MutexGuard<'_, OpenTickets> {
+        self.tickets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+struct Attempts<'a, E: Entity> {
+    client: &'a Client,
+    child: &'a ChildRef<EntityKind<E>>,
+    request: Request,
+    is_write: bool,
+    began: Instant,
+    within: Option<Duration>,
+    ticket: Option<Ticket>,
+}
+
+impl<E: Entity> Attempts<'_, E> {
+    async fn run(&mut self) -> Response {
+        let mut inquiry = Inquiry::default();
+        let mut pause = Duration::ZERO;
+        let mut left = self.time_left();
+        self.issue_ticket(Time::ZERO, left);
+        loop {
+            self.request.set_ticket(
+                self.ticket.map(|it| Ticket { is_repeat: inquiry.is_in_doubt(), ..it }),
+            );
+            let result = self.child.call(&self.request).within(left).replied().await;
+            let is_undecodable = matches!(result, Err(CallError::Illegible { .. }));
+            let response = result.map_or_else(|it| self.response_for(&it), |it| it.reply);
+            let step = if let Response::Resend(nonce) = response {
+                self.request.nonce = Some(nonce);
+                Step::Repeat
+            } else if is_undecodable && self.ticket.is_some() && !inquiry.is_in_doubt() {
+                // A member without tickets has just joined.
+                self.close_ticket();
+                Step::Repeat
+            } else {
+                inquiry.observe(observation(&response), E::REPEATABLE)
+            };
+            if step == Step::Return {
+                return response;
+            }
+            if step != Step::GiveUp && !pause.is_zero() {
+                self.client.member.sleep(pause.min(self.time_left())).await;
+            }
+            pause = (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+            left = self.time_left();
+            if inquiry.is_in_doubt()
+                && (step == Step::GiveUp || left.is_zero() || !self.may_repeat())
+            {
+                return unknown(response);
+            } else if left.is_zero() {
+                return response;
+            } else if step == Step::Restart {
+                self.issue_ticket(
+                    if let Response::Expired(it) = response { it } else { Time::ZERO },
+                    left,
+                );
+            }
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        let failover =
+            || if E::REPEATABLE { self.client.member.failover_time() } else { Duration::ZERO };
+        self.within.unwrap_or_else(|| DEFAULT_TIMEOUT + failover())
+    }
+
+    /// Counts whole milliseconds, so that the error of a first attempt names the caller's own timeout.
+    fn time_left(&self) -> Duration {
+        let elapsed = self.client.instant().duration_since(self.began).as_millis();
+        self.timeout().saturating_sub(Duration::from_millis(elapsed.try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// Returns whether the request may be sent again although it may have arrived.
+    fn may_repeat(&self) -> bool {
+        if !self.is_write {
+            E::REPEATABLE
+        } else if self.request.key.is_some() {
+            // The key must outlast every attempt.
+            E::REPEATABLE && self.timeout() < E::KEY_LIFETIME
+        } else {
+            // A member of 0.4.0 may have run the entity meanwhile, and dropped its tickets.
+            self.ticket.is_some() && self.client.has_tickets()
+        }
+    }
+
+    fn response_for(&self, error: &CallError) -> Response {
+        if error.may_have_run() {
+            Response::Unknown(error.to_string())
+        } else if !self.is_write && matches!(error, CallError::NotFound { .. }) {
+            Response::Missing
+        } else {
+            Response::NotApplied(Failure::of_call(error))
+        }
+    }
+
+    /// Gives a write without a key a new ticket, whose deadline is after `horizon`.
+    fn issue_ticket(&mut self, horizon: Time, left: Duration) {
+        self.close_ticket();
+        if self.is_write
+            && self.request.key.is_none()
+            && self.client.has_tickets()
+            && let Some(boot) = self.client.member.boot()
+        {
+            let now = Time::from(self.client.member.now());
+            let deadline = now.max(horizon).after(left.min(LONGEST_TICKET));
+            self.ticket =
+                Some(self.client.open_tickets().issue(boot, self.entity(), now, deadline));
+        }
+    }
+
+    fn close_ticket(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            self.client.open_tickets().close(self.entity(), &ticket);
+        }
+    }
+
+    fn entity(&self) -> u64 {
+        xxh3_64(self.child.id().as_str().as_bytes())
+    }
+}
+
+impl<E: Entity> Drop for Attempts<'_, E> {
+    fn drop(&mut self) {
+        self.close_ticket();
+    }
+}
+
+fn observation(response: &Response) -> Observation {
+    let obstacle = |failure: &Failure| match (failure.is_retryable, failure.cause) {
+        (false, _) => Obstacle::Permanent,
+        // A store also refuses the writes of an instance that has been replaced.
+        (true, Cause::Unavailable | Cause::Interrupted | Cause::StoreRefused) => Obstacle::Failover,
+        (true, _) => Obstacle::Temporary,
+    };
+    match response {
+        Response::Ok(_)
+        | Response::Rejected(_)
+        | Response::Missing
+        | Response::KeyUsed
+        | Response::ReplyLost => Observation::Settled,
+        Response::NotApplied(failure) => Observation::Refused(obstacle(failure)),
+        Response::Resend(_) => Observation::Refused(Obstacle::Temporary),
+        Response::Cancelled(failure) => Observation::Cancelled(obstacle(failure)),
+        Response::Expired(_) => Observation::Expired,
+        Response::Unknown(_) | Response::Receipt(_) => Observation::Lost,
+    }
+}
+
+/// Returns the response for a call that is still in doubt after its `last` attempt.
+fn unknown(last: Response) -> Response {
+    if matches!(last, Response::Unknown(_)) {
+        return last;
+    }
+    Response::Unknown(format!(
+        "one attempt got no response, and the last one failed: {}",
+        last.into_failure().reason
+    ))
+}

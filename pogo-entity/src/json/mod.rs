@@ -1,0 +1,106 @@
+//! Converts the application's values to JSON, and detects what the conversion would lose.
+
+mod nulls;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde_json::{
+    Value,
+    value::{RawValue, to_raw_value},
+};
+
+use self::nulls::count_ambiguous;
+use crate::{Cause, Json, error::Failure};
+
+pub(crate) type Raw = Arc<RawValue>;
+
+pub(crate) fn null() -> Raw {
+    RawValue::NULL.to_owned().into()
+}
+
+/// Returns the JSON of `value` and the value that is read back from it. `what` names the value in an error.
+pub(crate) fn round_trip<T: Json>(value: &T, what: &str, max: usize) -> Result<(Raw, T), Failure> {
+    let invalid =
+        |problem: String| Failure::permanent(Cause::InvalidValue, format!("{what} {problem}"));
+    let unwritable = |error| invalid(format!("cannot be written as JSON: {error}"));
+    let json = to_raw_value(value).map_err(unwritable)?;
+    let len = json.get().len();
+    if len > max {
+        return Err(Failure::too_large(what, len, max));
+    }
+    let copy = serde_json::from_str(json.get()).map_err(|error| {
+        invalid(format!("cannot be read back from its JSON, as happens with NaN: {error}"))
+    })?;
+    if json.get().contains("null") {
+        let count = count_ambiguous(value).map_err(unwritable)?;
+        // A type with its own `Deserialize` may restore such values.
+        if count > 0 && count != count_ambiguous(&copy).map_err(unwritable)? {
+            let problem = "would change in JSON, which turns `Some(None)`, `Some(())` and an optional NaN or infinity into `None`: use an enum instead";
+            return Err(invalid(problem.to_owned()));
+        }
+    }
+    Ok((json.into(), copy))
+}
+
+/// Returns the JSON without whitespace, and with the fields of each object in order.
+pub(crate) fn canonical(json: &RawValue) -> serde_json::Result<String> {
+    // This also limits the depth of the recursion below.
+    let mut value: Value = serde_json::from_str(json.get())?;
+    // `Value` rounds integers beyond 64 bits, which have at least 19 digits.
+    if json.get().split(|it: char| !it.is_ascii_digit()).all(|digits| digits.len() < 19) {
+        value.sort_all_objects();
+        return Ok(value.to_string());
+    }
+    let exact = |it| RawValue::from_string(canonical(it)?);
+    if value.is_object() {
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json.get())?;
+        let fields = fields.into_iter().map(|(name, it)| Ok((name, exact(it)?)));
+        serde_json::to_string(&fields.collect::<serde_json::Result<BTreeMap<_, _>>>()?)
+    } else if value.is_array() {
+        let elements: Vec<&RawValue> = serde_json::from_str(json.get())?;
+        serde_json::to_string(&elements.into_iter().map(exact).collect::<Result<Vec<_>, _>>()?)
+    } else {
+        Ok(if value.is_number() { json.get().to_owned() } else { value.to_string() })
+    }
+}
+
+/// Returns the names of the fields that have a value in `stored` and are missing from `written`.
+///
+/// Fields are counted by name, because a set may list its elements in another order.
+pub(crate) fn dropped_fields(stored: &str, written: &str) -> Vec<String> {
+    if stored == written {
+        return Vec::new();
+    }
+    let [Ok(stored), Ok(written)] = [stored, written].map(serde_json::from_str::<Value>) else {
+        return Vec::new();
+    };
+    let mut remaining = BTreeMap::<&str, usize>::new();
+    visit_fields(&written, &mut |name| {
+        *remaining.entry(name).or_default() += 1;
+        true
+    });
+    let mut dropped = Vec::new();
+    visit_fields(&stored, &mut |name| {
+        let is_kept = remaining.get_mut(name).filter(|it| **it > 0).map(|it| *it -= 1).is_some();
+        if !is_kept {
+            dropped.push(name.to_owned());
+        }
+        // The keys of a dropped map are data, which must not reach the log.
+        is_kept
+    });
+    dropped
+}
+
+/// Calls `visit` for each field that is not `null`, and enters its value if that returns `true`.
+fn visit_fields<'a>(value: &'a Value, visit: &mut impl FnMut(&'a str) -> bool) {
+    for element in value.as_array().into_iter().flatten() {
+        visit_fields(element, visit);
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        if !field.is_null() && visit(name) {
+            visit_fields(field, visit);
+        }
+    }
+}

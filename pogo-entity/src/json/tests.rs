@@ -1,0 +1,65 @@
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::*;
+
+fn is_refused(value: &impl Json) -> bool {
+    round_trip(value, "it", 1_000).is_err_and(|it| it.cause == Cause::InvalidValue)
+}
+
+fn canonical_of(json: &str) -> String {
+    canonical(serde_json::from_str(json).unwrap()).unwrap()
+}
+
+#[test]
+fn value_that_would_become_none_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    struct Mean(f32);
+    assert!(is_refused(&Some(f64::NAN)));
+    assert!(is_refused(&vec![(1, Some(Mean(f32::INFINITY)))]));
+    assert!(is_refused(&BTreeMap::from([(1, Ok::<_, ()>(Some(None::<u8>)))])));
+    assert!(is_refused(&Some(())));
+    assert!(is_refused(&Some(Value::Null)));
+}
+
+#[test]
+fn null_that_is_read_back_unchanged_is_accepted() {
+    #[derive(Serialize, Deserialize)]
+    struct Patch {
+        #[serde(deserialize_with = "present")]
+        field: Option<Value>,
+    }
+    fn present<'de, D: Deserializer<'de>>(it: D) -> Result<Option<Value>, D::Error> {
+        Value::deserialize(it).map(Some)
+    }
+    assert!(!is_refused(&Patch { field: Some(Value::Null) }));
+    assert!(!is_refused(&(
+        None::<f64>,
+        (),
+        Some(vec![None::<u8>]),
+        Some(Ok::<(), ()>(())),
+        u128::MAX
+    )));
+}
+
+#[test]
+fn canonical_form_is_sorted_and_keeps_every_digit() {
+    for number in [
+        "1.5".to_owned(),
+        u64::MAX.to_string(),
+        u128::MAX.to_string(),
+        (i128::from(i64::MIN) - 1).to_string(),
+    ] {
+        let json = format!(r#"{{"b": [{number}, {{"d": 1, "c": "{number}"}}], "a": null}}"#);
+        assert_eq!(
+            canonical_of(&json),
+            format!(r#"{{"a":null,"b":[{number},{{"c":"{number}","d":1}}]}}"#)
+        );
+    }
+}
+
+#[test]
+fn dropped_fields_are_named_without_their_contents() {
+    let stored = r#"{"lines":[{"n":1,"tax":2}],"tokens":{"secret":1},"unset":null}"#;
+    assert_eq!(dropped_fields(stored, r#"{"lines":[{"n":1}],"added":0}"#), ["tax", "tokens"]);
+    assert!(dropped_fields(r#"[{"a":1},{"b":2}]"#, r#"[{"b":2},{"a":1}]"#).is_empty());
+}

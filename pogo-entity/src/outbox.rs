@@ -1,0 +1,191 @@
+//! The messages and effects that an entity has stored, and whose delivery is not complete.
+
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+
+use pogo_core::{id::ChildId, spec::ChildSpec};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Cause,
+    error::Failure,
+    json::Raw,
+    protocol::channel::{Channel, UniqueId},
+    space,
+};
+
+/// Upper bounds on the stored size of the fixed parts.
+const ROUTE_BYTES: usize = 136;
+const ITEM_BYTES: usize = 56;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Target {
+    /// `settings` is the JSON of [`ReceiverSettings`].
+    Entity {
+        id: ChildId,
+        settings: Raw,
+    },
+    Effect(Cow<'static, str>),
+}
+
+/// How a message creates its receiver if that does not exist. The sender's member may not know the receiver's kind.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReceiverSettings {
+    pub(crate) spec: Arc<ChildSpec>,
+    /// Whether the kind accepts forks. Otherwise the deployment decides.
+    pub(crate) is_available: bool,
+}
+
+/// A message or an effect.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Item {
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) args: Raw,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) then: Option<ResultHandler>,
+}
+
+/// The sender's handler for the result of an item.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ResultHandler {
+    pub(crate) name: Cow<'static, str>,
+    pub(crate) context: Raw,
+}
+
+/// A channel and its target. Effects are not ordered, so each has a channel of its own.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Route {
+    pub(crate) to: Target,
+    pub(crate) channel: Channel<Item>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Outbox(Vec<Route>);
+
+impl Outbox {
+    pub(crate) const fn new() -> Self {
+        Self(Vec::new())
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn routes(&self) -> &[Route] {
+        &self.0
+    }
+
+    pub(crate) fn route(&self, id: UniqueId) -> Option<&Route> {
+        self.0.iter().find(|it| it.channel.id() == id)
+    }
+
+    pub(crate) fn push(&mut self, to: Target, item: Item, new_id: impl FnOnce() -> UniqueId) {
+        if let Some(route) = self.0.iter_mut().find(|it| !to.is_effect() && it.to.key() == to.key())
+        {
+            return route.channel.push(item);
+        }
+        let mut channel = Channel::new(new_id());
+        channel.push(item);
+        self.0.push(Route { to, channel });
+    }
+
+    /// Removes the oldest item of a channel. An effect needs no confirmation, so its channel ends with it.
+    pub(crate) fn settle(&mut self, id: UniqueId) {
+        match self.0.iter_mut().find(|it| it.channel.id() == id) {
+            Some(route) if !route.to.is_effect() => route.channel.settle(),
+            _ => self.remove(id),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: UniqueId) {
+        self.0.retain(|it| it.channel.id() != id);
+    }
+
+    /// Returns an upper bound on the stored size.
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(Route::bytes).sum()
+    }
+
+    /// Checks that the items of one turn exceed no limit by more than `reserve`. Returns a bound on their stored size.
+    pub(crate) fn check_room(
+        &self,
+        items: &[(Target, Item)],
+        reserve: usize,
+    ) -> Result<usize, Failure> {
+        if items.is_empty() {
+            return Ok(0);
+        }
+        let check = |what: fmt::Arguments<'_>, stored: usize, added: usize, limit: usize| {
+            let limit = limit.saturating_add(reserve);
+            if added > limit {
+                Err(Failure::too_large(&format!("the addition to {what}"), added, limit))
+            } else if stored + added > limit {
+                Err(Failure::temporary(
+                    Cause::OutboxFull,
+                    format!("{what} is full: retry once its items have been delivered"),
+                ))
+            } else {
+                Ok(added)
+            }
+        };
+        let mut additions = BTreeMap::new();
+        for (to, item) in items {
+            let (_, added) = additions.entry(to.key()).or_insert((to, 0));
+            let may_open_channel = *added == 0 || to.is_effect();
+            *added += item.bytes() + if may_open_channel { to.route_bytes() } else { 0 };
+        }
+        let mut total = 0;
+        for (key, (to, added)) in additions {
+            let stored = self.0.iter().filter(|it| it.to.key() == key).map(Route::bytes).sum();
+            total +=
+                check(format_args!("the outbox for {to}"), stored, added, space::TARGET_BYTES)?;
+        }
+        check(format_args!("the outbox"), self.bytes(), total, space::OUTBOX_BYTES)
+    }
+}
+
+impl Route {
+    fn bytes(&self) -> usize {
+        self.to.route_bytes() + self.channel.items().iter().map(Item::bytes).sum::<usize>()
+    }
+}
+
+impl Item {
+    pub(crate) fn bytes(&self) -> usize {
+        let then = self.then.as_ref().map_or(0, |it| it.name.len() + it.context.get().len());
+        ITEM_BYTES + self.name.len() + self.args.get().len() + then
+    }
+}
+
+impl Target {
+    const fn is_effect(&self) -> bool {
+        matches!(self, Self::Effect(_))
+    }
+
+    /// Identifies the target, even if a new release gives it other settings.
+    fn key(&self) -> (bool, &str) {
+        match self {
+            Self::Entity { id, .. } => (false, id.as_str()),
+            Self::Effect(name) => (true, name),
+        }
+    }
+
+    fn route_bytes(&self) -> usize {
+        match self {
+            // Escapes can double the size of an id.
+            Self::Entity { id, settings } => {
+                ROUTE_BYTES + 2 * id.as_str().len() + settings.get().len()
+            }
+            Self::Effect(name) => ROUTE_BYTES + name.len(),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Entity { id, .. } => write!(f, "{id:?}"),
+            Self::Effect(name) => write!(f, "the effect {name:?}"),
+        }
+    }
+}

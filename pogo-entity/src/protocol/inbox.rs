@@ -1,0 +1,116 @@
+//! The receiver's side of messages: it stores each result until the sender confirms it.
+//!
+//! A delayed copy of a confirmed message would look new. It is refused, because its generation predates the confirmation.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    barriers::Barriers,
+    channel::{Generation, Header, UniqueId},
+};
+
+/// An upper bound on the stored size of a row without results.
+pub(crate) const ROW_BYTES: usize = 84;
+
+/// The generations that one run of a receiver accepts. They need no storage, because the next run accepts none of them.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Generations {
+    run: UniqueId,
+    barriers: Barriers<UniqueId, u64>,
+    capacity: usize,
+}
+
+impl Generations {
+    /// A generation stays valid for a channel until that channel, or `capacity` others, have confirmed messages.
+    pub(crate) const fn new(run: UniqueId, capacity: usize) -> Self {
+        Self { run, barriers: Barriers::new(0), capacity }
+    }
+
+    pub(crate) fn current(&self) -> Generation {
+        Generation { run: self.run, count: self.barriers.latest() }
+    }
+
+    fn accepts(&self, header: &Header) -> bool {
+        header.generation.run == self.run
+            && header.generation.count >= self.barriers.required(header.channel)
+    }
+
+    fn advance(&mut self, channel: UniqueId) {
+        self.barriers.raise(channel, self.barriers.latest() + 1, self.capacity);
+    }
+}
+
+/// The results of the messages that follow the first `confirmed` ones of a channel.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct Row<R> {
+    confirmed: u64,
+    results: Vec<R>,
+}
+
+/// What a header has caused.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Admission {
+    /// Whether the attempt's messages may be handled. Otherwise the sender must pass its gate again.
+    pub(crate) is_current: bool,
+    /// Whether the inbox has changed.
+    pub(crate) has_forgotten: bool,
+}
+
+/// The unconfirmed results `R`, by channel.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Inbox<R>(BTreeMap<UniqueId, Row<R>>);
+
+impl<R> Inbox<R> {
+    pub(crate) const fn new() -> Self {
+        Self(BTreeMap::new())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Checks an attempt's generation, and forgets the results that it confirms. A confirmation is never outdated.
+    pub(crate) fn admit(&mut self, header: &Header, generations: &mut Generations) -> Admission {
+        let is_current = generations.accepts(header);
+        let unchanged = Admission { is_current, has_forgotten: false };
+        let Some(row) = self.0.get_mut(&header.channel) else { return unchanged };
+        if header.confirmed > row.confirmed {
+            let count = usize::try_from(header.confirmed - row.confirmed).unwrap_or(usize::MAX);
+            row.results.drain(..count.min(row.results.len()));
+            row.confirmed = header.confirmed;
+        } else if header.confirmed < row.confirmed && is_current {
+            // The sender was restored from an older state. A refusal would block its channel for ever.
+            row.results.clear();
+        } else {
+            return unchanged;
+        }
+        if row.results.is_empty() {
+            self.0.remove(&header.channel);
+        }
+        generations.advance(header.channel);
+        Admission { is_current, has_forgotten: true }
+    }
+
+    /// Returns the results of the first messages of a current attempt. Its other messages are new.
+    pub(crate) fn results(&self, header: &Header) -> &[R] {
+        // The row is at an earlier position if a refused write has undone the admission.
+        self.0
+            .get(&header.channel)
+            .filter(|it| it.confirmed == header.confirmed)
+            .map_or(&[], |it| &it.results)
+    }
+
+    /// Records the result of the first new message. The same commit must store the changes of its handler.
+    pub(crate) fn record(&mut self, header: &Header, result: R) {
+        let empty = || Row { confirmed: header.confirmed, results: Vec::new() };
+        self.0.entry(header.channel).or_insert_with(empty).results.push(result);
+    }
+
+    /// Returns an upper bound on the stored size of the rows.
+    pub(crate) fn bytes(&self, result_bytes: impl Fn(&R) -> usize) -> usize {
+        let results = self.0.values().flat_map(|it| &it.results);
+        self.0.len() * ROW_BYTES + results.map(result_bytes).sum::<usize>()
+    }
+}

@@ -1,0 +1,16 @@
+//! The delivery protocols, as pure state machines without I/O, clocks or randomness.
+//!
+//! | Protocol | Sending side | Receiving side |
+//! |---|---|---|
+//! | Tickets, from a caller to an entity | [`inquiry`] | [`tickets`] |
+//! | Messages, between entities | [`channel`] | [`inbox`] |
+//!
+//! `docs/development/delivery.md` explains both. The tests explore every interleaving of a small configuration.
+
+pub(crate) mod barriers;
+pub(crate) mod channel;
+pub(crate) mod inbox;
+pub(crate) mod inquiry;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tickets;

@@ -1,0 +1,196 @@
+//! Two senders each send two messages to one receiver.
+//!
+//! An attempt can be lost or handled in part, and its receipt can be lost. A copy of it can arrive at any later time and any
+//! number of times, as from an instance that froze after its gate. The receiver can restart. If its inbox is empty, that
+//! equals its re-creation. A sender whose channel is finished keeps nothing, so its next message equals that of a new life.
+
+use super::{Model, explore};
+use crate::protocol::{
+    channel::{Channel, Generation, Header, UniqueId},
+    inbox::{Generations, Inbox},
+};
+
+const MESSAGES: u8 = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Flaw {
+    GenerationIsLearnedAfterTheGate,
+    NewRunAcceptsOldGenerations,
+    ConfirmationIsNotRepeated,
+}
+
+#[derive(Debug, Clone, Hash)]
+struct Attempt {
+    sender: usize,
+    header: Header,
+    messages: Vec<u8>,
+}
+
+#[derive(Debug, Clone, Default, Hash)]
+struct Sender {
+    channel: Option<Channel<u8>>,
+    generation: Option<Generation>,
+    sent: u8,
+    /// The messages that the receiver has applied, and the results that the sender has stored.
+    applied: Vec<u8>,
+    results: Vec<u8>,
+}
+
+#[derive(Debug, Clone, Hash)]
+struct World {
+    flaw: Option<Flaw>,
+    senders: [Sender; 2],
+    delayed: Option<Attempt>,
+    /// The result of a message is the message itself.
+    inbox: Inbox<u8>,
+    generations: Generations,
+    has_restarted: bool,
+}
+
+impl World {
+    fn new(flaw: Option<Flaw>) -> Self {
+        Self {
+            flaw,
+            senders: Default::default(),
+            delayed: None,
+            inbox: Inbox::new(),
+            generations: Generations::new(UniqueId(0), 1),
+            has_restarted: false,
+        }
+    }
+
+    fn send(&mut self, index: usize) {
+        let sender = &mut self.senders[index];
+        let id = UniqueId(u128::from(sender.sent) * 2 + index as u128);
+        sender.channel.get_or_insert_with(|| Channel::new(id)).push(sender.sent);
+        sender.sent += 1;
+    }
+
+    fn attempt(&self, sender: usize) -> Option<Attempt> {
+        let channel = self.senders[sender].channel.as_ref()?;
+        let generation =
+            self.senders[sender].generation.unwrap_or_else(|| self.generations.current());
+        Some(Attempt {
+            sender,
+            header: channel.header(generation),
+            messages: channel.items().iter().copied().collect(),
+        })
+    }
+
+    /// Lets the receiver handle the first `count` messages, and returns their results.
+    fn receive(&mut self, attempt: &Attempt, count: usize) -> Vec<u8> {
+        let Attempt { sender, mut header, .. } = *attempt;
+        if self.flaw == Some(Flaw::GenerationIsLearnedAfterTheGate) {
+            header.generation = self.generations.current();
+        }
+        if !self.inbox.admit(&header, &mut self.generations).is_current {
+            return Vec::new();
+        }
+        for &message in attempt.messages[..count].iter().skip(self.inbox.results(&header).len()) {
+            self.senders[sender].applied.push(message);
+            self.inbox.record(&header, message);
+        }
+        self.inbox.results(&header)[..count].to_vec()
+    }
+
+    fn round_trip(&mut self, attempt: &Attempt, count: usize) {
+        let results = self.receive(attempt, count);
+        let sender = &mut self.senders[attempt.sender];
+        let channel = sender.channel.as_mut().unwrap();
+        sender.generation = Some(self.generations.current());
+        for (position, result) in (attempt.header.confirmed..).zip(results) {
+            assert_eq!(channel.awaiting(position), Some(&result));
+            channel.settle();
+            sender.results.push(result);
+        }
+        let is_abandoned =
+            self.flaw == Some(Flaw::ConfirmationIsNotRepeated) && channel.items().is_empty();
+        if channel.is_finished(attempt.header.confirmed) || is_abandoned {
+            sender.channel = None;
+            sender.generation = None;
+        }
+    }
+
+    fn restart_receiver(&mut self) {
+        self.has_restarted = true;
+        let run = u128::from(self.flaw != Some(Flaw::NewRunAcceptsOldGenerations));
+        self.generations = Generations::new(UniqueId(run), 1);
+    }
+
+    /// Gives each sender three attempts without faults: to learn the generation, to deliver and to confirm.
+    fn finish(&mut self) {
+        for sender in [0, 0, 0, 1, 1, 1] {
+            if let Some(attempt) = self.attempt(sender) {
+                self.round_trip(&attempt, attempt.messages.len());
+            }
+        }
+    }
+}
+
+impl Model for World {
+    fn successors(&self, next: &mut Vec<Self>) {
+        for sender in 0..self.senders.len() {
+            if self.senders[sender].sent < MESSAGES {
+                next.push(self.after(|it| it.send(sender)));
+            }
+            let Some(attempt) = self.attempt(sender) else { continue };
+            // A successor has only the stored channel.
+            next.push(self.after(|it| it.senders[sender].generation = None));
+            next.push(self.after(|it| it.delayed = Some(attempt.clone())));
+            for count in 0..=attempt.messages.len() {
+                next.push(self.after(|it| it.round_trip(&attempt, count)));
+                next.push(self.after(|it| drop(it.receive(&attempt, count))));
+            }
+        }
+        if let Some(attempt) = &self.delayed {
+            for count in 0..=attempt.messages.len() {
+                next.push(self.after(|it| drop(it.receive(attempt, count))));
+            }
+        }
+        if !self.has_restarted {
+            next.push(self.after(Self::restart_receiver));
+        }
+    }
+
+    fn violation(&self) -> Option<&'static str> {
+        let end = self.after(Self::finish);
+        let is_exact =
+            |it: &Sender| it.applied.iter().copied().eq(0..it.sent) && it.results == it.applied;
+        if !end.senders.iter().all(is_exact) {
+            return Some("a message or its result was lost, repeated or reordered");
+        }
+        let is_clean = end.inbox.is_empty() && end.senders.iter().all(|it| it.channel.is_none());
+        (!is_clean).then_some("a row or a channel is never deleted")
+    }
+}
+
+#[test]
+fn each_message_takes_effect_once_and_in_order_and_leaves_nothing_behind() {
+    assert!(explore(World::new(None)).unwrap() > 10_000);
+}
+
+#[test]
+fn each_safeguard_is_necessary() {
+    for flaw in [
+        Flaw::GenerationIsLearnedAfterTheGate,
+        Flaw::NewRunAcceptsOldGenerations,
+        Flaw::ConfirmationIsNotRepeated,
+    ] {
+        assert!(explore(World::new(Some(flaw))).is_err(), "{flaw:?}");
+    }
+}
+
+#[test]
+fn sender_that_is_restored_alone_repeats_its_message_and_is_not_blocked() {
+    let mut world = World::new(None);
+    world.send(0);
+    let snapshot = world.senders[0].channel.clone();
+    world.send(0);
+    for _ in 0..2 {
+        world.round_trip(&world.attempt(0).unwrap(), 1);
+    }
+    world.senders[0].channel = snapshot;
+    world.finish();
+    assert_eq!(world.senders[0].applied, [0, 1, 0]);
+    assert!(world.inbox.is_empty() && world.senders[0].channel.is_none());
+}

@@ -1,0 +1,140 @@
+//! One attempt to deliver messages or to run an effect.
+
+use std::{fmt::Display, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use pogo_core::runtime::ChildContext;
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::{sleep, timeout};
+use tracing::Instrument;
+
+use super::Report;
+use crate::{
+    Cause, Consistency, EffectId, Entity, Handlers, LOG, Request, Response, Stored,
+    error::Failure,
+    gate,
+    handlers::report_panic,
+    json::Raw,
+    outbox::{ReceiverSettings, Route, Target},
+    protocol::channel::Generation,
+    time::backoff,
+    wire::{Batch, Message, Receipt, Relayed},
+};
+
+const BATCH_MESSAGES: usize = 64;
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const FIRST_MESSAGE_RETRY: Duration = Duration::from_millis(100);
+const LONGEST_MESSAGE_RETRY: Duration = Duration::from_secs(10);
+const FIRST_EFFECT_RETRY: Duration = Duration::from_secs(1);
+
+pub(super) struct Attempt<E: Entity> {
+    pub(super) child: ChildContext<Stored<E>>,
+    pub(super) shared: Arc<E::Shared>,
+    pub(super) handlers: Arc<Handlers<E>>,
+    /// A copy of the stored route.
+    pub(super) route: Route,
+    pub(super) generation: Option<Generation>,
+    pub(super) earlier_attempts: u32,
+    /// See [`Batch::is_last_attempt`].
+    pub(super) is_last: bool,
+}
+
+impl<E: Entity> Attempt<E> {
+    pub(super) async fn run(self) -> Report {
+        if let Some(delay) = self.delay() {
+            sleep(delay).await;
+        }
+        let Route { to, channel } = &self.route;
+        let empty = || Report {
+            channel: channel.id(),
+            position: channel.settled(),
+            results: Vec::new(),
+            failure: None,
+            generation: None,
+        };
+        let report = match to {
+            Target::Entity { settings, .. } => self.deliver(settings).await.map(|it| Report {
+                results: it.results,
+                failure: it.failure,
+                generation: Some(it.generation),
+                ..empty()
+            }),
+            Target::Effect(name) => {
+                self.run_effect(name).await.map(|it| Report { results: vec![it], ..empty() })
+            }
+        };
+        report.unwrap_or_else(|reason| Report {
+            failure: Some(Failure::temporary(Cause::Unavailable, reason)),
+            ..empty()
+        })
+    }
+
+    fn delay(&self) -> Option<Duration> {
+        let factor = 2_u32.saturating_pow(self.earlier_attempts.checked_sub(1)?);
+        let delay = match self.route.to {
+            Target::Entity { .. } => (FIRST_MESSAGE_RETRY * factor).min(LONGEST_MESSAGE_RETRY),
+            Target::Effect(_) => FIRST_EFFECT_RETRY * factor,
+        };
+        Some(backoff(delay, (self.route.channel.id(), self.earlier_attempts)))
+    }
+
+    async fn deliver(&self, settings: &RawValue) -> Result<Receipt, String> {
+        let to = serde_json::from_str(settings.get()).map_err(describe)?;
+        let generation = match self.generation {
+            Some(known) => known,
+            None => self.call(&to, Relayed::Probe).await?.generation,
+        };
+        // The order matters: if a successor settles these messages after the gate, that outdates the generation.
+        // Even an available kind needs this proof, or an outdated instance would repeat its messages.
+        self.child.confirm().await.map_err(describe)?;
+        let channel = &self.route.channel;
+        let messages = channel.items().iter().take(BATCH_MESSAGES).map(|it| Message {
+            name: it.name.clone(),
+            args: Raw::clone(&it.args),
+            wants_result: it.then.is_some(),
+        });
+        let batch = Batch {
+            header: channel.header(generation),
+            messages: messages.collect(),
+            is_last_attempt: self.is_last,
+        };
+        self.call(&to, Relayed::Batch(batch)).await
+    }
+
+    async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Receipt, String> {
+        let request = to_raw_value(&Request::relayed(body)).map_err(describe)?;
+        let member = self.child.supervisor().map_err(describe)?;
+        let consistency =
+            if to.is_available { Consistency::Available } else { Consistency::Deployment };
+        let replied = member
+            .call_json_on_demand(&to.spec, consistency, &request, CALL_TIMEOUT)
+            .await
+            .map_err(describe)?;
+        let response: Response = serde_json::from_str(replied.reply.get()).map_err(describe)?;
+        if let Response::Receipt(receipt) = response {
+            Ok(*receipt)
+        } else {
+            Err(response.into_failure().reason)
+        }
+    }
+
+    async fn run_effect(&self, name: &str) -> Result<Raw, String> {
+        let code = self.handlers.effect_by_name(name).ok_or("this member has no such effect")?;
+        let item = self.route.channel.items().front().ok_or("its argument is missing")?;
+        gate::pass(&self.child).await.map_err(describe)?;
+        let id = EffectId(self.route.channel.id());
+        let span = tracing::info_span!(target: LOG, "effect", entity = %self.child.id(), effect = name, %id);
+        let effect = AssertUnwindSafe(code(&self.shared, &item.args, id)).catch_unwind();
+        match timeout(E::EFFECT_TIMEOUT, effect.instrument(span)).await {
+            Ok(Ok(result)) => result,
+            Ok(Err(panic)) => Err(report_panic(&self.child, name, &*panic).reason),
+            Err(_) => {
+                Err(format!("it did not finish within {:?} (`EFFECT_TIMEOUT`)", E::EFFECT_TIMEOUT))
+            }
+        }
+    }
+}
+
+fn describe(error: impl Display) -> String {
+    error.to_string()
+}

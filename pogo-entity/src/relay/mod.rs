@@ -1,0 +1,180 @@
+//! The outbox relay: it delivers stored items in tasks beside the entity's turns, and retries them with backoff.
+//!
+//! Each channel has at most one attempt. That ends with a [`Report`], from which the entity's loop stores the results.
+
+mod attempt;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use pogo_core::runtime::ChildContext;
+use tokio::{sync::Notify, time::Instant};
+
+use self::attempt::Attempt;
+use crate::{
+    Entity, EntityKind, Handlers, Stored,
+    error::Failure,
+    json::Raw,
+    outbox::{Outbox, Route},
+    protocol::channel::{Generation, UniqueId},
+};
+
+/// How long a channel may fail before its entity is unhealthy.
+const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
+/// How often the handler of a message may fail, for example with a panic, before that becomes the message's result.
+const HANDLER_ATTEMPTS: u32 = 8;
+
+/// The outcome of one attempt.
+pub(crate) struct Report {
+    pub(crate) channel: UniqueId,
+    /// The position in the channel of the attempt's first item.
+    pub(crate) position: u64,
+    /// The results of the first items.
+    pub(crate) results: Vec<Raw>,
+    /// Why the next item has none. Only its own handler causes a failure that is not retryable.
+    pub(crate) failure: Option<Failure>,
+    generation: Option<Generation>,
+}
+
+/// A queue of reports. Unlike a tokio channel, it allocates no buffer in an entity that sends nothing.
+#[derive(Default)]
+pub(crate) struct Reports {
+    queue: Mutex<VecDeque<Report>>,
+    arrived: Notify,
+}
+
+impl Reports {
+    fn push(&self, report: Report) {
+        self.lock().push_back(report);
+        self.arrived.notify_one();
+    }
+
+    /// Waits for the next report. This method is cancel safe.
+    pub(crate) async fn next(&self) -> Report {
+        loop {
+            if let Some(report) = self.lock().pop_front() {
+                return report;
+            }
+            self.arrived.notified().await;
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Report>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The attempts that this run has made for the next step of one channel.
+struct Progress {
+    step: Step,
+    since: Instant,
+    attempts: u32,
+    handler_failures: u32,
+    is_in_flight: bool,
+    generation: Option<Generation>,
+    problem: Option<String>,
+}
+
+/// What a channel needs next, with its position.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Deliver(u64),
+    Confirm(u64),
+}
+
+impl Step {
+    fn of(Route { channel, .. }: &Route) -> Self {
+        let step = if channel.items().is_empty() { Self::Confirm } else { Self::Deliver };
+        step(channel.settled())
+    }
+}
+
+impl Progress {
+    fn new(step: Step, generation: Option<Generation>) -> Self {
+        Self {
+            step,
+            since: Instant::now(),
+            attempts: 0,
+            handler_failures: 0,
+            is_in_flight: false,
+            generation,
+            problem: None,
+        }
+    }
+}
+
+pub(crate) struct Relay<E: Entity> {
+    child: ChildContext<Stored<E>>,
+    shared: Arc<E::Shared>,
+    handlers: Arc<Handlers<E>>,
+    pub(crate) reports: Arc<Reports>,
+    channels: BTreeMap<UniqueId, Progress>,
+}
+
+impl<E: Entity> Relay<E> {
+    pub(crate) fn new(kind: &EntityKind<E>, child: ChildContext<Stored<E>>) -> Self {
+        Self {
+            child,
+            shared: Arc::clone(&kind.shared),
+            handlers: Arc::clone(&kind.handlers),
+            reports: Arc::default(),
+            channels: BTreeMap::new(),
+        }
+    }
+
+    /// Starts an attempt for each stored channel that has none, unless the draft is already a step further.
+    pub(crate) fn dispatch(&mut self, stored: &Outbox, draft: &Outbox) {
+        let mut earlier = mem::take(&mut self.channels);
+        let drafted: BTreeMap<_, _> =
+            draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
+        for route in stored.routes() {
+            let id = route.channel.id();
+            let step = Step::of(route);
+            let mut progress = match earlier.remove(&id) {
+                Some(it) if it.is_in_flight || it.step == step => it,
+                other => Progress::new(step, other.and_then(|it| it.generation)),
+            };
+            if !progress.is_in_flight && drafted.get(&id) == Some(&step) {
+                self.start(route, &mut progress);
+            }
+            self.channels.insert(id, progress);
+        }
+    }
+
+    fn start(&self, route: &Route, progress: &mut Progress) {
+        let attempt = Attempt {
+            child: self.child.clone(),
+            shared: Arc::clone(&self.shared),
+            handlers: Arc::clone(&self.handlers),
+            route: route.clone(),
+            generation: progress.generation,
+            earlier_attempts: progress.attempts,
+            is_last: progress.handler_failures >= HANDLER_ATTEMPTS - 1,
+        };
+        progress.attempts = progress.attempts.saturating_add(1);
+        progress.is_in_flight = true;
+        let reports = Arc::clone(&self.reports);
+        self.child.spawn(async move { reports.push(attempt.run().await) });
+    }
+
+    /// Ends an attempt whose results the loop has handled. Returns its problem if the channel has failed for some time.
+    pub(crate) fn finish(&mut self, report: &Report, to: impl std::fmt::Display) -> Option<&str> {
+        let progress = self.channels.get_mut(&report.channel)?;
+        let failure = report.failure.as_ref().filter(|_| report.results.is_empty());
+        progress.is_in_flight = false;
+        progress.generation = report.generation;
+        progress.handler_failures += u32::from(failure.is_some_and(|it| !it.is_retryable));
+        let lasting = failure.filter(|_| progress.since.elapsed() >= UNHEALTHY_AFTER);
+        progress.problem = lasting.map(|it| format!("its outbox waits for {to}: {}", it.reason));
+        progress.problem.as_deref()
+    }
+
+    /// Returns why the entity is unhealthy, if a channel makes it so.
+    pub(crate) fn problem(&self) -> Option<&str> {
+        self.channels.values().find_map(|it| it.problem.as_deref())
+    }
+}

@@ -1,0 +1,155 @@
+//! The turns for the messages that an entity receives.
+
+use std::time::Duration;
+
+use pogo_core::runtime::{ChildError, Exit, ReplyTo};
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::Instant;
+
+use super::{
+    Runner,
+    turn::{Room, Turn},
+};
+use crate::{
+    Cause, Delivery, DeliveryError, Entity, Response,
+    commits::{Basis, Origin},
+    error::Failure,
+    json::Raw,
+    protocol::{
+        channel::Header,
+        inbox::{Generations, ROW_BYTES},
+    },
+    space,
+    trace::Caller,
+    wire::{Batch, Message, Receipt, Relayed},
+};
+
+/// The number of confirmations after which a generation is outdated for all senders.
+const RECENT_CONFIRMATIONS: usize = 2_048;
+/// How long one batch may delay other requests. Its remaining messages come with the next attempt.
+const BATCH_TIME: Duration = Duration::from_millis(100);
+const REASON_CHARS: usize = 500;
+
+impl<E: Entity> Runner<'_, E> {
+    pub(super) async fn on_relayed(&mut self, relayed: &Relayed, to: ReplyTo<Response>) -> Exit {
+        let create = || Box::new(Generations::new(self.ids.issue(&self.cx), RECENT_CONFIRMATIONS));
+        let generations = self.generations.get_or_insert_with(create);
+        let Relayed::Batch(batch) = relayed else {
+            // This needs no gate, because no other instance accepts this generation.
+            to.send(Response::Receipt(Receipt::new(generations.current())));
+            return Ok(());
+        };
+        let admission = self.commits.draft.inbox.admit(&batch.header, generations);
+        let mut receipt = Receipt::new(generations.current());
+        self.commits.draft.expire(self.now());
+        if admission.has_forgotten {
+            self.commits.mark_dirty(Origin::Entity);
+        }
+        if admission.is_current {
+            self.receive(batch, &mut receipt).await?;
+        } else if !batch.messages.is_empty() {
+            receipt.failure = Some(Failure::temporary(
+                Cause::Interrupted,
+                "the attempt was outdated when it arrived",
+            ));
+        }
+        self.commits.reply(to, Response::Receipt(receipt), Basis::Draft);
+        Ok(())
+    }
+
+    /// Handles the new messages of a current attempt in order, until one cannot get a result yet.
+    async fn receive(&mut self, batch: &Batch, receipt: &mut Receipt) -> Result<(), ChildError> {
+        let Batch { header, messages, is_last_attempt } = batch;
+        let began = Instant::now();
+        let known = self.commits.draft.inbox.results(header).len();
+        for (index, message) in messages.iter().enumerate().skip(known) {
+            if index > 0 && (began.elapsed() > BATCH_TIME || self.has_large_results(header)) {
+                break;
+            }
+            if self.commits.draft.inbox_bytes() >= space::INBOX_BYTES {
+                receipt.failure = Some(Failure::temporary(
+                    Cause::Busy,
+                    "too many of its senders have not confirmed their results",
+                ));
+                break;
+            }
+            let turn = self.take_turn(&message.name, &message.args, &Caller::default()).await?;
+            match self.conclude(message, turn, *is_last_attempt && index == 0) {
+                Ok(result) => self.commits.draft.inbox.record(header, result),
+                Err(failure) => {
+                    receipt.failure = Some(failure);
+                    break;
+                }
+            }
+            self.commits.mark_dirty(Origin::Client);
+        }
+        let results = self.commits.draft.inbox.results(header);
+        receipt.results = results.iter().take(messages.len()).cloned().collect();
+        Ok(())
+    }
+
+    /// Returns whether one sender has used its share of the inbox.
+    fn has_large_results(&self, header: &Header) -> bool {
+        let results = self.commits.draft.inbox.results(header);
+        results.iter().map(|it| it.get().len()).sum::<usize>() > space::RESULT_BYTES
+    }
+
+    /// Returns the result of a message, for which the draft then has room. After an error, the sender tries again.
+    fn conclude(
+        &mut self,
+        message: &Message,
+        turn: Turn<E>,
+        is_last: bool,
+    ) -> Result<Raw, Failure> {
+        let result = match turn {
+            Turn::Changed { reply, state } => {
+                let reply = if message.wants_result { &*reply } else { RawValue::NULL };
+                encode(&Ok(reply)).and_then(|result| {
+                    let room = Room {
+                        added: row_bytes(&result),
+                        removed: 0,
+                        outbox_reserve: space::OUTBOX_RESERVE_BYTES,
+                    };
+                    let sends = !self.cx.outgoing.is_empty();
+                    // Two full entities that waited for each other's outbox would deadlock.
+                    self.apply(state, room)
+                        .map_err(|it| Failure { is_retryable: it.is_retryable && !sends, ..it })?;
+                    Ok(result)
+                })
+            }
+            Turn::Unchanged(Response::Rejected(error)) => {
+                self.refuse(DeliveryError::Rejected(&error))
+            }
+            Turn::Unchanged(response) => Err(response.into_failure()),
+        };
+        match result {
+            Err(Failure { reason, is_retryable: false, cause }) if is_last => {
+                self.refuse(DeliveryError::Failed {
+                    reason: reason.chars().take(REASON_CHARS).collect(),
+                    cause,
+                })
+            }
+            result => result,
+        }
+    }
+
+    fn refuse(&mut self, error: DeliveryError<&RawValue>) -> Result<Raw, Failure> {
+        let result = encode(&Err(error))?;
+        self.commits.draft.reserve(row_bytes(&result))?;
+        Ok(result)
+    }
+}
+
+fn encode(result: &Delivery<&RawValue, &RawValue>) -> Result<Raw, Failure> {
+    let json = to_raw_value(result)
+        .map_err(|it| Failure::permanent(Cause::InvalidValue, it.to_string()))?;
+    let len = json.get().len();
+    if len > space::RESULT_BYTES {
+        return Err(Failure::too_large("the result of the message", len, space::RESULT_BYTES));
+    }
+    Ok(json.into())
+}
+
+fn row_bytes(result: &RawValue) -> usize {
+    ROW_BYTES + result.get().len()
+}

@@ -1,0 +1,216 @@
+//! The loop of an entity's child: it takes one request, alarm or result at a time, and runs its handler on a draft.
+
+mod alarm;
+mod messages;
+mod requests;
+mod results;
+mod turn;
+
+use std::{hash::Hash, sync::Arc, time::Duration};
+
+use pogo_core::{
+    id::ChildId,
+    mutant::is_mutated,
+    node::StopReason,
+    runtime::{ChildContext, ChildError, Exit, ReplyTo},
+    spec::{Handover, Restart},
+};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::{
+    Context, Entity, EntityKind, Request, Response, Stored,
+    commits::Commits,
+    json::dropped_fields,
+    protocol::{channel::UniqueId, inbox::Generations},
+    relay::{Relay, Report},
+    stored::Contents,
+    time::Time,
+};
+
+/// How long the child of a missing entity waits for another request before it finishes.
+const VACANT_TIMEOUT: Duration = Duration::from_millis(100);
+/// The shortest idle timeout of a receiver. A sender needs the run whose generation it has learned.
+const RECEIVER_TIMEOUT: Duration = Duration::from_secs(15);
+
+tokio::task_local! {
+    /// The entity whose handlers run on this task.
+    pub(crate) static CURRENT: ChildId;
+}
+
+struct Runner<'a, E: Entity> {
+    kind: &'a EntityKind<E>,
+    cx: Context<E>,
+    commits: Commits<E>,
+    /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
+    decoded: Option<E>,
+    ids: Ids,
+    /// `None` until a sender contacts this run.
+    generations: Option<Box<Generations>>,
+    /// Why the alarm handler last failed.
+    alarm_problem: Option<String>,
+    published_timeout: Duration,
+    published_problem: Option<String>,
+}
+
+enum Event {
+    Alarm,
+    Report(Box<Report>),
+    Request(Request, ReplyTo<Response>),
+    Stop,
+}
+
+/// The source of one run's unique ids.
+struct Ids {
+    issued: u64,
+}
+
+impl Ids {
+    fn issue<E: Entity>(&mut self, cx: &Context<E>) -> UniqueId {
+        self.issued += 1;
+        let mut hasher = Xxh3Default::new();
+        // The boot id is random, and the id of a run is unique within its process.
+        (cx.supervisor.boot(), cx.child.run(), self.issued).hash(&mut hasher);
+        UniqueId(hasher.digest128())
+    }
+}
+
+pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Stored<E>>) -> Exit {
+    let mut runner = Runner::load(kind, &child).await?;
+    runner.check_fields();
+    runner.publish_condition();
+    child.ready();
+    runner.commits.dispatch_if_stored();
+    CURRENT.scope(child.id().clone(), runner.serve(&child)).await?;
+    runner.commits.flush().await?;
+    if child.stopping().await == StopReason::Idle
+        && runner.commits.stored.is_vacant(|| runner.now())
+    {
+        child.finished();
+    }
+    Ok(())
+}
+
+impl<'a, E: Entity> Runner<'a, E> {
+    async fn load(
+        kind: &'a EntityKind<E>,
+        child: &ChildContext<Stored<E>>,
+    ) -> Result<Self, ChildError> {
+        let stored = child.inherited()?;
+        if child.spec().handover == Handover::StartFirst
+            || child.spec().restart == Restart::Temporary
+        {
+            return Err(
+                "an entity cannot be start-first or temporary, because it would lose writes".into(),
+            );
+        }
+        let wake = if stored.is_some() { child.alarm_time().await?.map(Time::from) } else { None };
+        let mut stored = stored.unwrap_or_else(|| Stored::new(Contents::EMPTY));
+        if stored.is_bare {
+            // A handover would be deleted as soon as this run is ready.
+            stored.contents.alarm = wake;
+            child.checkpoint(&stored).await?;
+        }
+        if is_mutated("restart drops the keys") {
+            stored.contents.keys = Contents::EMPTY.keys;
+        }
+        stored.contents.tickets.open(child.now().into());
+        let relay = Relay::new(kind, child.clone());
+        Ok(Self {
+            kind,
+            cx: Context {
+                child: child.clone(),
+                supervisor: child.supervisor()?,
+                shared: Arc::clone(&kind.shared),
+                handlers: Arc::clone(&kind.handlers),
+                outgoing: Vec::new(),
+                alarm: None,
+                is_deleted: false,
+            },
+            commits: Commits::new(child.clone(), stored.contents, wake, relay),
+            decoded: None,
+            ids: Ids { issued: 0 },
+            generations: None,
+            alarm_problem: None,
+            published_timeout: Duration::MAX,
+            published_problem: None,
+        })
+    }
+
+    /// Decodes the state for the first turn, and warns about stored fields that a write would drop.
+    fn check_fields(&mut self) {
+        let Some(stored) = &self.commits.stored.state else { return };
+        self.decoded = serde_json::from_str(stored.get()).ok();
+        let Some(Ok(written)) = self.decoded.as_ref().map(serde_json::to_string) else { return };
+        for field in dropped_fields(stored.get(), &written) {
+            self.kind.warnings.dropped_field(E::KIND, self.cx.id(), &field);
+        }
+    }
+
+    fn now(&self) -> Time {
+        self.cx.now().into()
+    }
+
+    async fn serve(&mut self, child: &ChildContext<Stored<E>>) -> Exit {
+        let reports = Arc::clone(&self.commits.relay.reports);
+        loop {
+            if self.commits.is_full() {
+                // Further requests stay in the mailbox, which is bounded.
+                self.commits.flush().await?;
+            }
+            let is_sending =
+                !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
+            let next = self.commits.during(async {
+                tokio::select! {
+                    biased;
+                    _ = child.alarm() => Event::Alarm,
+                    report = reports.next(), if is_sending => Event::Report(Box::new(report)),
+                    next = child.next_request::<EntityKind<E>>() => {
+                        next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
+                    }
+                }
+            });
+            // The rarer futures are boxed, because every active entity would pay for their size.
+            match next.await? {
+                Event::Alarm => Box::pin(self.on_alarm()).await?,
+                Event::Report(report) => Box::pin(self.on_report(*report)).await?,
+                Event::Request(request, to) => match &request.relayed {
+                    Some(relayed) => Box::pin(self.on_relayed(relayed, to)).await?,
+                    None => self.on_request(&request, to).await?,
+                },
+                Event::Stop => return Ok(()),
+            }
+            self.publish_condition();
+        }
+    }
+
+    /// Updates the idle timeout and the health.
+    fn publish_condition(&mut self) {
+        let timeout = self.idle_timeout();
+        if timeout != self.published_timeout {
+            self.published_timeout = timeout;
+            self.cx.child.stop_when_idle(timeout);
+        }
+        let alarm = self.alarm_problem.as_deref().filter(|_| self.commits.is_retrying());
+        let problem = alarm.or_else(|| self.commits.relay.problem());
+        if problem != self.published_problem.as_deref() {
+            self.published_problem = problem.map(str::to_owned);
+            match problem {
+                Some(reason) => self.cx.child.set_unhealthy(reason),
+                None => self.cx.child.set_healthy(),
+            }
+        }
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        // An idle child would deliver nothing, and would not be listed as unhealthy.
+        if self.commits.is_retrying() || !self.commits.draft.outbox.is_empty() {
+            return Duration::MAX;
+        }
+        let timeout = if self.commits.draft.is_vacant(|| self.now()) {
+            VACANT_TIMEOUT
+        } else {
+            E::IDLE_TIMEOUT
+        };
+        if self.generations.is_some() { timeout.max(RECEIVER_TIMEOUT) } else { timeout }
+    }
+}

@@ -1,0 +1,228 @@
+//! The requests of callers: reads, and writes with a key, with a ticket or with neither.
+
+use std::panic::AssertUnwindSafe;
+
+use futures_util::FutureExt;
+use pogo_core::{
+    mutant::is_mutated,
+    runtime::{ChildError, Exit, ReplyTo},
+};
+use tracing::Instrument;
+
+use super::{
+    Runner,
+    turn::{NextState, Room, Turn, decode},
+};
+use crate::{
+    Cause, Entity, Request, Response,
+    commits::{Basis, Origin},
+    error::Failure,
+    handlers::{Handler, report_panic},
+    json::Raw,
+    keys::{self, Key},
+    protocol::tickets::{self, Outcome, Ticket, Verdict},
+    space,
+    time::Time,
+};
+
+/// The room that any ticket needs, including a small reply.
+const TICKET_BYTES: usize = tickets::ROW_BYTES + tickets::OUTCOME_BYTES + space::SMALL_REPLY_BYTES;
+
+impl<E: Entity> Runner<'_, E> {
+    pub(super) async fn on_request(&mut self, request: &Request, to: ReplyTo<Response>) -> Exit {
+        // A key or ticket is looked up even if this member lacks its handler.
+        let reader = self.kind.handlers.by_name(request.name()).filter(|it| !it.is_write);
+        let (response, basis) = match reader {
+            Some(handler) if request.stale => {
+                to.send(self.read_stored(handler, request).await?);
+                return Ok(());
+            }
+            Some(_) if self.commits.draft.state.is_none() => (Response::Missing, Basis::Draft),
+            Some(_) => (self.respond(request, 0).await?, Basis::Draft),
+            None => self.write(request).await?,
+        };
+        if is_mutated("reply precedes its commit") {
+            to.send(response);
+        } else {
+            self.commits.reply(to, response, basis);
+        }
+        Ok(())
+    }
+
+    /// Runs a read handler on the stored state, so that its response need not wait for the backend.
+    async fn read_stored(
+        &mut self,
+        handler: &Handler<E>,
+        request: &Request,
+    ) -> Result<Response, ChildError> {
+        let Some(json) = self.commits.stored.state.clone() else { return Ok(Response::Missing) };
+        let cx = &mut self.cx;
+        cx.alarm = self.commits.stored.alarm;
+        let span = request.trace.span(cx.id(), handler.name);
+        let turn = async move { Ok((handler.code)(&mut decode(&json)?, &request.args, cx).await) };
+        let result =
+            self.commits.during(AssertUnwindSafe(turn).catch_unwind().instrument(span)).await?;
+        let result =
+            result.unwrap_or_else(|panic| Err(report_panic(&self.cx.child, handler.name, &*panic)));
+        Ok(result.unwrap_or_else(Response::NotApplied))
+    }
+
+    /// Runs the handler and applies its changes, if they leave room for a record of `added` bytes.
+    async fn respond(&mut self, request: &Request, added: usize) -> Result<Response, ChildError> {
+        Ok(match self.take_turn(request.name(), &request.args, &request.trace).await? {
+            Turn::Changed { reply, state } => self
+                .apply_request(state, added)
+                .map_or_else(Response::NotApplied, |()| Response::Ok(reply)),
+            Turn::Unchanged(response) => response,
+        })
+    }
+
+    fn apply_request(&mut self, state: NextState<E>, added: usize) -> Result<(), Failure> {
+        self.apply(state, Room { added, ..Room::default() })?;
+        self.commits.mark_dirty(Origin::Client);
+        Ok(())
+    }
+
+    async fn write(&mut self, request: &Request) -> Result<(Response, Basis), ChildError> {
+        let now = self.now();
+        self.commits.draft.expire(now);
+        let response = if let Some(key) = &request.key {
+            let key = Key::new(key, request.name(), &request.args);
+            if let Some(repeated) = self.repeat_key(key, now) {
+                return Ok(repeated);
+            }
+            self.write_with_key(request, key, now).await?
+        } else if let Some(ticket) = request.ticket() {
+            self.write_with_ticket(request, ticket, now).await?
+        } else {
+            self.respond(request, 0).await?
+        };
+        Ok((response, Basis::Draft))
+    }
+
+    /// Returns the response for a key that has been used, and renews its lifetime.
+    fn repeat_key(&mut self, key: Key, now: Time) -> Option<(Response, Basis)> {
+        let drafted = self.commits.draft.keys.repeat(key, now)?;
+        if self.commits.draft.keys.renew(key, now.after(E::KEY_LIFETIME)) {
+            self.commits.mark_dirty(Origin::Entity);
+        }
+        // A key that is stored does not depend on the draft, which may still be refused.
+        let stored = self.commits.stored.keys.repeat(key, now);
+        Some(stored.map_or((drafted, Basis::Draft), |it| (it, Basis::Stored)))
+    }
+
+    async fn write_with_key(
+        &mut self,
+        request: &Request,
+        key: Key,
+        now: Time,
+    ) -> Result<Response, ChildError> {
+        let draft = &self.commits.draft;
+        if let Some(nonce) = request.nonce.and_then(|it| draft.rejections.challenge(key, it, now)) {
+            return Ok(Response::Resend(nonce));
+        }
+        if draft.keys.len() >= E::MAX_KEYS {
+            return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
+        }
+        let result = match self.take_turn(request.name(), &request.args, &request.trace).await? {
+            Turn::Changed { reply, state } => {
+                self.apply_with_key(state, key, &reply).map(|()| Response::Ok(reply))
+            }
+            Turn::Unchanged(response @ Response::Rejected(_)) => {
+                self.record_rejection(key).map(|()| response)
+            }
+            Turn::Unchanged(response) => Ok(response),
+        };
+        Ok(result.unwrap_or_else(Response::NotApplied))
+    }
+
+    fn apply_with_key(
+        &mut self,
+        state: NextState<E>,
+        key: Key,
+        reply: &Raw,
+    ) -> Result<(), Failure> {
+        let limit = space::key_bytes(state.as_ref().map_or(0, |(json, _)| json.get().len()));
+        // Waiting would not help a reply that exceeds the limit by itself.
+        let reply = Some(reply).filter(|it| keys::ENTRY_BYTES + it.get().len() <= limit);
+        let added = keys::ENTRY_BYTES + reply.map_or(0, |it| it.get().len());
+        if self.commits.draft.keys.bytes() + added > limit {
+            return Err(self.keys_full("make the state and the replies smaller"));
+        }
+        self.apply_request(state, added)?;
+        self.commits.draft.keys.insert(key, self.now().after(E::KEY_LIFETIME), reply.cloned());
+        Ok(())
+    }
+
+    fn record_rejection(&mut self, key: Key) -> Result<(), Failure> {
+        self.commits.draft.reserve(keys::ENTRY_BYTES)?;
+        self.commits.draft.rejections.insert(key, self.now().after(E::KEY_LIFETIME));
+        self.commits.mark_dirty(Origin::Entity);
+        Ok(())
+    }
+
+    fn keys_full(&self, remedy: &str) -> Failure {
+        let count = self.commits.draft.keys.len();
+        let reason = format!(
+            "the entity has {count} keys that are younger than {:?}: wait, {remedy} or shorten `KEY_LIFETIME`",
+            E::KEY_LIFETIME
+        );
+        Failure::temporary(Cause::KeysFull, reason)
+    }
+
+    async fn write_with_ticket(
+        &mut self,
+        request: &Request,
+        ticket: &Ticket,
+        now: Time,
+    ) -> Result<Response, ChildError> {
+        let interrupted = || {
+            Failure::temporary(
+                Cause::Interrupted,
+                "a crash or a broken connection interrupted it, and it has been cancelled",
+            )
+        };
+        let response = match self.commits.draft.tickets.judge(ticket, E::REPEATABLE, now) {
+            Verdict::Known(Outcome::Ok(reply)) => return Ok(Response::Ok(Raw::clone(reply))),
+            Verdict::Known(Outcome::Applied) => return Ok(Response::ReplyLost),
+            Verdict::Known(Outcome::Cancelled) => return Ok(Response::Cancelled(interrupted())),
+            Verdict::Expired(horizon) => return Ok(Response::Expired(horizon)),
+            Verdict::Cancel => Response::NotApplied(interrupted()),
+            Verdict::Run => self.respond(request, TICKET_BYTES).await?,
+        };
+        if let Response::Ok(reply) = &response {
+            let outcome = if self.may_store(reply) {
+                Outcome::Ok(Raw::clone(reply))
+            } else {
+                Outcome::Applied
+            };
+            self.commits.draft.tickets.record(ticket, outcome);
+        } else if ticket.is_repeat {
+            return Ok(self.cancel(ticket, response));
+        }
+        Ok(response)
+    }
+
+    fn may_store(&self, reply: &Raw) -> bool {
+        let draft = &self.commits.draft;
+        let len = reply.get().len();
+        len <= space::SMALL_REPLY_BYTES
+            || (len <= space::TICKET_REPLY_BYTES
+                && draft.ticket_bytes() + len <= space::TICKETS_BYTES
+                && draft.state_bytes() + draft.record_bytes() + len <= space::STATE_BYTES)
+    }
+
+    /// Makes the failure of a repeated attempt final, because an earlier one may still arrive.
+    fn cancel(&mut self, ticket: &Ticket, response: Response) -> Response {
+        if let Err(failure) = self.commits.draft.reserve(TICKET_BYTES) {
+            return Response::NotApplied(failure);
+        }
+        self.commits.draft.tickets.record(ticket, Outcome::Cancelled);
+        self.commits.mark_dirty(Origin::Entity);
+        if let Response::NotApplied(failure) = response {
+            Response::Cancelled(failure)
+        } else {
+            response
+        }
+    }
+}

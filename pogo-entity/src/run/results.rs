@@ -1,0 +1,87 @@
+//! The turns for the results of an entity's own messages and effects.
+
+use pogo_core::runtime::{ChildError, Exit};
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::{
+    Runner,
+    turn::{Room, Turn},
+};
+use crate::{
+    Entity, LOG,
+    commits::Origin,
+    error::Failure,
+    outbox::{Item, Target},
+    relay::Report,
+    trace::Caller,
+};
+
+impl<E: Entity> Runner<'_, E> {
+    /// Stores what an attempt has achieved, and lets the relay make the next one.
+    pub(super) async fn on_report(&mut self, mut report: Report) -> Exit {
+        let now = self.now();
+        self.commits.draft.expire(now);
+        // Only the report of its single attempt removes a channel.
+        let route =
+            self.commits.draft.outbox.route(report.channel).ok_or("a channel has vanished")?;
+        let to = route.to.clone();
+        if report.failure.is_none() && route.channel.is_finished(report.position) {
+            self.commits.draft.outbox.remove(report.channel);
+            self.commits.mark_dirty(Origin::Entity);
+        } else if let Err(failure) = self.settle(&report, &to).await? {
+            let reason = format!("its result handler fails: {}", failure.reason);
+            report.results.clear();
+            report.failure = Some(Failure::temporary(failure.cause, reason));
+        }
+        if let Some(reason) = self.commits.relay.finish(&report, to)
+            && self.kind.warnings.may_log_retry(now)
+        {
+            tracing::warn!(target: LOG, entity = %self.cx.id(), reason, "a delivery failed and will be retried");
+        }
+        self.commits.dispatch_if_stored();
+        Ok(())
+    }
+
+    /// Removes each item that has a result, until a result handler fails.
+    async fn settle(
+        &mut self,
+        report: &Report,
+        to: &Target,
+    ) -> Result<Result<(), Failure>, ChildError> {
+        for (position, result) in (report.position..).zip(&report.results) {
+            let route = self.commits.draft.outbox.route(report.channel);
+            let Some(item) = route.and_then(|it| it.channel.awaiting(position)).cloned() else {
+                break;
+            };
+            if let Some(then) = &item.then {
+                let args = to_raw_value(&(&then.context, result))?;
+                // A result must not wait for the outbox, which only results can shrink.
+                let room = Room { added: 0, removed: item.bytes(), outbox_reserve: usize::MAX };
+                let applied = match self.take_turn(&then.name, &args, &Caller::default()).await? {
+                    Turn::Changed { state, .. } => self.apply(state, room),
+                    Turn::Unchanged(response) => Err(response.into_failure()),
+                };
+                if applied.is_err() {
+                    return Ok(applied);
+                }
+            } else {
+                self.report_if_failed(&item, to, result);
+            }
+            self.commits.draft.outbox.settle(report.channel);
+            self.commits.mark_dirty(Origin::Entity);
+        }
+        Ok(Ok(()))
+    }
+
+    fn report_if_failed(&self, item: &Item, to: &Target, result: &RawValue) {
+        if let Ok(Err(error)) = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get())
+            && matches!(to, Target::Entity { .. })
+        {
+            self.cx.child.report_dead_letter(format!(
+                "{:?} to {to}: {:.500}",
+                item.name,
+                error.get()
+            ));
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The warnings about one kind of entity on one member, with their rate limits.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use pogo_core::id::ChildId;
+
+use crate::{LOG, time::Time};
+
+/// The shortest time between two warnings about retries. An outage of a service affects many entities.
+const INTERVAL: Duration = Duration::from_secs(1);
+const MAX_FIELDS: usize = 100;
+
+#[derive(Default)]
+pub(crate) struct Warnings {
+    last_retry: Mutex<Option<Time>>,
+    dropped_fields: Mutex<BTreeSet<String>>,
+}
+
+impl Warnings {
+    /// Returns whether a failed alarm handler or delivery may be logged now.
+    pub(crate) fn may_log_retry(&self, now: Time) -> bool {
+        let mut last = self.last_retry.lock().unwrap_or_else(PoisonError::into_inner);
+        // If the clock is set back, the next warning is not delayed.
+        let is_due = last.is_none_or(|it| now < it || now.since(it) >= INTERVAL);
+        if is_due {
+            *last = Some(now);
+        }
+        is_due
+    }
+
+    /// Warns once for each field.
+    pub(crate) fn dropped_field(&self, kind: &str, entity: &ChildId, field: &str) {
+        let mut known = self.dropped_fields.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.len() < MAX_FIELDS && known.insert(field.to_owned()) {
+            tracing::warn!(target: LOG, kind, field, %entity, "the stored state has a field that this release does not know; each write to such an entity drops it");
+        }
+    }
+}
