@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -18,6 +18,7 @@ const MAX_FIELDS: usize = 100;
 pub(crate) struct Warnings {
     last_retry: Mutex<Option<Time>>,
     dropped_fields: Mutex<BTreeSet<String>>,
+    outdated_spec: OnceLock<()>,
 }
 
 impl Warnings {
@@ -30,6 +31,13 @@ impl Warnings {
             *last = Some(now);
         }
         is_due
+    }
+
+    /// Warns once.
+    pub(crate) fn outdated_spec(&self, kind: &str, entity: &ChildId) {
+        self.outdated_spec.get_or_init(|| {
+            tracing::warn!(target: LOG, kind, %entity, "the labels or placement of an entity differ from `Entity::configure`; an entity keeps those with which it was created, until its spec is replaced");
+        });
     }
 
     /// Warns once for each field.

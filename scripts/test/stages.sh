@@ -218,7 +218,7 @@ stage_stores() {
 
 stage_faults() {
     local log=$LOGS/faults.tests status=0
-    cargo build "${WORKSPACE[@]}" --quiet --example cart_member
+    cargo build "${WORKSPACE[@]}" --quiet --example bank_member --example cart_member
     with_network_privileges "${NEXTEST[@]}" faults --test faults 2>&1 | tee "$log" || status=$?
     awk '$1 == "histories:" { checked += $2; failed += $4 }
         END { print "summary: " checked + 0 " histories, " failed + 0 " not linearizable" }' "$log"

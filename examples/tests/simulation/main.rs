@@ -2,12 +2,14 @@
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod account;
 mod cart;
 mod fencing;
 mod journal;
 #[path = "../../service_monitor/monitor.rs"]
 #[expect(clippy::print_stdout, reason = "the example prints its alerts")]
 mod monitor;
+mod outbox;
 #[path = "../../scheduled_job/report.rs"]
 mod report;
 mod session;

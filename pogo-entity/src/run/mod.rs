@@ -6,14 +6,14 @@ mod requests;
 mod results;
 mod turn;
 
-use std::{hash::Hash, sync::Arc, time::Duration};
+use std::{hash::Hash, panic::catch_unwind, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
     runtime::{ChildContext, ChildError, Exit, ReplyTo},
-    spec::{Handover, Restart},
+    spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -76,6 +76,7 @@ impl Ids {
 
 pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Stored<E>>) -> Exit {
     let mut runner = Runner::load(kind, &child).await?;
+    runner.check_spec();
     runner.check_fields();
     runner.publish_condition();
     child.ready();
@@ -134,6 +135,17 @@ impl<'a, E: Entity> Runner<'a, E> {
             published_timeout: Duration::MAX,
             published_problem: None,
         })
+    }
+
+    /// Warns if this release would create the entity with other labels or another placement.
+    fn check_spec(&self) {
+        let actual = self.cx.child.spec();
+        let plain = ChildSpec::of_kind(actual.id.clone(), actual.kind.clone(), actual.args.clone());
+        // The function may parse a name that it does not expect.
+        let Ok(wanted) = catch_unwind(|| E::configure(plain)) else { return };
+        if wanted.labels != actual.labels || wanted.placement != actual.placement {
+            self.kind.warnings.outdated_spec(E::KIND, &actual.id);
+        }
     }
 
     /// Decodes the state for the first turn, and warns about stored fields that a write would drop.

@@ -7,6 +7,8 @@ mod bank;
 #[cfg(test)]
 mod commits;
 #[cfg(test)]
+mod consistency;
+#[cfg(test)]
 mod effects;
 #[cfg(test)]
 mod fixture;

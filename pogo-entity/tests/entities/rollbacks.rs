@@ -1,11 +1,14 @@
-//! State that a newer release of the application has stored.
+//! Entities that a newer release of the application has created.
 
 use std::{
     io,
     sync::{Arc, Mutex},
 };
 
-use pogo_core::runtime::{MemoryOnly, Supervisor};
+use pogo_core::{
+    runtime::{MemoryOnly, Supervisor},
+    spec::ChildSpec,
+};
 use pogo_entity::{Context, Entity, Handlers, Json, Reply};
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +53,10 @@ impl<T: Json + Default + Sync> Entity for Cart<T> {
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {
         on.write("touch", Self::touch)
     }
+
+    fn configure(spec: ChildSpec) -> ChildSpec {
+        spec.label("size", size_of::<T>().to_string())
+    }
 }
 
 #[derive(Default)]
@@ -67,7 +74,7 @@ impl io::Write for &Log {
 }
 
 #[tokio::test]
-async fn dropped_field_is_logged_once_for_all_entities() {
+async fn dropped_field_and_changed_labels_are_logged_once_for_all_entities() {
     let log = Arc::<Log>::default();
     let _guard = tracing::subscriber::set_default(
         tracing_subscriber::fmt().with_writer(Arc::clone(&log)).finish(),
@@ -79,6 +86,7 @@ async fn dropped_field_is_logged_once_for_all_entities() {
     new.shutdown().await;
     Cart::<Old>::touch_all(&old).await;
     let log = log.0.lock().unwrap().clone();
+    assert_eq!(log.matches("differ from `Entity::configure`").count(), 1, "{log}");
     let warnings: Vec<_> = log.lines().filter(|it| it.contains("drops it")).collect();
     assert!(
         matches!(warnings[..], [line] if line.contains("coupon") && line.contains("cart")),

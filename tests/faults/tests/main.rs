@@ -13,3 +13,5 @@ mod control;
 mod fault;
 #[cfg(test)]
 mod linearizability;
+#[cfg(test)]
+mod transfers;
