@@ -2,6 +2,7 @@
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
+mod account;
 mod cart;
 mod consistency;
 mod fencing;
@@ -9,6 +10,7 @@ mod journal;
 #[path = "../../service_monitor/monitor.rs"]
 #[expect(clippy::print_stdout, reason = "the example prints its alerts")]
 mod monitor;
+mod outbox;
 #[path = "../../scheduled_job/report.rs"]
 mod report;
 mod session;

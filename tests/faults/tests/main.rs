@@ -17,3 +17,4 @@ mod fault;
 mod linearizability;
 #[cfg(test)]
 mod roles;
+mod transfers;
