@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The soak stages that check what a release promises: compilers, platforms, API and licences. Sourced by scripts/test.sh.
 
-# The commit of the last release, 0.3.0.
-RELEASED=aadddeea6df02d9ea9894c5f43af1bba7065b34a
+# The commit of the last release, 0.4.0.
+RELEASED=89637eca864b03c1585dbe1651f8e32166c3edc9
 
 # Makes the toolchain that `find_toolchain $@` prints the current one. It gets its own target directory.
 use_toolchain() {
@@ -25,8 +25,7 @@ stage_msrv() {
 stage_semver() {
     # The tool gives each crate its own target directory. With a shared build directory, they share their dependencies.
     export CARGO_BUILD_BUILD_DIR=$TARGET/semver-checks/build
-    # The last release has no pogo-entity.
-    semver_checks --workspace --exclude pogo-entity --all-features --baseline-rev "$RELEASED" --release-type minor
+    semver_checks --workspace --all-features --baseline-rev "$RELEASED" --release-type minor
     echo "summary: compatible with ${RELEASED:0:7}"
 }
 
