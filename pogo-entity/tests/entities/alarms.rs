@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use pogo_core::node::Status;
+use pogo_core::{node::Status, spec::Exclusivity};
 
-use crate::fixture::{Cluster, MINUTE, SECOND, Then, id};
+use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, id};
 
 fn child_alarm(cluster: &mut Cluster) -> Option<u64> {
     let member = cluster.member();
@@ -73,12 +73,16 @@ fn failed_alarm_changes_nothing_and_is_retried_while_requests_are_served() {
 
 #[test]
 fn alarm_takes_effect_once_if_its_write_is_refused() {
+    // A strict entity passes the gate without the store, so only its writes are refused.
     let mut cluster = Cluster::new();
+    cluster.start_with(Exclusivity::Strict);
     cluster.add(Then::SetAlarm(SECOND)).unwrap();
     cluster.via = cluster.holder();
     cluster.deny(true);
     cluster.run_for(SECOND * 3 / 2);
-    assert_eq!(cluster.get().unwrap().alarms, 0);
+    let account = cluster.account();
+    let stored = cluster.sim.block_on(async move { account.read(Account::get, 0.0).stale().await });
+    assert_eq!(stored.unwrap().unwrap().alarms, 0);
     cluster.deny(false);
     cluster.run_for(MINUTE);
     assert_eq!(cluster.get().unwrap().alarms, 1);

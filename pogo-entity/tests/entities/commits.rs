@@ -55,7 +55,11 @@ fn finished_turns_do_not_wait_for_a_slow_later_one() {
 
 #[test]
 fn refused_write_undoes_everything_that_saw_it() {
-    let mut cluster = local();
+    // A strict entity passes the gate without the store, so only its writes are refused.
+    let mut cluster = Cluster::new();
+    cluster.start_with(Exclusivity::Strict);
+    cluster.add(Then::Reply).unwrap();
+    cluster.via = cluster.holder();
     cluster.add_with("stored", Then::Reply).unwrap();
     cluster.deny(true);
     let mut writes = vec![cluster.begin_add(Then::SetAlarm(SECOND), Some("new"))];

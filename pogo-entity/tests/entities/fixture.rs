@@ -219,9 +219,9 @@ impl Cluster {
         self.run_for(SECOND * 5);
     }
 
-    /// Makes the store refuse or accept writes. It still serves reads, so the gate stays passable.
+    /// Makes the store refuse or accept the requests of the calling member.
     pub(crate) fn deny(&mut self, is_denied: bool) {
-        self.store(StoreOp::Full(is_denied));
+        self.store(StoreOp::Denied(self.via.parse().unwrap(), is_denied));
     }
 
     pub(crate) fn store(&mut self, op: StoreOp) {

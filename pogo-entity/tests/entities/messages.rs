@@ -12,6 +12,7 @@ use pogo_core::{
 };
 use pogo_entity::{Cause, DeliveryError, Entity};
 use pogo_sim::plan::{Op, StoreOp};
+use pogo_test_support::by_tier;
 use serde_json::{Value, json};
 
 use crate::{
@@ -268,12 +269,13 @@ async fn rejection_without_a_result_handler_is_counted() {
 }
 
 #[tokio::test]
-async fn receiver_forgets_20_000_senders() {
+async fn receiver_forgets_thousands_of_senders() {
+    let senders = by_tier(2_000, 20_000);
     let member = lone_member("many-senders").await;
     let pay = async |name| {
         let sender = Purse::named(&member, name).unwrap();
         sender.write(Purse::act, notify("shop", Act::Add(1))).within(MINUTE).await.unwrap();
     };
-    stream::iter(0..20_000).for_each_concurrent(64, &pay).await;
-    assert!(settled_size(&member, "shop", 20_000).await < 1_000);
+    stream::iter(0..senders).for_each_concurrent(64, &pay).await;
+    assert!(settled_size(&member, "shop", senders).await < 1_000);
 }
