@@ -38,6 +38,8 @@ struct Call {
 struct Customers {
     rng: Rng,
     calls: Vec<Call>,
+    /// When the next transfer is due.
+    due: Duration,
 }
 
 impl Customers {
@@ -51,8 +53,9 @@ impl Customers {
     }
 
     fn collect(&mut self, cluster: &Cluster) {
-        let deadline = now() + INTERVAL;
-        while let Some(response) = cluster.receive(deadline) {
+        // The schedule makes up for a short delay of this thread, so that a busy machine keeps the rate.
+        self.due = (self.due + INTERVAL).max(now().saturating_sub(INTERVAL * 25));
+        while let Some(response) = cluster.receive(self.due) {
             self.calls[response.id].outcome = Some(response.outcome);
         }
     }
@@ -150,7 +153,7 @@ impl Workload for Customers {
 fn total_is_constant(backend: Backend) {
     let parameters = if backend.is_store() { "" } else { "&quorum=2" };
     let mut cluster = Cluster::start(backend, "bank_member", &[parameters; MEMBERS]);
-    let mut customers = Customers { rng: Rng::new(0), calls: Vec::new() };
+    let mut customers = Customers { rng: Rng::new(0), calls: Vec::new(), due: now() };
     let healthy = Duration::from_secs(by_tier(1, 5));
 
     customers.advance(&cluster, &cluster.all());
