@@ -16,7 +16,7 @@ use self::{
     requests::{Outcome, Request},
 };
 use crate::{
-    cluster::{Backend, Cluster, WITHIN},
+    cluster::{Backend, Cluster, Settings, WITHIN},
     control::now,
     fault::{Fault, Until, Workload},
 };
@@ -151,8 +151,7 @@ impl Workload for Customers {
 }
 
 fn total_is_constant(backend: Backend) {
-    let parameters = if backend.is_store() { "" } else { "&quorum=2" };
-    let mut cluster = Cluster::start(backend, "bank_member", &[parameters; MEMBERS]);
+    let mut cluster = Cluster::start(backend, "bank_member", &[Settings::VOTER; MEMBERS]);
     let mut customers = Customers { rng: Rng::new(0), calls: Vec::new(), due: now() };
     let healthy = Duration::from_secs(by_tier(1, 5));
 
