@@ -66,6 +66,8 @@ impl Entity for Account {
             let call = if *cx.shared() == Deduplication::Key { call.key(id) } else { call };
             call.await?;
         }
+        // A fault in this time repeats the transfers.
+        tokio::time::sleep(Duration::from_millis(500)).await;
         Ok(())
     }
 }
