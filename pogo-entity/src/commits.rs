@@ -276,7 +276,7 @@ impl<E: Entity> Commits<E> {
             match basis {
                 // A full store refuses writes, but can still confirm this instance.
                 Basis::Stored if write.has_changes && is_refused => {
-                    self.waiting.push((to, response, basis))
+                    self.waiting.push((to, response, basis));
                 }
                 Basis::Draft if !may_have_applied => to.send(Response::NotApplied(failure.clone())),
                 Basis::Stored | Basis::Draft => to.send(Response::Unknown(reason.clone())),

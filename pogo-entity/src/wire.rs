@@ -139,8 +139,8 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    pub(crate) fn new(generation: Generation) -> Box<Self> {
-        Box::new(Self { generation, results: Vec::new(), failure: None })
+    pub(crate) const fn new(generation: Generation) -> Self {
+        Self { generation, results: Vec::new(), failure: None }
     }
 }
 

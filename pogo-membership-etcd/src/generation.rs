@@ -169,10 +169,10 @@ async fn leases(connection: &Connection, keys: &Keys) -> Result<BTreeSet<i64>, M
     let options = GetOptions::new().with_prefix().with_keys_only();
     let response = connection.get(keys.cluster(), Some(options)).await.map_err(read_error)?;
     // etcd 3.7 omits the lease from a keys-only read (etcd issue 22209), so read these small keys again.
-    let leased: Vec<_> =
+    let holders: Vec<_> =
         response.kvs().iter().map(KeyValue::key).filter(|it| keys.identifies_lease(it)).collect();
     let mut leases = BTreeSet::new();
-    for batch in leased.chunks(MAX_BATCH) {
+    for batch in holders.chunks(MAX_BATCH) {
         let batch: Vec<_> = batch.iter().map(|it| it.to_vec()).collect();
         let read = connection.get_via_consensus(batch).await.map_err(read_error)?;
         leases.extend(read.found.iter().flatten().map(KeyValue::lease).filter(|lease| *lease != 0));

@@ -175,37 +175,43 @@ mod tests {
         Keys::new(&ClusterName::new(cluster).unwrap(), &Scope::new(scope).unwrap())
     }
 
-    proptest! {
-        #[test]
+    #[test]
     fn leases_of_all_scopes_are_found_without_reading_records() {
-    let keys = |scope| Keys::new(&ClusterName::new("a/m").unwrap(), &Scope::new(scope).unwrap());
-    let other = keys("m");
-    let name = MemberName::new("ash").unwrap();
-    for key in [other.member(&name), other.successor(&name), other.last_incarnation(&name), other.settling()] {
-    assert!(keys("own").identifies_lease(key.as_bytes()), "{key}");
-    }
-    assert!(!keys("own").identifies_lease(other.shared(&Key::new("m/a")).as_bytes()));
+        let keys =
+            |scope| Keys::new(&ClusterName::new("a/m").unwrap(), &Scope::new(scope).unwrap());
+        let other = keys("m");
+        let name = MemberName::new("ash").unwrap();
+        for key in [
+            other.member(&name),
+            other.successor(&name),
+            other.last_incarnation(&name),
+            other.settling(),
+        ] {
+            assert!(keys("own").identifies_lease(key.as_bytes()), "{key}");
+        }
+        assert!(!keys("own").identifies_lease(other.shared(&Key::new("m/a")).as_bytes()));
     }
 
+    proptest! {
         #[test]
-            fn keys_round_trip(
-                name in "[ -~]{1,20}", scope in "[ -~]{1,20}", key in "[ -~]{0,20}", inc: u64, seq: u64,
-            ) {
-                let keys = keys("pogo", &scope);
-                let name = MemberName::new(name).unwrap();
-                let key = Key::new(key);
-                let read = |text: String| keys.parse(text.as_bytes());
-                prop_assert_eq!(read(keys.member(&name)), Some(ParsedKey::Member(name.clone())));
-                prop_assert_eq!(read(keys.successor(&name)), Some(ParsedKey::Successor(name.clone())));
-                prop_assert_eq!(read(keys.shared(&key)), Some(ParsedKey::Shared(key.clone())));
-                prop_assert_eq!(read(keys.claim(&key)), Some(ParsedKey::Claim(key.clone())));
-                let incarnation = Incarnation::new(inc);
-                let segment = read(keys.segment(&name, incarnation, seq));
-                prop_assert_eq!(segment, Some(ParsedKey::Segment(name.clone(), incarnation)));
-                prop_assert_eq!(read(keys.link(&name)), None);
-                prop_assert_eq!(read(keys.epoch()), None);
-            }
+        fn keys_round_trip(
+            name in "[ -~]{1,20}", scope in "[ -~]{1,20}", key in "[ -~]{0,20}", inc: u64, seq: u64,
+        ) {
+            let keys = keys("pogo", &scope);
+            let name = MemberName::new(name).unwrap();
+            let key = Key::new(key);
+            let read = |text: String| keys.parse(text.as_bytes());
+            prop_assert_eq!(read(keys.member(&name)), Some(ParsedKey::Member(name.clone())));
+            prop_assert_eq!(read(keys.successor(&name)), Some(ParsedKey::Successor(name.clone())));
+            prop_assert_eq!(read(keys.shared(&key)), Some(ParsedKey::Shared(key.clone())));
+            prop_assert_eq!(read(keys.claim(&key)), Some(ParsedKey::Claim(key.clone())));
+            let incarnation = Incarnation::new(inc);
+            let segment = read(keys.segment(&name, incarnation, seq));
+            prop_assert_eq!(segment, Some(ParsedKey::Segment(name.clone(), incarnation)));
+            prop_assert_eq!(read(keys.link(&name)), None);
+            prop_assert_eq!(read(keys.epoch()), None);
         }
+    }
 
     #[test]
     fn no_scope_or_cluster_prefix_contains_another() {

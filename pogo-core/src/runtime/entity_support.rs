@@ -1,5 +1,7 @@
 //! What `pogo-entity` needs of a supervisor, besides the API of any other child (R38).
 
+#![expect(clippy::disallowed_types, reason = "the public API returns times")]
+
 use std::{
     any::{Any, TypeId},
     collections::BTreeMap,
@@ -90,6 +92,10 @@ impl<B> Supervisor<B> {
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.
     #[doc(hidden)]
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
     pub async fn fork_notice(&self) -> Result<Option<String>, Stopped> {
         self.read(move |node| node.fork_notice()).await
     }

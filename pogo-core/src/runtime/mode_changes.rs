@@ -3,6 +3,11 @@
 //! Each member changes the entities that it runs or owns, a batch at a time. Replacing a spec restarts a running entity
 //! in the new mode, and leaves an idle or paused one as it is.
 
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+
 use std::{error::Error, sync::Arc, time::Duration};
 
 use super::{Batch, ModeChange, Stopped, Supervisor, batch, dispatcher::Command};

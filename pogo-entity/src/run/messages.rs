@@ -36,11 +36,11 @@ impl<E: Entity> Runner<'_, E> {
         let generations = self.generations.get_or_insert_with(create);
         let Relayed::Batch(batch) = relayed else {
             // This needs no gate, because no other instance accepts this generation.
-            to.send(Response::Receipt(Receipt::new(generations.current())));
+            to.send(Response::Receipt(Box::new(Receipt::new(generations.current()))));
             return Ok(());
         };
         let admission = self.commits.draft.inbox.admit(&batch.header, generations);
-        let mut receipt = Receipt::new(generations.current());
+        let mut receipt = Box::new(Receipt::new(generations.current()));
         self.commits.draft.expire(self.now());
         if admission.has_forgotten {
             self.commits.mark_dirty(Origin::Entity);

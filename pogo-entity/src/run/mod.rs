@@ -52,6 +52,7 @@ struct Runner<'a, E: Entity> {
     published_problem: Option<String>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly every event is a request")]
 enum Event {
     Alarm,
     Report(Box<Report>),

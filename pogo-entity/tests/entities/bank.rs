@@ -108,7 +108,7 @@ impl Purse {
                 Act::Print(bytes) => return Ok("x".repeat(bytes)),
                 Act::Carry(..) => {}
                 Act::Send(to, act) => {
-                    cx.send(purse(&to).write(Self::act, *act)).then(Self::record, ())
+                    cx.send(purse(&to).write(Self::act, *act)).then(Self::record, ());
                 }
                 Act::Notify(to, act) => _ = cx.send(purse(&to).write(Self::act, *act)),
                 Act::SendRead => _ = cx.send(purse("b").read(Self::get, ())),

@@ -239,6 +239,9 @@ impl<A: Address> Engine<A> {
             | MembershipRequest::Epoch(_) => {
                 self.refuse(call, MembershipError::Unsupported { backend, what: "claims" });
             }
+            MembershipRequest::Stamps(_) => {
+                self.refuse(call, MembershipError::Unsupported { backend, what: "stamp reads" });
+            }
             _ => {
                 let what = "this request";
                 self.refuse(call, MembershipError::Unsupported { backend, what });

@@ -28,7 +28,8 @@ impl States {
 
     /// Returns an entity whose outbox is not empty.
     pub(super) fn pending_sender(&self) -> Option<&ChildId> {
-        let has_outbox = |it: Value| it.get("entity_format").and(it.get("outbox")).is_some();
+        let has_outbox =
+            |it: Value| it.get("entity_format").is_some() && it.get("outbox").is_some();
         self.0.iter().find(|(_, json)| json.parse().is_ok_and(has_outbox)).map(|(id, _)| id)
     }
 

@@ -27,12 +27,12 @@ pub fn after_state_merge(
         entry.raise_above(Some(stored.stamp.version));
         Some((key.clone(), entry.to_record()?))
     };
-    let is_winner = |old: &Entry| match &new {
-        Some(new) => old.history.replaces(&new.history),
-        None => {
-            let end = deleted_until(stored.stamp.version);
-            !old.history.is_legacy() && end.is_some_and(|it| old.history.life.at > it)
+    let is_winner = |old: &Entry| {
+        if let Some(new) = &new {
+            return old.history.replaces(&new.history);
         }
+        let end = deleted_until(stored.stamp.version);
+        !old.history.is_legacy() && end.is_some_and(|it| old.history.life.at > it)
     };
     if old.as_ref().is_some_and(is_winner) {
         let mut old = old?;
