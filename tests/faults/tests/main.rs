@@ -17,4 +17,5 @@ mod fault;
 mod linearizability;
 #[cfg(test)]
 mod roles;
+#[cfg(test)]
 mod transfers;

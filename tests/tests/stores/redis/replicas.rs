@@ -69,7 +69,7 @@ async fn waiting_writes_share_a_barrier_and_delay_no_read() {
         while member.records.stamps(&keys).await.unwrap().contains(&None) {}
         assert!(!has_finished.get(), "the read waited for a barrier");
     };
-    let both = async { tokio::join!(join_all(keys.iter().map(|key| write(key))), read) };
+    let both = async { tokio::join!(join_all(keys.iter().map(&write)), read) };
     tokio::time::timeout(WITHIN, both).await.expect("each write had its own barrier");
 }
 
