@@ -20,6 +20,8 @@ const RETRY: Duration = Duration::from_millis(250);
 const MAX_PENDING: usize = 100;
 /// The same limit for one cart and member. The checker's time is exponential in the number of concurrent calls.
 const MAX_PENDING_PER_CART: usize = 2;
+/// The limit for one cart and all members, which matters in a large cluster.
+const MAX_CONCURRENT_CALLS: usize = 8;
 
 /// How the clients use a cart, and what they know about it.
 #[derive(Default)]
@@ -105,11 +107,11 @@ impl Clients {
     fn send_random(&mut self, cluster: &Cluster, member: usize, cart: usize) {
         let pending = self.carts[cart].pending.iter().map(|&id| &self.calls[id]);
         // The calls of a killed member never end.
-        let pending =
-            pending.filter(|it| it.member == member && it.began >= cluster.members[member].started);
+        let pending = pending.filter(|it| it.began >= cluster.members[it.member].started);
         if cart >= self.dormant
             && cluster.members[member].is_serving()
-            && pending.count() < MAX_PENDING_PER_CART
+            && pending.clone().count() < MAX_CONCURRENT_CALLS
+            && pending.filter(|it| it.member == member).count() < MAX_PENDING_PER_CART
         {
             let request = self.random_request(cart);
             self.send(cluster, member, request);
