@@ -14,7 +14,7 @@ use crate::{
     id::MemberId,
     membership::{
         Answer, ClaimOutcome, DownReason, Event, MemberStatus, MembershipError, MembershipRequest,
-        OwnedUpdate, Put,
+        OwnedUpdate, Put, Role,
     },
     node::claim_of_state,
     record::{Key, Record, Stamp},
@@ -104,11 +104,11 @@ impl Hub {
         quorum: std::num::NonZeroU32,
     ) -> Result<(), MembershipError> {
         let side = self.open_session(session)?.side;
-        let members = self.sessions.values().filter(|it| it.side == side && !it.dead).count();
+        let members = self.sessions.values().filter(|it| it.side == side && !it.dead);
         let has_quorum = if quorum == PRIMARY_SIDE {
             side == self.sides.authority
         } else {
-            members >= quorum.get() as usize
+            members.filter(|it| it.metadata.role() == Role::Voter).count() >= quorum.get() as usize
         };
         if self.sides.is_divided() && !has_quorum {
             return Err(unavailable("the quorum is on the other side of a partition"));

@@ -1,5 +1,8 @@
 use super::*;
-use crate::{membership::MemberStatus, memory::Crash};
+use crate::{
+    membership::{MemberStatus, Role},
+    memory::Crash,
+};
 
 fn partitioned() -> (Fixture, SessionId, SessionId) {
     let mut fixture = Fixture::new();
@@ -145,4 +148,20 @@ fn repartition_connects_and_disconnects_in_one_step() {
     fixture.pass_millis(1_000);
     assert_eq!(member_changes(&fixture.events(a)), ["-b Failed"]);
     assert_eq!(member_changes(&fixture.events(c)), ["+b"]);
+}
+
+#[test]
+fn only_voters_count_towards_the_quorum_of_a_side() {
+    for role in [Role::Voter, Role::NonVoter, Role::Client] {
+        let mut fixture = Fixture::new();
+        let a = fixture.enter("a", 1);
+        fixture.enter("b", 2);
+        let mut metadata = MemberMetadata::default();
+        metadata.set_role(role);
+        fixture.hub.join(fixture.now, &NameChoice::Exactly(name("c")), boot(3), metadata).unwrap();
+        fixture.hub.partition(fixture.now, &[names(&["a", "c"]), names(&["b"])]);
+        let put = Put { key: key("x"), record: record(1, 1, Some("a")), expect: Expect::Newer };
+        let request = MembershipRequest::PutToQuorum(vec![put], 2.try_into().unwrap());
+        assert_eq!(matches!(fixture.ask(a, &request), Answer::Put(_)), role == Role::Voter);
+    }
 }

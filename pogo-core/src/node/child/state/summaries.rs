@@ -44,7 +44,8 @@ pub(in crate::node::child) fn merge_summary(
     }
     let report = |error| view.emit_event(Event::garbage(&state_key(view.id), &error));
     let Ok(entry) = Entry::of_summary(summary).map_err(report) else { return after };
-    let (unknown, observer) = (Replica::default(), view.child.observer(view.member));
+    let unknown = Replica::default();
+    let observer = view.child.observer(view.member);
     let replica = view.child.stored().replica().unwrap_or(&unknown);
     let must_read = replica.needs_value(&entry, observer);
     // A run must be fenced before its member has rejoined. Afterwards it could pass for a start-first overlap.
