@@ -15,6 +15,7 @@ use std::{
 use pogo_core::{
     id::{BootId, ChildId},
     record::Stamp,
+    spec::Exclusivity,
     time::Timestamp,
 };
 
@@ -23,6 +24,8 @@ use crate::plan::ChildPlan;
 /// The history of all changes that clients requested.
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
+    /// The mode of children whose spec names none.
+    default_mode: Exclusivity,
     changes: BTreeMap<ChildId, Vec<Change>>,
     /// The replaces and restarts among the changes. They must not create a child.
     updates: BTreeSet<(ChildId, ChangeIndex)>,
@@ -124,6 +127,23 @@ impl Oracle {
     #[must_use]
     pub fn lagging(self, lag: Duration) -> Self {
         Self { lag, ..self }
+    }
+
+    pub(crate) fn with_default_mode(self, default_mode: Exclusivity) -> Self {
+        Self { default_mode, ..self }
+    }
+
+    /// Returns whether a spec that the child may have at rest is in quorum mode.
+    pub(crate) fn may_need_quorum(&self, child: &ChildId) -> bool {
+        let needs_quorum = |plan: ChildPlan| {
+            matches!(plan.exclusivity.unwrap_or(self.default_mode), Exclusivity::Quorum { .. })
+        };
+        match self.expected(child) {
+            Expected::Present(plan) => needs_quorum(plan),
+            Expected::Absent | Expected::Open => {
+                self.changes(child).iter().filter_map(|it| it.wanted).any(needs_quorum)
+            }
+        }
     }
 
     /// Accepts idle children in steady state.

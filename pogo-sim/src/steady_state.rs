@@ -101,16 +101,18 @@ impl Rest<'_> {
         })
     }
 
-    /// Returns whether all nodes agree that the child has no owner because all voters are
-    /// cordoned.
+    /// Returns whether all nodes agree that the child has no owner because each member is cordoned, or has a role that
+    /// cannot run it (R17).
     pub fn nobody_may_run(&self, child: &ChildId) -> bool {
-        let is_non_voter = |boot: &BootId| {
-            self.picture.hosts.iter().any(|(name, it)| it.boot == *boot && !votes(name))
+        let needs_voter = self.oracle.may_need_quorum(child);
+        let is_excluded = |name| is_client(name) || (needs_voter && !votes(name));
+        let has_wrong_role = |boot: &BootId| {
+            self.picture.hosts.iter().any(|(name, it)| it.boot == *boot && is_excluded(name))
         };
         self.nodes.values().all(|node| {
             let known = node.known.get(child);
             known.is_some_and(|known| known.owner.is_none())
-                && node.members.iter().all(|it| node.cordoned.contains(it) || is_non_voter(it))
+                && node.members.iter().all(|it| node.cordoned.contains(it) || has_wrong_role(it))
         })
     }
 

@@ -199,6 +199,25 @@ mod tests {
     }
 
     #[test]
+    fn non_voter_must_run_an_available_child_if_the_voters_are_cordoned() {
+        let quorum = Some(pogo_core::spec::Exclusivity::Quorum { size: std::num::NonZeroU32::MIN });
+        for (member, exclusivity, may_wait) in
+            [("nonvoter0", None, false), ("nonvoter0", quorum, true), ("client0", None, true)]
+        {
+            let mut world = World::of(DesiredIsRunning, &["a", member]);
+            world.accepts(Some(ChildPlan { exclusivity, ..ChildPlan::default() }), stamp(5));
+            world.all_know(Some((stamp(5), true)), "a");
+            for node in world.nodes.values_mut() {
+                node.cordoned = [boot("a")].into();
+                node.known.get_mut(&child()).unwrap().owner = None;
+                let why = PendingReason::Joining;
+                node.children.get_mut(&child()).unwrap().status = Status::Pending { why };
+            }
+            assert_eq!(world.rests().is_ok(), may_wait, "{member}, {exclusivity:?}");
+        }
+    }
+
+    #[test]
     fn quorum_child_need_not_run_if_there_are_too_few_members() {
         let mut world = world();
         for (size, is_short) in [(2, false), (3, true)] {

@@ -192,7 +192,10 @@ impl World {
     }
 
     fn is_client_process(&self, process: BootId) -> bool {
-        self.trace.iter().any(|(_, fact)| matches!(fact, Fact::Booted { host, boot } if *boot == process && is_client(host)))
+        self.trace.iter().any(|(_, fact)| match fact {
+            Fact::Booted { host, boot } => *boot == process && is_client(host),
+            _ => false,
+        })
     }
 
     fn is_held_elsewhere(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {

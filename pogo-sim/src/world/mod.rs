@@ -226,7 +226,9 @@ impl World {
                 patience: options.restarts().patience,
                 ..Picture::default()
             },
-            oracle: Oracle::new(spread, horizon).lagging(options.lag()),
+            oracle: Oracle::new(spread, horizon)
+                .lagging(options.lag())
+                .with_default_mode(options.mode),
             laws: Laws::new(&options),
             watch: Watch::new(),
             trace: Vec::new(),
