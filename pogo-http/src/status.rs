@@ -35,7 +35,7 @@ pub struct ClusterStatus {
     pub problems: Vec<Problem>,
     /// The number of further children that need attention.
     pub omitted: usize,
-    /// Advice about the configuration. It does not affect `healthy`.
+    /// Advice about the configuration, and the suspects of member crashes. They do not affect `healthy`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
     /// The kinds of entities that have not completed a change of mode. Each also has a notice.
@@ -294,6 +294,7 @@ pub(super) async fn show(
             .with_services(Services::read(supervisor, &children).await?.problems)
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage);
+    status.notices.extend(supervisor.crash_suspects().await?.map(|it| it.to_string()));
     status.notices.extend(supervisor.fork_notice().await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));

@@ -46,6 +46,7 @@ pub struct Oracle {
     horizon: Duration,
     /// Whether children may stay idle in steady state, because no harness calls them.
     allows_idle: bool,
+    quarantines: Vec<(Timestamp, ChildId, String)>,
 }
 
 /// One requested change of one child.
@@ -116,6 +117,16 @@ pub(crate) enum Toggle {
 pub type ChangeIndex = usize;
 
 impl Oracle {
+    pub(crate) fn note_quarantine(&mut self, at: Timestamp, child: ChildId, reason: String) {
+        self.quarantines.push((at, child, reason));
+    }
+
+    /// Returns when holders have reported their children as quarantined, and why, oldest first.
+    #[doc(hidden)]
+    pub fn quarantines(&self) -> &[(Timestamp, ChildId, String)] {
+        &self.quarantines
+    }
+
     /// Creates an oracle. An accepted change reaches all connected members within `spread`. A
     /// change without a response takes effect within `horizon` or never.
     pub fn new(spread: Duration, horizon: Duration) -> Self {

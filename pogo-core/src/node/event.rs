@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
+    CrashSuspects,
     input::ExitReason,
     inspect::{ChildInfo, MemberView},
 };
@@ -130,6 +131,8 @@ pub enum Event {
         /// Why the state could not be stored.
         reason: String,
     },
+    /// A member has crashed, and some children were also running at the crashes before.
+    CrashSuspects(CrashSuspects),
 }
 
 /// Why a child is told to stop.

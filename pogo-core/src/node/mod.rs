@@ -90,6 +90,7 @@ pub use self::{
     },
     requests::Inspect,
     signals::Signal,
+    updates::CrashSuspects,
 };
 #[cfg(feature = "runtime")]
 pub(crate) use self::{

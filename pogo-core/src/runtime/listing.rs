@@ -17,8 +17,8 @@ use crate::{
     id::{ChildId, Kind, MemberId, MemberName},
     membership::Health,
     node::{
-        ChildInfo, DrainReport, Ending, Explanation, FailedChild, Inspect, LeavePlan, Listing,
-        MemberView, Status, StuckWrites,
+        ChildInfo, CrashSuspects, DrainReport, Ending, Explanation, FailedChild, Inspect,
+        LeavePlan, Listing, MemberView, Status, StuckWrites,
     },
     spec::{ChildSpec, Labels},
 };
@@ -236,6 +236,19 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn stuck_writes(&self) -> Result<Option<StuckWrites>, Stopped> {
         self.read(|node| node.stuck_writes()).await
+    }
+
+    /// Returns the children that were running at each of three or more successive member crashes, if there are any.
+    ///
+    /// A child that ends its process is among them. A suspect is cleared once it has run for long enough.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn crash_suspects(&self) -> Result<Option<CrashSuspects>, Stopped> {
+        self.read(|node| node.crash_suspects()).await
     }
 
     /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was

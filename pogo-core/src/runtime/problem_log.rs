@@ -154,6 +154,8 @@ impl ProblemLog {
     fn track(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         if let Event::RunStopping { id, run, .. } = event {
             *self.stopping.entry(*run).or_default() |= node.has_start_timed_out(id);
+        } else if let Event::CrashSuspects(suspects) = event {
+            tracing::warn!(target: LOG, "{suspects}");
         } else if let Event::ChildGone { id } = event {
             self.quarantined.remove(id);
         } else if let Event::RunStarted { id, .. } = event

@@ -272,6 +272,13 @@ pub enum Op {
         /// Whether the directory is empty. Otherwise it is a backup with the first half of the changes.
         is_empty: bool,
     },
+    /// Makes each later run of a child crash its member, until the plan ends. The member restarts after one to two seconds.
+    Fatal {
+        /// The child that ends its process.
+        child: ChildId,
+        /// The time from readiness to the crash. It varies by a fifth in each direction.
+        after: Duration,
+    },
 }
 
 impl fmt::Display for Op {
@@ -299,6 +306,7 @@ impl fmt::Display for Op {
             Self::Serve { child, each } => write!(f, "serve {child} {}", millis(*each)),
             Self::Idle { child, every } => write!(f, "idle {child} {}", millis(*every)),
             Self::Alarm { child, every } => write!(f, "alarm {child} {}", millis(*every)),
+            Self::Fatal { child, after } => write!(f, "fatal {child} {}", millis(*after)),
             Self::PauseChild { via, child } => write!(f, "pause-child {via} {child}"),
             Self::ResumeChild { via, child } => write!(f, "resume-child {via} {child}"),
             Self::Apply { via, revision, children, plan } => {
@@ -365,6 +373,7 @@ impl FromStr for Op {
             "serve" => Self::Serve { child: words.id()?, each: words.millis()? },
             "idle" => Self::Idle { child: words.id()?, every: words.millis()? },
             "alarm" => Self::Alarm { child: words.id()?, every: words.millis()? },
+            "fatal" => Self::Fatal { child: words.id()?, after: words.millis()? },
             "pause-child" => Self::PauseChild { via: words.id()?, child: words.id()? },
             "resume-child" => Self::ResumeChild { via: words.id()?, child: words.id()? },
             "apply" => {

@@ -3,6 +3,7 @@
 mod chaos;
 mod children;
 pub mod cluster;
+mod crash_suspects;
 mod failed_members;
 mod formation;
 mod gossip;
@@ -71,6 +72,8 @@ pub const ALL: &[Scenario] = &[
     swarm::SWARM,
     races::AT_ONCE,
     store_faults::STORE_FAULTS,
+    crash_suspects::FATAL_CHILD,
+    crash_suspects::RANDOM_CRASHES,
 ];
 
 /// Looks up a scenario by name.

@@ -189,6 +189,7 @@ impl World {
                 self.crash(&process.host, false);
                 self.note_kill(child);
             }
+            ChildStep::EndsProcess => self.end_process_of_fatal_child(&process.host),
             // An instance that blocks its thread is not polled, so it takes no further steps.
             ChildStep::Ready
             | ChildStep::Ends
@@ -249,6 +250,7 @@ impl World {
         let endpoint = Some(format!("sim://{host}/{child}"));
         self.handle(host, "ready", Input::ChildReady { child: child.clone(), run, endpoint });
         self.read_request(process, child, run);
+        self.plan_fatal_step(process, child, run);
         match plan.then {
             Then::Runs => {}
             Then::Ends(mean) => self.plan_step(process.clone(), child, run, mean, ChildStep::Ends),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName, RequestId},
     membership::{Event, MemberStatus, MembershipError},
-    node::{self, Answer, Input, MemberView, MembershipRequest, Node, Output},
+    node::{self, Answer, ChildInfo, Input, MemberView, MembershipRequest, Node, Output, Status},
     record::Key,
     time::Timestamp,
 };
@@ -402,6 +402,14 @@ impl World {
                 if child.waits_for.is_some() && self.application.is_none() =>
             {
                 self.alert_operator(name, &child.id);
+            }
+            node::Event::Child(ChildInfo {
+                id,
+                member,
+                status: Status::Quarantined { last },
+                ..
+            }) if member.as_ref() == Some(name) => {
+                self.oracle.note_quarantine(self.now, id.clone(), last.clone());
             }
             node::Event::RunExited { id, completed: true, .. } if self.application.is_some() => {
                 self.note_completion(name, id);

@@ -117,6 +117,8 @@ pub(super) enum ChildStep {
     Panics,
     /// The instance crashes its process.
     Kills,
+    /// The instance of a fatal child crashes its process, which is then restarted.
+    EndsProcess,
     /// The instance exits in response to a stop request.
     Obeys,
     /// The instance is aborted.

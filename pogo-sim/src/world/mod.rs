@@ -18,6 +18,7 @@ mod duplicate_names;
 mod durability;
 mod event_delivery;
 mod events;
+mod fatal_children;
 mod fenced_writes;
 mod gossip;
 mod healing;
@@ -194,6 +195,7 @@ pub(crate) struct World {
     undecided: BTreeSet<(Process, ChildId)>,
     idle: suspension::IdleChildren,
     alarms: alarms::Alarms,
+    fatal: fatal_children::FatalChildren,
     lists: lists::Lists,
     /// The latest snapshot that was saved.
     snapshot: Option<Rc<ClusterSnapshot>>,
@@ -256,6 +258,7 @@ impl World {
             undecided: BTreeSet::new(),
             idle: suspension::IdleChildren::default(),
             alarms: alarms::Alarms::default(),
+            fatal: fatal_children::FatalChildren::default(),
             lists: lists::Lists::new(plan),
             snapshot: None,
             options,

@@ -94,6 +94,7 @@ impl World {
             Op::Serve { child, each } => self.begin_traffic(&child, each),
             Op::Idle { child, every } => self.idle_or_call(child, every),
             Op::Alarm { child, every } => self.change_alarms(child, every),
+            Op::Fatal { child, after } => self.make_fatal(child, after),
             Op::PauseChild { via, child } => self.submit(via, Action::Pause(child)),
             Op::ResumeChild { via, child } => self.submit(via, Action::Resume(child)),
             Op::Apply { via, revision, children, plan } => {
@@ -118,6 +119,7 @@ impl World {
         let clock = self.true_clock();
         self.end_twin(name);
         self.strike_announced(name);
+        self.suspect_children(name);
         let Some((process, _)) = self.end_process(name) else { return };
         self.backend.crash(clock, &process, silent);
         self.record(Fact::Crashed { host: name.clone(), silent });

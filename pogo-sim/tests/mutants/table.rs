@@ -143,6 +143,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         5,
     ),
     of(
+        "crashes have nothing in common",
+        "a child that crashes its member after its start is never found (R11)",
+        hub("fatal-child"),
+        5,
+    ),
+    of(
         "temporary start is not marked first",
         "a temporary child starts before its at-most-once marker is written (R5)",
         Over::Plan(plans::TEMPORARY_CRASH),

@@ -10,6 +10,7 @@ use pogo_sim::{
 };
 use pogo_test_support::by_tier;
 
+mod crash_suspects;
 mod gossip;
 mod store;
 

@@ -1,19 +1,21 @@
-//! Counts members that crashed while starting a child. Three crashes quarantine the child (R11).
+//! The member crashes that are attributed to one child (R11).
+//!
+//! Three crashes during its start quarantine the child. Later crashes add to its [`Suspicion`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     id::{BootId, MemberId, MemberName},
-    node::wire::CrashesRecord,
+    node::wire::{CrashesRecord, Suspicion},
     record::{Stamp, Version},
 };
 
 /// Number of member crashes at which a child is quarantined.
 const QUARANTINE_THRESHOLD: usize = 3;
 /// Maximum number of further crashes that each extend the quarantine.
-const MAX_EXTRA_DELAYS: u32 = 6;
+pub(in crate::node) const MAX_EXTRA_DELAYS: u32 = 6;
 
-/// The member processes that crashed while starting a child.
+/// The member crashes that are attributed to a child.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Crashes(Option<Box<Deaths>>);
 
@@ -27,6 +29,10 @@ struct Deaths {
     recorded: BTreeSet<BootId>,
     /// The member names of those processes, if known.
     names: BTreeMap<BootId, MemberName>,
+    /// The suspicion in the shared record.
+    suspicion: Option<Suspicion>,
+    /// A suspicion from a crash that this member observed, and that the shared record lacks.
+    newer_suspicion: Option<Suspicion>,
     stamp: Option<Stamp>,
 }
 
@@ -62,17 +68,23 @@ impl Crashes {
                 let deaths = self.of(record.version);
                 deaths.recorded = record.boots;
                 deaths.names.extend(record.names);
+                let boots = || record.suspicion.iter().flat_map(Suspicion::boots);
+                deaths
+                    .newer_suspicion
+                    .take_if(|it| boots().any(|boot| it.last_crash() == Some(boot)));
+                deaths.suspicion = record.suspicion;
             }
-            None => self.clear(),
+            None => {
+                self.clear_starts();
+                self.clear_suspicion();
+            }
         }
     }
 
     fn of(&mut self, version: Version) -> &mut Deaths {
         let deaths = self.0.get_or_insert_default();
         if deaths.version.replace(version) != Some(version) {
-            deaths.seen.clear();
-            deaths.recorded.clear();
-            deaths.names.clear();
+            **deaths = Deaths { version: Some(version), stamp: deaths.stamp, ..Deaths::default() };
         }
         deaths
     }
@@ -81,9 +93,9 @@ impl Crashes {
     pub(in crate::node) fn to_record(&self) -> Option<CrashesRecord> {
         let deaths = self.0.as_ref()?;
         let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
-        let version = deaths.version.filter(|_| !boots.is_empty())?;
+        let version = deaths.version.filter(|_| !self.is_empty())?;
         let names = deaths.names.clone().into_iter().filter(|(it, _)| boots.contains(it)).collect();
-        Some(CrashesRecord { version, boots, names })
+        Some(CrashesRecord { version, boots, names, suspicion: self.suspicion(version).cloned() })
     }
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
@@ -98,14 +110,52 @@ impl Crashes {
         deaths.seen.retain(|boot| !is_alive(*boot));
         deaths.recorded.retain(|boot| !is_alive(*boot));
         deaths.names.retain(|boot, _| !is_alive(*boot));
-        deaths.recorded.len() < before
+        let is_wrong = |it: &mut Suspicion| it.boots().any(&is_alive);
+        deaths.newer_suspicion.take_if(is_wrong);
+        deaths.suspicion.take_if(is_wrong).is_some() || deaths.recorded.len() < before
     }
 
-    pub(in crate::node) fn clear(&mut self) {
-        self.retract_crashes(|_| true);
+    /// Forgets the crashes during starts.
+    pub(in crate::node) fn clear_starts(&mut self) {
+        let Some(deaths) = &mut self.0 else { return };
+        deaths.seen.clear();
+        deaths.recorded.clear();
+        deaths.names.clear();
     }
 
-    /// Returns the number of crashes attributed to this spec version.
+    /// Sets the suspicion after a crash that this member observed.
+    pub(in crate::node) fn suspect(&mut self, version: Version, suspicion: Suspicion) {
+        self.of(version).newer_suspicion = Some(suspicion);
+    }
+
+    pub(in crate::node) fn clear_suspicion(&mut self) {
+        let Some(deaths) = &mut self.0 else { return };
+        deaths.suspicion = None;
+        deaths.newer_suspicion = None;
+    }
+
+    /// Returns the newest suspicion against this spec version.
+    pub(in crate::node) fn suspicion(&self, version: Version) -> Option<&Suspicion> {
+        let deaths = self.0.as_ref().filter(|it| it.version == Some(version))?;
+        deaths.newer_suspicion.as_ref().or(deaths.suspicion.as_ref())
+    }
+
+    /// Returns the suspicion against this spec version in the shared record.
+    pub(in crate::node) fn recorded_suspicion(&self, version: Version) -> Option<&Suspicion> {
+        self.0.as_ref().filter(|it| it.version == Some(version))?.suspicion.as_ref()
+    }
+
+    /// Iterates over the suspicions against any spec version.
+    fn suspicions(&self) -> impl Iterator<Item = &Suspicion> {
+        self.0.iter().flat_map(|it| it.suspicion.iter().chain(&it.newer_suspicion))
+    }
+
+    /// Returns whether there is a suspicion against any spec version.
+    pub(in crate::node) fn has_suspicion(&self) -> bool {
+        self.suspicions().next().is_some()
+    }
+
+    /// Returns the number of crashes during starts of this spec version.
     pub(in crate::node) fn against(&self, version: Version) -> usize {
         let deaths = self.0.as_ref().filter(|it| it.version == Some(version));
         deaths.map_or(0, |it| it.seen.union(&it.recorded).count())
@@ -149,9 +199,15 @@ impl Crashes {
 
     pub(in crate::node) fn names(&self, boot: BootId) -> bool {
         self.0.as_ref().is_some_and(|it| it.seen.contains(&boot) || it.recorded.contains(&boot))
+            || self.suspicions().flat_map(Suspicion::boots).any(|it| it == boot)
+    }
+
+    /// Returns whether a member has crashed during a start of any spec version.
+    pub(in crate::node) fn has_starts(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| !it.seen.is_empty() || !it.recorded.is_empty())
     }
 
     pub(in crate::node) fn is_empty(&self) -> bool {
-        self.0.as_ref().is_none_or(|it| it.seen.is_empty() && it.recorded.is_empty())
+        !self.has_starts() && !self.has_suspicion()
     }
 }

@@ -9,6 +9,7 @@ mod features;
 mod liveness;
 mod members;
 mod session;
+pub(in crate::node) mod suspicion;
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
@@ -18,7 +19,7 @@ pub use self::{
     liveness::{is_long_enough_a_lease, lease_margin},
 };
 pub(in crate::node) use self::{
-    crash_attribution::Crashes,
+    crash_attribution::{Crashes, MAX_EXTRA_DELAYS},
     eligible_members::{PoolId, Pools},
     liveness::{Liveness, Requirement, requirement},
     members::{Member, Members, ViewChange},

@@ -14,7 +14,7 @@ use crate::{
         child::{Check, Child, DropReason, Local, Move, Phase, RemoteReport, StopCause},
         cluster::{Leaving, Member},
         register::Desired,
-        wire::{Offer, ReportPhase, Suspension},
+        wire::{Offer, ReportPhase, Suspension, Suspicion},
     },
     record::Version,
     spec::{ChildSpec, Handover, Restart},
@@ -62,6 +62,8 @@ pub(super) enum Step {
     Drop(DropReason),
     /// Reset the failure counters after a long enough healthy run (R11).
     ClearFailures,
+    /// Clear a suspect of member crashes after its trial (R11).
+    ClearSuspicion,
 }
 
 /// Returns the next step for `child`.
@@ -410,21 +412,7 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
                 Step::WaitUntil(until)
             }
         }
-        Phase::Running { .. }
-            if local.failures().is_clear() && child.detail().crashes.is_empty() =>
-        {
-            Step::Nothing
-        }
-        Phase::Running { since, .. } => {
-            let window = context.config.restart.window;
-            let is_on_trial = local.failures().is_clear()
-                && child
-                    .detail()
-                    .crashes
-                    .is_on_trial(local.version(), context.members.name(context.me));
-            let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
-            if stable <= context.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
-        }
+        Phase::Running { since, .. } => plan_recovery(child, local, *since, context),
         Phase::Backoff { until } | Phase::Quarantined { until } => {
             if *until <= context.now {
                 Step::Retry
@@ -440,6 +428,31 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
         | Phase::Released { .. }
         | Phase::Done { .. }
         | Phase::Stuck { .. } => Step::Nothing,
+    }
+}
+
+/// Plans to forget the failures and crashes of a child that has been running since `since` (R11).
+fn plan_recovery(
+    child: &Child,
+    local: &Local,
+    since: Timestamp,
+    context: &PlanContext<'_>,
+) -> Step {
+    let crashes = &child.detail().crashes;
+    let stable = (!local.failures().is_clear() || crashes.has_starts()).then(|| {
+        let window = context.config.restart.window;
+        let is_on_trial = local.failures().is_clear()
+            && crashes.is_on_trial(local.version(), context.members.name(context.me));
+        since + if is_on_trial { window.min(TRIAL) } else { window }
+    });
+    let cleared = crashes.has_suspicion().then(|| {
+        since + crashes.suspicion(local.version()).map_or(Duration::ZERO, Suspicion::trial)
+    });
+    match stable.into_iter().chain(cleared).min() {
+        None => Step::Nothing,
+        Some(at) if at > context.now => Step::WaitUntil(at),
+        at if at == stable => Step::ClearFailures,
+        Some(_) => Step::ClearSuspicion,
     }
 }
 

@@ -240,6 +240,11 @@ impl Children {
         self.matching_ids(self.table.columns.flagged(), |child| child.detail().crashes.names(boot))
     }
 
+    /// Returns the children that are suspected of member crashes, in order.
+    pub(in crate::node) fn suspected(&self) -> Vec<ChildId> {
+        self.matching_ids(self.table.columns.flagged(), |it| it.detail().crashes.has_suspicion())
+    }
+
     /// Sets the spec record and recomputes the child's owner.
     pub(in crate::node) fn set_desired(
         &mut self,

@@ -39,6 +39,7 @@ impl Node {
                 self.with_child(&id, |view| run::retract_crash(view, boot));
             }
             self.failures.history.retract(&info.id);
+            self.failures.last_crash.take_if(|it| it.member.boot == boot);
         }
         let is_new = !self.members.is_live(boot);
         let has_joined = |it: &Member| it.info.status != MemberStatus::Joining;
@@ -150,6 +151,7 @@ impl Node {
             self.failures.history.clear(&member.info.id.name);
         } else if member.info.status != MemberStatus::Joining {
             self.failures.history.add(&member.info.id, self.now.mono);
+            self.narrow_suspects(&member.info.id);
         }
         self.for_each_reported_by(boot, |node, child| {
             node.on_reporter_down(child, &member.info.id, reason);

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use super::probation::{CrashHistory, Probation};
+use super::{
+    crash_suspects::LastCrash,
+    probation::{CrashHistory, Probation},
+};
 use crate::{
     id::{BootId, MemberName},
     membership::{Guarantee, Role},
@@ -14,6 +17,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct MemberFailures {
     pub(super) history: CrashHistory,
+    pub(super) last_crash: Option<LastCrash>,
     pub(in crate::node) probation: Probation,
     is_stale: bool,
 }

@@ -1,5 +1,6 @@
 //! Applies what the backend delivers to the local copy of the cluster state, and reacts to the changes.
 
+mod crash_suspects;
 mod member_events;
 mod member_failures;
 mod metadata;
@@ -9,4 +10,5 @@ mod rejections;
 mod shared_records;
 mod state_records;
 
+pub use self::crash_suspects::CrashSuspects;
 pub(in crate::node) use self::member_failures::MemberFailures;

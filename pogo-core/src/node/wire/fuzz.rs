@@ -86,7 +86,12 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
             quorum: super::QuorumView { non_voters: vec![boot], awaits_nobody: true },
         }
         .pack(),
-        to_json(&CrashesRecord { version, boots: [boot].into(), names: Vec::new() }),
+        to_json(&CrashesRecord {
+            version,
+            boots: [boot].into(),
+            names: Vec::new(),
+            suspicion: None,
+        }),
         to_json(&DrainRecord::default()),
         to_json(&FailuresRecord::default()),
         to_json(&MemberRecord::default()),

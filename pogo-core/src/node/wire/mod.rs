@@ -6,6 +6,7 @@
 
 mod activation;
 mod alarm_record;
+mod crashes_record;
 mod declaration;
 mod drain_record;
 mod failures_record;
@@ -19,13 +20,12 @@ mod state_record;
 mod state_summary;
 mod view_record;
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::activation::{Activation, Suspension};
 pub(super) use self::alarm_record::AlarmRecord;
+pub(super) use self::crashes_record::{CrashesRecord, Measure, Suspicion};
 pub use self::declaration::Declaration;
 pub(super) use self::drain_record::DrainRecord;
 pub(super) use self::failures_record::FailuresRecord;
@@ -74,7 +74,7 @@ pub(super) enum SharedKey {
     State(ChildId),
     /// `fork/<branch>/<id>`: state of a child that lost to other state (R9).
     Fork(ChildId, Branch),
-    /// `strikes/<id>`: members that crashed while starting the child (R11).
+    /// `strikes/<id>`: the member crashes that are attributed to the child (R11).
     Crashes(ChildId),
     /// `alarm/<id>`: the time at which the child wants to run (R35).
     Alarm(ChildId),
@@ -208,17 +208,6 @@ impl OwnedKey {
             Self::Want(id) => Key::joined("w/", id.as_str()),
         }
     }
-}
-
-/// The value of `strikes/<id>`: the member processes that crashed while starting the child.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CrashesRecord {
-    /// The spec version that was starting.
-    pub(super) version: Version,
-    pub(super) boots: BTreeSet<BootId>,
-    /// The member names of those processes. Releases before 0.2.0 omit them.
-    #[serde(default)]
-    pub(super) names: Vec<(BootId, MemberName)>,
 }
 
 /// The value of `member/<name>`.

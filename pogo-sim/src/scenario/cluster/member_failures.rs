@@ -1,4 +1,4 @@
-//! Generates crash loops and requests to forget members.
+//! Generates crash loops, fatal children and requests to forget members.
 
 use super::Cluster;
 use crate::plan::Op;
@@ -13,7 +13,20 @@ impl Cluster {
                 self.spread(from, 1, generator);
             }
         }
+        if self.builder.chance(60) {
+            self.builder.now = from + self.builder.below(self.shape.seconds * 250 + 1);
+            fatal_child(self);
+        }
     }
+}
+
+/// Restarts a child that crashes its member from then on.
+fn fatal_child(cluster: &mut Cluster) {
+    let Some(child) = cluster.any_child() else { return };
+    let Some(via) = cluster.any_member() else { return };
+    let after = cluster.builder.duration(500, 5_000);
+    cluster.builder.op(Op::Fatal { child: child.clone(), after });
+    cluster.builder.op(Op::Restart { via, child });
 }
 
 pub(super) fn crash_loop(cluster: &mut Cluster) {

@@ -16,6 +16,7 @@
 //! | `failed_moves` | Rejects a child that cannot run on this member |
 
 mod claims;
+mod crashes;
 mod exits;
 mod failed_moves;
 mod failures;
@@ -29,6 +30,7 @@ mod stops;
 
 pub(in crate::node) use self::{
     claims::{doubt_claim, lose_ownership, on_claim_error, on_claim_outcome, on_claim_released},
+    crashes::{clear_suspicion, retract_crash},
     exits::{Unplaced, complete, conclude, on_completion_stored, on_exited, retry},
     failed_moves::{
         Check, Evidence, begin_check, on_checked, reconsider_rejection, withdraw_rejection,
@@ -39,7 +41,7 @@ pub(in crate::node) use self::{
     removal::{DropReason, cancel_decided_start, remove},
     starts::{
         adopt_desired_version, launch, on_crashes_stored, on_marker_conflict, on_marker_stored,
-        on_report_published, prepare, retract_crash,
+        on_report_published, prepare,
     },
     status::{
         clear_failures, extend_start, on_alarm_failed, on_app_status, on_health, on_ready,

@@ -3,13 +3,10 @@
 //! A run may first need a published `Starting` report (R11), an at-most-once start marker (R5), a
 //! claim (R18) and its state (R9). These are requested concurrently.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use super::{
-    Check, Local, Needs, Phase,
-    claims::lacks_claim,
-    exits::{complete, quarantine_until},
-    phase::set_phase,
+    Check, Local, Needs, Phase, claims::lacks_claim, crashes, exits::complete, phase::set_phase,
     removal::drop_local,
 };
 use crate::{
@@ -17,9 +14,8 @@ use crate::{
     membership::Health,
     mutant::is_mutated,
     node::{
-        Event, Output, RestartPolicy, StartChild,
+        Event, Output, StartChild,
         child::{Child, ChildView, Effect, MemberFacts, state, stop},
-        cluster::Crashes,
         history::History,
         wire::{Offer, Report},
     },
@@ -56,12 +52,10 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
             && !is_mutated("handed-over state is not read"),
         crashes: crashes.against(version) > 0 && !crashes.is_recorded(),
     };
-    if crashes.are_too_many(version, member.members.name(member.boot)) {
-        let later = blame_for_crashes(crashes, &mut local, policy);
-        waits = Some(Phase::Quarantined { until: quarantine_until(view) + later });
-    } else if excessive {
+    if excessive {
         waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
     }
+    let waits = crashes::delay(view, &mut local, waits);
     view.child.change_rare(|it| it.not_before = None);
     view.child.forget_claim_denial();
     if !view.child.is_rejected_by(member.boot) {
@@ -75,29 +69,6 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
     match waits {
         Some(phase) => set_phase(view, phase, "delayed because of earlier failures"),
         None => await_needs(view, needs, "preparing"),
-    }
-}
-
-/// Blames the child for the crashes of its members, and returns its extra quarantine (R11).
-fn blame_for_crashes(crashes: &Crashes, local: &mut Local, policy: &RestartPolicy) -> Duration {
-    let count = crashes.against(local.version);
-    local.failures.blame(policy, format!("{count} members crashed while starting this child"));
-    // Children that started together share the blame for a crash, so retry them at different times.
-    (policy.quarantine_retry / 3).saturating_mul(crashes.turn(local.version))
-}
-
-/// Stops blaming the child for the member `boot`, which was declared failed but is alive (R11).
-pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
-    view.push(Effect::Changed);
-    let was_recorded = view.child.detail_mut().crashes.retract_crash(boot);
-    if let Some(local) = view.child.local_mut()
-        && let Phase::Quarantined { until } = &mut local.phase
-        && !local.failures.is_excessive(&view.member.config.restart)
-    {
-        *until = view.member.now.mono;
-    }
-    if was_recorded && view.is_owner() {
-        state::store_crashes(view);
     }
 }
 

@@ -87,8 +87,8 @@ pub(in crate::node) fn clear_failures(view: &mut ChildView<'_>) {
     if let Some(local) = view.child.local_mut() {
         local.failures.clear();
     }
-    if !view.child.detail().crashes.is_empty() {
-        view.child.detail_mut().crashes.clear();
+    if view.child.detail().crashes.has_starts() {
+        view.child.detail_mut().crashes.clear_starts();
         state::store_crashes(view);
     }
     view.publish();

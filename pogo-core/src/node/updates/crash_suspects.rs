@@ -1,0 +1,153 @@
+//! Compares the children of a crashed member with those of the previous crash, and names the suspects (R11).
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::{
+    id::{ChildId, MemberId},
+    mutant::is_mutated,
+    node::{
+        Event, Inspect, Node,
+        child::{Child, RemoteReport, state},
+        cluster::suspicion::{self, LONGEST_RUN, Suspect},
+        wire::Suspicion,
+    },
+    record::Version,
+};
+
+/// The maximum number of ids in [`CrashSuspects::children`].
+const MAX_NAMED: usize = 10;
+
+/// The children that three or more successive member crashes have in common.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct CrashSuspects {
+    /// The number of crashes.
+    pub crashes: u32,
+    /// The first ten suspects, in order of their ids.
+    pub children: Vec<ChildId>,
+    /// The number of further suspects.
+    pub omitted: usize,
+}
+
+impl CrashSuspects {
+    /// Returns the children with the most crashes, if those are enough to name them.
+    fn among(suspicions: &[(&ChildId, &Suspicion)]) -> Option<Self> {
+        let named = suspicions.iter().filter(|(_, it)| it.is_named());
+        let crashes = named.clone().map(|(_, it)| it.count).max()?;
+        let ids = named.filter(|(_, it)| it.count == crashes).map(|(id, _)| *id);
+        let omitted = ids.clone().count().saturating_sub(MAX_NAMED);
+        Some(Self { crashes, children: ids.take(MAX_NAMED).cloned().collect(), omitted })
+    }
+}
+
+impl fmt::Display for CrashSuspects {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ids: Vec<_> = self.children.iter().map(|id| format!("{:?}", id.as_str())).collect();
+        write!(
+            f,
+            "{} successive member crashes have these children in common: {}",
+            self.crashes,
+            ids.join(", ")
+        )?;
+        if self.omitted > 0 {
+            write!(f, " and {} more", self.omitted)?;
+        }
+        Ok(())
+    }
+}
+
+/// The latest crash that this member has observed.
+#[derive(Debug, Clone)]
+pub(super) struct LastCrash {
+    pub(super) member: MemberId,
+    /// The children that were running there, in order.
+    children: Vec<ChildId>,
+}
+
+impl Node {
+    /// Narrows the suspects to the children of `member`, which has crashed. Its reports must still be listed.
+    pub(super) fn narrow_suspects(&mut self, member: &MemberId) {
+        let previous = self.failures.last_crash.take();
+        let mut running = Vec::new();
+        let mut suspects = Vec::new();
+        for (id, _) in self.children.reported_by(member.boot) {
+            let Some(child) = self.children.get(&id) else { continue };
+            let Some(seen) = child.report_by(member.boot).filter(|it| may_run(it)) else {
+                continue;
+            };
+            let version = seen.report.version;
+            let age = self.now.mono.since(seen.since);
+            if age <= LONGEST_RUN
+                && child.live_spec().is_some_and(|(_, desired)| desired == version)
+                && let Some(earlier) = earlier_suspicion(&id, child, version, previous.as_ref())
+                && !is_mutated("crashes have nothing in common")
+            {
+                suspects.push(((id.clone(), version), Suspect { earlier, age }));
+            }
+            running.push(id);
+        }
+        // The retry of a quarantined child explains the crash.
+        if suspects.iter().any(|(_, it)| it.earlier.is_culprit()) {
+            suspects.retain(|(_, it)| it.earlier.is_culprit());
+        }
+        let (children, suspects): (Vec<_>, Vec<_>) = suspects.into_iter().unzip();
+        let suspicions = suspicion::narrow(member, suspects, running.len());
+        self.failures.last_crash = Some(LastCrash { member: member.clone(), children: running });
+
+        let named: Vec<_> = children.iter().map(|(id, _)| id).zip(&suspicions).collect();
+        if let Some(suspects) = CrashSuspects::among(&named) {
+            self.emit_event(Event::CrashSuspects(suspects));
+        }
+        // The oldest process has observed the most crashes.
+        let oldest = self.members.active().map(|it| &it.info.id).min_by_key(|it| it.incarnation);
+        let is_writer = oldest.is_some_and(|it| it.boot == self.boot);
+        for ((id, version), suspicion) in children.into_iter().zip(suspicions) {
+            let Some(child) = self.children.edit(&id) else { continue };
+            let crashes = &mut child.detail_mut().crashes;
+            // The writer of the previous crash has failed, or runs an older release.
+            let is_behind = crashes.suspicion(version) != crashes.recorded_suspicion(version);
+            crashes.suspect(version, suspicion);
+            if is_writer || is_behind {
+                self.with_child(&id, state::store_crashes);
+            }
+        }
+    }
+}
+
+/// Returns whether the child's code may be running, according to this report.
+fn may_run(seen: &RemoteReport) -> bool {
+    seen.is_running() || seen.is_ending() || seen.report.may_be_starting()
+}
+
+/// Returns the suspicion that the `previous` crash has left on a child.
+fn earlier_suspicion(
+    id: &ChildId,
+    child: &Child,
+    version: Version,
+    previous: Option<&LastCrash>,
+) -> Option<Suspicion> {
+    let known = child.detail().crashes.suspicion(version);
+    // A process that has observed no crash relies on the record.
+    let Some(previous) = previous else { return known.cloned() };
+    let is_current =
+        |it: &&Suspicion| it.is_culprit() || it.last_crash() == Some(previous.member.boot);
+    let first =
+        || previous.children.binary_search(id).ok().map(|_| Suspicion::first(&previous.member));
+    known.filter(is_current).cloned().or_else(first)
+}
+
+impl Inspect<'_> {
+    /// Returns the children that successive member crashes have in common, until they are cleared (R11).
+    pub fn crash_suspects(self) -> Option<CrashSuspects> {
+        let children = &self.node().children;
+        let ids = children.suspected();
+        let suspicion = |id| {
+            let child = children.get(id).filter(|it| it.suspension().is_none())?;
+            let (_, version) = child.live_spec()?;
+            Some((id, child.detail().crashes.recorded_suspicion(version)?))
+        };
+        CrashSuspects::among(&ids.iter().filter_map(suspicion).collect::<Vec<_>>())
+    }
+}

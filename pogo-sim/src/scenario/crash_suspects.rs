@@ -1,0 +1,80 @@
+//! Scenarios in which members crash repeatedly, with and without a child as the cause (R11).
+
+use std::time::Duration;
+
+use super::{
+    Scenario,
+    plan_builder::{PlanBuilder, children, members, picture_at},
+};
+use crate::{
+    plan::{ChildPlan, Op, Plan},
+    world::Outcome,
+};
+
+/// One of 50 children crashes its member 2 to 30 s after each start. Only that child is quarantined.
+pub(super) const FATAL_CHILD: Scenario =
+    Scenario { name: "fatal-child", plan: fatal_child, check: Some(only_the_culprit_is_stopped) };
+
+/// Ten random members crash, 4 to 30 s apart, and restart.
+pub(super) const RANDOM_CRASHES: Scenario =
+    Scenario { name: "random-crashes", plan: random_crashes, check: None };
+
+const MEMBERS: usize = 5;
+const CHILDREN: usize = 50;
+/// Enough time for a failover, and less than a quarantine.
+const FAILOVER: Duration = Duration::from_secs(15);
+
+fn fatal_child(seed: u64) -> Plan {
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, MEMBERS);
+    builder.boot(&hosts, 500);
+    // The ids determine the placement, so each seed has its own.
+    let first = usize::try_from(builder.below(10_000)).unwrap_or(0);
+    let mut ids = children(first, CHILDREN);
+    let culprit = builder.take(&mut ids, 1);
+    builder.start(&hosts, &ids, ChildPlan::default());
+    builder.wait(3_000, 5_000);
+    let millis = 2_000 + builder.below(28_001);
+    for child in culprit.clone() {
+        builder.op(Op::Fatal { child, after: Duration::from_millis(millis) });
+    }
+    builder.start(&hosts, &culprit, ChildPlan::default());
+    let enough = 20 * (millis + 12_000);
+    builder.wait(enough, enough);
+    builder.end()
+}
+
+fn only_the_culprit_is_stopped(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
+    let culprit = plan.ops.iter().find_map(|(_, op)| match op {
+        Op::Fatal { child, .. } => Some(child),
+        _ => None,
+    });
+    let quarantines = outcome.oracle.quarantines();
+    let Some((at, ..)) = quarantines.first() else {
+        return Err("no child was quarantined".to_owned());
+    };
+    if let Some((_, child, _)) = quarantines.iter().find(|(_, child, _)| Some(child) != culprit) {
+        return Err(format!("the innocent child {child} was quarantined"));
+    }
+    match picture_at(outcome, *at + FAILOVER).instances.len() {
+        running if running == CHILDREN - 1 => Ok(()),
+        running => Err(format!("{running} children ran during the quarantine")),
+    }
+}
+
+fn random_crashes(seed: u64) -> Plan {
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, MEMBERS);
+    builder.boot(&hosts, 500);
+    let first = usize::try_from(builder.below(10_000)).unwrap_or(0);
+    builder.start(&hosts, &children(first, CHILDREN), ChildPlan::default());
+    for _ in 0..10 {
+        builder.wait(3_000, 28_000);
+        let Some(member) = builder.pick(&hosts) else { break };
+        builder.op(Op::Crash { member: member.clone(), silent: false });
+        builder.wait(1_000, 2_000);
+        builder.op(Op::Boot(member));
+    }
+    builder.wait(15_000, 15_000);
+    builder.end()
+}
