@@ -131,7 +131,7 @@ impl Model {
             Event::Health(health) => self.health.push(health),
             Event::Lost(id, _) => self.on_lost(&id, truth),
             // The suite writes no state records, so it receives no summaries.
-            Event::StrangerLost | Event::ReadOnly(_) => {}
+            Event::StrangerLost | Event::ReadOnly(_) | Event::Full => {}
             other => {
                 truth.violation(
                     &self.me,

@@ -27,6 +27,7 @@ impl OomState {
         if !self.is_full.swap(true, Ordering::AcqRel) {
             tracing::warn!(target: LOG, "{FULL}");
             self.emit(Health::Degraded { reason: FULL.to_owned() });
+            self.event_sender.send(FeedItem::Event(Event::Full));
         }
     }
 

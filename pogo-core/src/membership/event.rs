@@ -57,6 +57,9 @@ pub enum Event {
     /// Whether the store rejects the writes of all members, while reads and this feed still work. Available children
     /// then start without a published report. A session begins as writable.
     ReadOnly(bool),
+    /// The store has no space for shared records. This follows a degraded `Health`, and holds until the next one.
+    /// Entities then refuse their writes instead of waiting, as they do while the store is read-only.
+    Full,
 }
 
 /// A write to or removal of an owned record, which exists only as long as its member's session.

@@ -79,6 +79,7 @@ impl ViewDiff {
             | Event::ClaimFree(_)
             | Event::Evicted
             | Event::ReadOnly(_)
+            | Event::Full
             | Event::Health(_)
             | Event::Lost(..)
             | Event::StrangerLost => {}

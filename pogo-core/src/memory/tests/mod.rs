@@ -217,6 +217,7 @@ impl Replay {
             | Event::Lost(..)
             | Event::Summaries(_)
             | Event::ReadOnly(_)
+            | Event::Full
             | Event::StrangerLost => {}
         }
     }

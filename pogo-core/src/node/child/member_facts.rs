@@ -86,6 +86,13 @@ impl MemberFacts<'_> {
             && self.members.all_support(Feature::GatedEntities)
     }
 
+    /// Returns whether a commit of `spec` waits after the backend has not applied it. A store can stay full for hours,
+    /// and the reads of an entity would wait behind its commit.
+    pub(super) fn waits_for_store(&self, spec: &ChildSpec) -> bool {
+        let is_full = self.session.is_full || self.session.is_read_only;
+        !(is_full && self.config.entities.contains_key(&spec.kind))
+    }
+
     /// Returns an error message if `state` is too large to store.
     pub(super) fn size_error(&self, state: &[u8]) -> Option<String> {
         let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);

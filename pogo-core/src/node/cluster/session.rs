@@ -26,6 +26,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) mass_loss: bool,
     /// Whether the store serves reads but rejects writes.
     pub(in crate::node) is_read_only: bool,
+    /// Whether the store has no space for shared records.
+    pub(in crate::node) is_full: bool,
     /// Whether the snapshot being read began with an empty local copy, so that no known record can be missing from it.
     pub(in crate::node) began_empty: bool,
     /// Whether the store evicted this member, and it has not rejoined yet.
@@ -75,6 +77,7 @@ impl Default for Session {
             members_when_degraded: 0,
             mass_loss: false,
             is_read_only: false,
+            is_full: false,
             began_empty: false,
             is_evicted_by_store: false,
             is_displaced: false,

@@ -18,6 +18,7 @@ impl Node {
         self.session.capabilities = Some(capabilities);
         self.session.state = SessionState::Reading;
         self.session.is_read_only = false;
+        self.session.is_full = false;
         self.end_eviction();
         self.session.diff = ViewDiff::default();
         self.publisher.begin_session();
@@ -71,7 +72,11 @@ impl Node {
                 self.losses.note_unknown_loss();
             }
             membership::Event::Evicted => self.on_evicted(),
-            membership::Event::Health(health) => self.on_health(health),
+            membership::Event::Health(health) => {
+                self.session.is_full = false;
+                self.on_health(health);
+            }
+            membership::Event::Full => self.session.is_full = true,
             membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
         }
     }

@@ -54,3 +54,42 @@ fn entity_whose_life_has_ended_neither_confirms_nor_commits() {
     solo.keeps("x", 10, b"2");
     assert!(matches!(solo.checkpoint_results.last(), Some((10, Some(_)))));
 }
+
+fn fail_writes(solo: &mut TestNode) {
+    let reason = "no space".to_owned();
+    solo.put_error = Some(membership::MembershipError::Unavailable { backend: "solo", reason });
+}
+
+#[test]
+fn full_store_refuses_the_commit_of_an_entity_and_still_confirms_it() {
+    for event in [membership::Event::Full, membership::Event::ReadOnly(true)] {
+        let mut solo = holder();
+        fail_writes(&mut solo);
+        solo.keeps("x", 2, b"2");
+        assert_eq!(solo.checkpoint_results, [(1, None)], "an outage delays the commit");
+
+        solo.event(event);
+        solo.advance(Duration::from_secs(1));
+        let refusal = Some("solo is unavailable: no space".to_owned());
+        assert_eq!(solo.checkpoint_results.pop(), Some((2, refusal)));
+        assert!(is_confirmed(&mut solo));
+
+        solo.put_error = None;
+        solo.advance(Duration::from_secs(10));
+        assert_eq!(checkpoints::stored_state(&solo, "x").unwrap(), "1");
+        solo.keeps("x", 3, b"3");
+        assert_eq!(solo.checkpoint_results.pop(), Some((3, None)));
+    }
+}
+
+#[test]
+fn full_store_does_not_refuse_a_commit_that_may_have_been_applied() {
+    let mut solo = holder();
+    let reason = "timeout".to_owned();
+    solo.put_error = Some(membership::MembershipError::Ambiguous { backend: "solo", reason });
+    solo.keeps("x", 2, b"2");
+    fail_writes(&mut solo);
+    solo.event(membership::Event::Full);
+    solo.advance(Duration::from_secs(1));
+    assert_eq!(solo.checkpoint_results, [(1, None)]);
+}

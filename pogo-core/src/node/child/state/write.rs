@@ -36,7 +36,7 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::node::child) enum Retry {
     Needed,
-    /// A later write has replaced it.
+    /// A later write has replaced it, or its commit has been refused.
     Obsolete,
     /// The stop has been undone, or continues without the write.
     Abandoned(Export),
@@ -140,9 +140,14 @@ pub(in crate::node::child) fn on_failed(
     sequence: StateSequence,
     (error, may_have_applied): (&str, bool),
 ) -> Retry {
+    let waits = view.child.local().is_none_or(|it| view.member.waits_for_store(it.spec()));
     let write = view.child.progress().and_then(|it| it.write.as_mut());
     let Some(write) = write.filter(|it| it.sequence == sequence) else { return Retry::Obsolete };
     write.may_have_applied |= may_have_applied;
+    if !waits && !write.may_have_applied && matches!(write.kind, WriteKind::Commit(_)) {
+        on_refused(view, sequence, error);
+        return Retry::Obsolete;
+    }
     if matches!(write.kind, WriteKind::Flush { give_up_at } if give_up_at <= view.member.now.mono) {
         take_write(view.child, sequence);
         return Retry::Abandoned(Export::Finished(view.child.unused_state()));
