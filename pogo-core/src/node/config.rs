@@ -55,6 +55,8 @@ pub struct Config {
     pub request_timeout: Duration,
     /// How long the records of a stopped or finished child are kept.
     pub retention: Duration,
+    /// How many bytes of state this member keeps for its idle and paused children, to write back to a store (R32).
+    pub idle_state_budget: usize,
     /// The kinds that override what their children do if a checkpoint is missing (R9).
     pub missing_state: BTreeMap<Kind, MissingState>,
     /// The digest of the list that this member declares for each set (R36).
@@ -122,6 +124,7 @@ impl Default for Config {
             view_settle: None,
             request_timeout: Duration::from_secs(5),
             retention: Duration::from_secs(24 * 60 * 60),
+            idle_state_budget: 64_000_000,
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),
             entities: BTreeMap::new(),

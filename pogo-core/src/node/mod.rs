@@ -33,6 +33,7 @@ mod entities;
 mod feature;
 mod garbage_collection;
 mod history;
+mod idle_state;
 mod invariants;
 #[cfg(feature = "runtime")]
 pub(crate) mod mode_changes;
@@ -126,6 +127,7 @@ pub struct Node {
     failures: MemberFailures,
     children: Children,
     forks: ForkTable,
+    idle_copies: idle_state::IdleCopies,
     /// When each alarm next becomes due, is retried or becomes overdue (R35).
     alarms: BTreeSet<(WallTime, ChildId)>,
     moves: Moves,
@@ -176,6 +178,7 @@ impl Node {
             failures: MemberFailures::default(),
             children: Children::default(),
             forks: ForkTable::default(),
+            idle_copies: idle_state::IdleCopies::default(),
             alarms: BTreeSet::new(),
             moves: Moves::default(),
             disruptions: Disruptions::default(),

@@ -348,6 +348,15 @@ impl<B: Backends> Builder<B> {
         self
     }
 
+    /// Sets how many bytes of state this member keeps for its idle and paused children on etcd or Redis. Defaults to 64 MB.
+    ///
+    /// The member writes these copies back if the store loses data. Beyond the budget it discards the oldest, and only a
+    /// snapshot can then restore those children after such a loss. States below 256 bytes are always kept.
+    pub const fn idle_state_budget(mut self, bytes: usize) -> Self {
+        self.config.idle_state_budget = bytes;
+        self
+    }
+
     /// Sets the interval between full reconciliation passes. These are a safety net: changes are
     /// normally handled immediately. Defaults to 5 s.
     pub const fn sync_interval(mut self, interval: Duration) -> Self {

@@ -106,6 +106,7 @@ pub(super) struct ProblemLog {
     stopping: BTreeMap<RunId, bool>,
     /// Local children whose quarantine was logged, with the start time of their latest run.
     quarantined: BTreeMap<ChildId, Timestamp>,
+    has_logged_idle_state: bool,
 }
 
 #[derive(Debug, Default)]
@@ -126,6 +127,7 @@ impl ProblemLog {
         event: &Event,
         node: Inspect<'_>,
     ) {
+        self.note_idle_state(me, node);
         let (topic, child, reason) = if let Event::HandoverLost { id, reason } = event {
             (Topic::StateLost, id, Some(reason.clone()))
         } else if let Event::StopUndone { id, reason } = event {
@@ -148,6 +150,19 @@ impl ProblemLog {
         if let Some(reason) = reason {
             let (child, member) = (child.clone(), me.clone());
             self.record(now, Problem { topic, child, member, reason, count: 1 });
+        }
+    }
+
+    /// Logs once that this member has discarded the state of an idle child.
+    fn note_idle_state(&mut self, member: &MemberName, node: Inspect<'_>) {
+        if let Some(budget) = node.exceeded_idle_state_budget()
+            && !std::mem::replace(&mut self.has_logged_idle_state, true)
+        {
+            tracing::warn!(
+                target: LOG, %member, budget,
+                "the state of idle children exceeds `idle_state_budget`, so this member keeps only the newest; \
+                 if the store loses data, the others need a snapshot"
+            );
         }
     }
 

@@ -25,6 +25,7 @@ impl Node {
             self.update_balanced(&id);
             self.update_group(&id);
             self.track_arrival(&id);
+            self.limit_idle_state(&id);
             self.departure.track_successor(&id, &self.children);
             if self.children.get(&id).is_some_and(Child::has_alarm_or_completion) {
                 let may_start =

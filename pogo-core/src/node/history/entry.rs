@@ -180,6 +180,11 @@ impl Entry {
         Some(StateRecord::unpack(value).ok()?.state)
     }
 
+    /// Returns the size of the value, if this member has it.
+    pub(in crate::node) fn value_bytes(&self) -> Option<usize> {
+        self.value.as_ref().map(Bytes::len)
+    }
+
     /// Returns whether [`to_record`](Self::to_record) can reproduce the entry.
     pub(super) fn is_complete(&self) -> bool {
         self.value.is_some() || !(self.has_state() || self.history.is_legacy())

@@ -146,3 +146,37 @@ fn rejoining_start_first_instance_does_not_overwrite_its_successors_checkpoint()
     solo.leaves("x", b"old");
     assert_eq!(inherited(&solo), [None, Some(&b"other"[..])]);
 }
+
+static LARGE: [u8; 1_000] = [7; 1_000];
+
+/// Returns a node with room for two of the three large states that have become idle on it.
+fn holder_of_idle_children() -> TestNode {
+    let mut solo = TestNode::with(&Config { idle_state_budget: 2_500, ..Config::default() });
+    for child in ["x", "z", "y"] {
+        assert_eq!(solo.node.inspect().exceeded_idle_state_budget(), None);
+        solo.running(child);
+        solo.keeps(child, 1, &LARGE);
+        solo.input(Input::ChildSuspends { child: id(child), run: solo.run_of(child) });
+        solo.leaves(child, &LARGE);
+    }
+    assert_eq!(solo.node.inspect().exceeded_idle_state_budget(), Some(2_500));
+    solo
+}
+
+#[test]
+fn idle_state_beyond_the_budget_is_read_from_the_store() {
+    let mut solo = holder_of_idle_children();
+    solo.request(Request::Activate { id: id("x"), spec: None });
+    assert_eq!(inherited(&solo).pop(), Some(Some(&LARGE[..])));
+}
+
+#[test]
+fn only_the_newest_idle_states_are_written_back_and_the_loss_of_the_others_is_reported() {
+    let mut solo = holder_of_idle_children();
+    read_snapshot(&mut solo, &Store::new(), true);
+    for child in ["y", "z"] {
+        assert_eq!(stored_state(&solo, child).unwrap(), LARGE[..]);
+    }
+    let problem = solo.node.inspect().child(&id("x")).unwrap().unhealthy;
+    assert!(problem.unwrap().contains("has lost its checkpoint"));
+}

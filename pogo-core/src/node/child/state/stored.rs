@@ -91,6 +91,13 @@ impl StoredState {
         }
     }
 
+    /// Drops this member's copy of the state, so that it can no longer write it back.
+    pub(in crate::node) fn discard_copy(&mut self) {
+        if let Some(replica) = &mut self.replica {
+            replica.discard_copy();
+        }
+    }
+
     /// Forgets a record that the backend has garbage-collected.
     pub(in crate::node) fn forget(&mut self) {
         (self.replica, self.is_repair_refused, self.is_woken_here) = (None, false, false);
@@ -150,6 +157,14 @@ impl Child {
     /// Returns the newest known entry of the child's current life.
     pub(in crate::node) fn state_head(&self) -> Option<&Entry> {
         self.stored().replica()?.head(self.life())
+    }
+
+    /// Returns the size of this member's copy of the state, if the child is suspended and the backend has that entry.
+    pub(in crate::node) fn spare_copy_bytes(&self) -> Option<usize> {
+        let head = self.state_head().filter(|_| self.local().is_none())?;
+        let is_stored = self.stored().stamp().is_some_and(|it| it.version == head.version);
+        self.suspension().filter(|_| is_stored)?;
+        head.value_bytes()
     }
 
     /// Reports a lost checkpoint of an idle or paused child. The start of any other child reports it.
