@@ -114,6 +114,10 @@ pub enum Observation {
     Pruning(ChildId),
     /// A member is about to receive the state record of a child that it runs.
     StateArriving(BootId, ChildId),
+    /// The instance on this process began to handle its alarm.
+    AlarmHandling(BootId, ChildId),
+    /// A client asked to forget this member.
+    ForgetRequested(MemberName),
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

@@ -282,7 +282,7 @@ impl Law for DuplicatesEnd {
         &mut self,
         now: Timestamp,
         observation: &Observation,
-        picture: &Picture,
+        _: &Picture,
     ) -> Result<(), Violation> {
         if let Observation::CheckpointRequested(checkpoint) = observation {
             self.checkpoint_writers
@@ -291,10 +291,9 @@ impl Law for DuplicatesEnd {
                 .insert(checkpoint.boot);
         } else if let Observation::AlarmRequested { child, boot, .. } = observation {
             self.checkpoint_writers.entry(child.clone()).or_default().insert(*boot);
-        } else if let Observation::AlarmDelivered { child, .. } = observation {
+        } else if let Observation::AlarmHandling(boot, child) = observation {
             // The instance that handles the alarm writes an entry too (R35).
-            let instances = picture.of(child).iter().map(|it| it.boot);
-            self.checkpoint_writers.entry(child.clone()).or_default().extend(instances);
+            self.checkpoint_writers.entry(child.clone()).or_default().insert(*boot);
         } else if let Observation::StateArriving(boot, child) = observation {
             self.state_arrivals.insert((*boot, child.clone()), now);
         }

@@ -6,10 +6,13 @@
 //! A load bound or a group also moves a child that its holder offers (R21). A member makes no more offers than the
 //! imbalance that it knows requires. L9 checks the result of those moves, and L5 that they end.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
-    id::{BootId, ChildId},
+    id::{BootId, ChildId, MemberName},
     record::{Stage, Stamp},
     spec::Exclusivity,
     time::Timestamp,
@@ -40,6 +43,8 @@ pub(super) struct BoundedMovement {
     changed: BTreeMap<ChildId, Timestamp>,
     /// When a leave last reduced the cluster to each number of members.
     shrunk: BTreeMap<usize, Timestamp>,
+    /// The members that a client has asked to forget.
+    forgotten: BTreeSet<MemberName>,
     offers: Offers,
     options: Options,
 }
@@ -56,6 +61,7 @@ impl BoundedMovement {
             rejected: BTreeMap::new(),
             changed: BTreeMap::new(),
             shrunk: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
             offers: Offers::default(),
             options: Options::default(),
         }
@@ -173,6 +179,8 @@ impl Law for BoundedMovement {
     ) -> Result<(), Violation> {
         if let Observation::Rejected(_, child) = observation {
             self.rejected.insert(child.clone(), now);
+        } else if let Observation::ForgetRequested(member) = observation {
+            self.forgotten.insert(member.clone());
         }
         self.offers.observe(now, observation);
         if let Observation::Rebalanced(pass) = observation
@@ -187,10 +195,9 @@ impl Law for BoundedMovement {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.changed.extend(picture.changes_by(fact).iter().map(|(child, _)| (child.clone(), now)));
         if let Fact::Stopped { host } = fact {
-            // A cordoned member may have been forgotten, and then counts towards no quorum (R17).
+            // A forgotten member counts towards no quorum (R17).
             let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);
-            let voters =
-                others.filter(|(name, _)| votes(name) && !picture.cordoned.contains_key(*name));
+            let voters = others.filter(|(name, _)| votes(name) && !self.forgotten.contains(*name));
             self.shrunk.insert(voters.count(), now);
             // A leaving holder offers its children (R21). A partition can delay that offer until another member has started one.
             for (child, _) in picture.last.iter().filter(|(_, it)| it.host == *host) {

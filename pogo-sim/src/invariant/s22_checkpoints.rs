@@ -151,7 +151,10 @@ impl Checkpoints {
                     && it.inherited == *inherited
                     && it.alarm_changed > Some(writer.started)
             };
-            let may_tie = self.backend != BackendKind::Store && writer.acked.len() == 1;
+            // A checkpoint that descends from the inherited state makes the longer history, so that is no tie.
+            let may_tie = self.backend != BackendKind::Store
+                && writer.acked.len() == 1
+                && source.is_none_or(|it| !history.derives_from(writer, it, *inherited));
             if may_tie && inherited.is_some() && history.writers.iter().any(has_forked) {
                 continue;
             }

@@ -100,6 +100,9 @@ impl World {
         let Some((process, _)) = self.process(host) else { return };
         let wall = self.clock(host).wall;
         self.observe(&Observation::AlarmDelivered { child: child.clone(), at, wall });
+        if let Some(boot) = self.up(host).map(|up| up.boot) {
+            self.observe(&Observation::AlarmHandling(boot, child.clone()));
+        }
         let after = self.draws.exponential("alarm handled", child.as_str(), number, HANDLING_TIME);
         let step = ChildStep::Alarm(AlarmStep::Handled(number));
         self.queue.add(self.now + after, SimEvent::Child(process, child, run, step));

@@ -14,6 +14,7 @@ use super::{
     host::{Host, HostClock, RunningProcess},
 };
 use crate::{
+    observation::Observation,
     plan::{Op, Plan},
     trace_event::Fact,
 };
@@ -106,13 +107,18 @@ impl World {
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
             Op::Cordon { via, member } => self.submit(via, Action::Cordon(member)),
-            Op::ForgetMember { via, member } => self.submit(via, Action::Forget(member)),
+            Op::ForgetMember { via, member } => self.forget_member(via, member),
             Op::Uncordon { via, member } => self.submit(via, Action::Uncordon(member)),
         }
     }
 
     pub(crate) fn submit(&mut self, via: MemberName, action: Action) {
         self.ask(via, Attempt { action, tries: 0 });
+    }
+
+    fn forget_member(&mut self, via: MemberName, member: MemberName) {
+        self.observe(&Observation::ForgetRequested(member.clone()));
+        self.submit(via, Action::Forget(member));
     }
 
     pub(super) fn crash(&mut self, name: &MemberName, silent: bool) {
