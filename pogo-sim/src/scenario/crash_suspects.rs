@@ -56,7 +56,9 @@ fn only_the_culprit_is_stopped(plan: &Plan, outcome: &Outcome) -> Result<(), Str
     if let Some((_, child, _)) = quarantines.iter().find(|(_, child, _)| Some(child) != culprit) {
         return Err(format!("the innocent child {child} was quarantined"));
     }
-    match picture_at(outcome, *at + FAILOVER).instances.len() {
+    // A child may be moving at one of these times, because a probation has ended.
+    let running = |times| picture_at(outcome, *at + FAILOVER * times).instances.len();
+    match running(1).max(running(2)) {
         running if running == CHILDREN - 1 => Ok(()),
         running => Err(format!("{running} children ran during the quarantine")),
     }

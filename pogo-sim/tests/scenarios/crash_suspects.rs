@@ -6,11 +6,15 @@ use pogo_core::time::Timestamp;
 use pogo_sim::{plan::BackendKind, runner::run_seed, scenario, trace_event::Fact, world::Outcome};
 use pogo_test_support::by_tier;
 
-/// Runs a scenario on each backend in turn. Every run must pass.
+/// Runs a scenario on all backends, but only one seed in ten on gossip, which is slow to simulate. Every run must pass.
 fn outcomes(name: &str, seeds: u64) -> impl Iterator<Item = Outcome> {
     let scenario = scenario::find(name).unwrap();
-    let backends = [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip];
-    (0..seeds).zip(backends.into_iter().cycle()).map(move |(seed, backend)| {
+    (0..seeds).map(move |seed| {
+        let backend = match seed % 10 {
+            0 => BackendKind::Gossip,
+            1..=4 => BackendKind::Store,
+            _ => BackendKind::Hub,
+        };
         let outcome = run_seed(scenario, backend, seed);
         assert!(outcome.violation.is_none(), "{backend:?} seed {seed}: {:?}", outcome.violation);
         outcome
@@ -54,7 +58,7 @@ fn fatal_child_is_the_only_one_in_quarantine() {
     let mut crashes = Vec::new();
     let mut all = Vec::new();
     let mut longest = Vec::new();
-    for outcome in outcomes("fatal-child", by_tier(12, 1_000)) {
+    for outcome in outcomes("fatal-child", by_tier(20, 1_000)) {
         let is_crash = |(_, fact): &&(_, Fact)| matches!(fact, Fact::Crashed { .. });
         crashes.push(until_quarantine(&outcome).filter(is_crash).count());
         let downtimes = downtimes(&outcome);
@@ -74,7 +78,7 @@ fn fatal_child_is_the_only_one_in_quarantine() {
 
 #[test]
 fn random_crashes_rarely_quarantine_a_child() {
-    let clusters = by_tier(12, 1_000);
+    let clusters = by_tier(20, 1_000);
     let has_blamed = |outcome: &Outcome| {
         outcome.oracle.quarantines().iter().any(|(_, _, reason)| reason.contains("successive"))
     };

@@ -100,27 +100,27 @@ impl Crashes {
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
     pub(in crate::node) fn retract_crash(&mut self, boot: BootId) -> bool {
-        self.retract_crashes(|other| other == boot)
+        let Some(deaths) = &mut self.0 else { return false };
+        let is_wrong = |it: &mut Suspicion| it.boots().any(|other| other == boot);
+        deaths.newer_suspicion.take_if(is_wrong);
+        let was_suspected = deaths.suspicion.take_if(is_wrong).is_some();
+        self.retract_starts(|other| other == boot) || was_suspected
     }
 
-    /// Like [`Crashes::retract_crash`], for every process that matches the predicate.
-    pub(in crate::node) fn retract_crashes(&mut self, is_alive: impl Fn(BootId) -> bool) -> bool {
+    /// Removes the crashes during starts of every process that matches the predicate. Returns whether the shared
+    /// record lists one.
+    pub(in crate::node) fn retract_starts(&mut self, is_alive: impl Fn(BootId) -> bool) -> bool {
         let Some(deaths) = &mut self.0 else { return false };
         let before = deaths.recorded.len();
         deaths.seen.retain(|boot| !is_alive(*boot));
         deaths.recorded.retain(|boot| !is_alive(*boot));
         deaths.names.retain(|boot, _| !is_alive(*boot));
-        let is_wrong = |it: &mut Suspicion| it.boots().any(&is_alive);
-        deaths.newer_suspicion.take_if(is_wrong);
-        deaths.suspicion.take_if(is_wrong).is_some() || deaths.recorded.len() < before
+        deaths.recorded.len() < before
     }
 
     /// Forgets the crashes during starts.
     pub(in crate::node) fn clear_starts(&mut self) {
-        let Some(deaths) = &mut self.0 else { return };
-        deaths.seen.clear();
-        deaths.recorded.clear();
-        deaths.names.clear();
+        self.retract_starts(|_| true);
     }
 
     /// Sets the suspicion after a crash that this member observed.
@@ -148,6 +148,11 @@ impl Crashes {
     /// Iterates over the suspicions against any spec version.
     fn suspicions(&self) -> impl Iterator<Item = &Suspicion> {
         self.0.iter().flat_map(|it| it.suspicion.iter().chain(&it.newer_suspicion))
+    }
+
+    /// Returns whether a suspicion has led to a quarantine.
+    pub(in crate::node) fn is_culprit(&self) -> bool {
+        self.suspicions().any(Suspicion::is_culprit)
     }
 
     /// Returns whether there is a suspicion against any spec version.

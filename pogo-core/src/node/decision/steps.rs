@@ -109,7 +109,7 @@ impl Node {
             Step::Stop(cause) => self.with_child(id, |view| run::request_stop(view, cause)),
             Step::Drop(why) => self.with_child(id, |view| run::remove(view, why)),
             Step::ClearFailures => self.with_child(id, run::clear_failures),
-            Step::ClearSuspicion => self.with_child(id, run::clear_suspicion),
+            Step::ClearSuspicion => self.with_child(id, |view| run::clear_suspicion(view, true)),
         }
     }
 

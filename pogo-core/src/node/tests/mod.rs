@@ -11,6 +11,7 @@ mod checkpoints;
 mod claims;
 mod confirmations;
 mod crash_loops;
+mod crash_suspects;
 mod eviction;
 mod exits_during_leave;
 mod failed_moves;

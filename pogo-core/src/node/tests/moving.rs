@@ -327,7 +327,8 @@ fn returning_member_is_removed_from_the_crash_count() {
     solo.join("b");
     let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;
     let boots = [boot("b"), boot("c"), boot("d")].into();
-    let bytes = to_json(&CrashesRecord { version, boots, names: Vec::new() }).unwrap();
+    let bytes =
+        to_json(&CrashesRecord { version, boots, names: Vec::new(), suspicion: None }).unwrap();
     let mut record = solo.node.generators.new_record(solo.node.now, solo.node.boot, Some(bytes));
     record.stamp.version.hlc += 10;
     solo.event(membership::Event::Shared(vec![(crashes_key(&id(&child)), record)]));

@@ -1,6 +1,6 @@
 //! Compares the children of a crashed member with those of the previous crash, and names the suspects (R11).
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::Serialize;
 
@@ -9,7 +9,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Inspect, Node,
-        child::{Child, RemoteReport, state},
+        child::{Child, RemoteReport, run, state},
         cluster::suspicion::{self, LONGEST_RUN, Suspect},
         wire::Suspicion,
     },
@@ -72,6 +72,7 @@ impl Node {
         let previous = self.failures.last_crash.take();
         let mut running = Vec::new();
         let mut suspects = Vec::new();
+        let mut is_recorded = false;
         for (id, _) in self.children.reported_by(member.boot) {
             let Some(child) = self.children.get(&id) else { continue };
             let Some(seen) = child.report_by(member.boot).filter(|it| may_run(it)) else {
@@ -79,6 +80,8 @@ impl Node {
             };
             let version = seen.report.version;
             let age = self.now.mono.since(seen.since);
+            let recorded = child.detail().crashes.recorded_suspicion(version);
+            is_recorded |= recorded.is_some_and(|it| it.last_crash() == Some(member.boot));
             if age <= LONGEST_RUN
                 && child.live_spec().is_some_and(|(_, desired)| desired == version)
                 && let Some(earlier) = earlier_suspicion(&id, child, version, previous.as_ref())
@@ -88,22 +91,37 @@ impl Node {
             }
             running.push(id);
         }
-        // The retry of a quarantined child explains the crash.
-        if suspects.iter().any(|(_, it)| it.earlier.is_culprit()) {
-            suspects.retain(|(_, it)| it.earlier.is_culprit());
+        // The records of another member can overtake the failure.
+        if !is_recorded {
+            // A child that has been cleared may have only the last two crashes in common with the suspects.
+            let most = suspects.iter().map(|(_, it)| it.earlier.count).max();
+            suspects.retain(|(_, it)| Some(it.earlier.count) == most);
+            let (children, suspects): (Vec<_>, Vec<_>) = suspects.into_iter().unzip();
+            let suspicions = suspicion::narrow(member, suspects, running.len());
+            let suspects = children.into_iter().zip(suspicions);
+            self.replace_suspects(
+                suspects.map(|((id, version), it)| (id, (version, it))).collect(),
+            );
         }
-        let (children, suspects): (Vec<_>, Vec<_>) = suspects.into_iter().unzip();
-        let suspicions = suspicion::narrow(member, suspects, running.len());
         self.failures.last_crash = Some(LastCrash { member: member.clone(), children: running });
+    }
 
-        let named: Vec<_> = children.iter().map(|(id, _)| id).zip(&suspicions).collect();
+    /// Records the new `suspects`, and clears all others that are not quarantined.
+    fn replace_suspects(&mut self, suspects: BTreeMap<ChildId, (Version, Suspicion)>) {
+        let named: Vec<_> = suspects.iter().map(|(id, (_, suspicion))| (id, suspicion)).collect();
         if let Some(suspects) = CrashSuspects::among(&named) {
             self.emit_event(Event::CrashSuspects(suspects));
         }
         // The oldest process has observed the most crashes.
         let oldest = self.members.active().map(|it| &it.info.id).min_by_key(|it| it.incarnation);
         let is_writer = oldest.is_some_and(|it| it.boot == self.boot);
-        for ((id, version), suspicion) in children.into_iter().zip(suspicions) {
+        for id in self.children.suspected() {
+            let is_culprit = |child: &Child| child.detail().crashes.is_culprit();
+            if !suspects.contains_key(&id) && !self.children.get(&id).is_some_and(is_culprit) {
+                self.with_child(&id, |view| run::clear_suspicion(view, is_writer));
+            }
+        }
+        for (id, (version, suspicion)) in suspects {
             let Some(child) = self.children.edit(&id) else { continue };
             let crashes = &mut child.detail_mut().crashes;
             // The writer of the previous crash has failed, or runs an older release.

@@ -180,7 +180,7 @@ impl Node {
         child.detail_mut().crashes.merge(record.stamp, value);
         // The record may count a crash of a member that has turned out to be alive.
         let members = &self.members;
-        let stale = child.detail_mut().crashes.retract_crashes(|boot| members.is_live(boot));
+        let stale = child.detail_mut().crashes.retract_starts(|boot| members.is_live(boot));
         if stale && child.owner() == Some(self.boot) {
             self.with_child(id, state::store_crashes);
         }

@@ -52,28 +52,35 @@ pub(super) fn delay(
 pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
     view.push(Effect::Changed);
     let was_recorded = view.child.detail_mut().crashes.retract_crash(boot);
-    if let Some(local) = view.child.local_mut() {
-        let is_excessive = local.failures.is_excessive(&view.member.config.restart);
-        let now = view.member.now.mono;
-        if let Phase::Quarantined { until } = &mut local.phase
-            && !is_excessive
-        {
-            *until = now;
-        } else if let Phase::Backoff { until } = &mut local.phase
-            && local.failures.is_clear()
-            && local.attempt == 0
-        {
-            *until = now;
-        }
+    if let Some(local) = view.child.local_mut()
+        && let Phase::Quarantined { until } = &mut local.phase
+        && !local.failures.is_excessive(&view.member.config.restart)
+    {
+        *until = view.member.now.mono;
     }
+    end_wait_for_turn(view);
     if was_recorded && view.is_owner() {
         state::store_crashes(view);
     }
 }
 
-/// Clears a suspect whose run has outlasted its trial.
-pub(in crate::node) fn clear_suspicion(view: &mut ChildView<'_>) {
-    view.child.detail_mut().crashes.clear_suspicion();
-    state::store_crashes(view);
+/// Clears a suspect. The holder updates the record, and so does this member if it `is_writer`.
+pub(in crate::node) fn clear_suspicion(view: &mut ChildView<'_>, is_writer: bool) {
     view.push(Effect::Changed);
+    view.child.detail_mut().crashes.clear_suspicion();
+    end_wait_for_turn(view);
+    if is_writer || view.child.local().is_some() {
+        state::store_crashes(view);
+    }
+}
+
+/// Ends a backoff that no failure of the child has caused.
+fn end_wait_for_turn(view: &mut ChildView<'_>) {
+    if let Some(local) = view.child.local_mut()
+        && let Phase::Backoff { until } = &mut local.phase
+        && local.failures.is_clear()
+        && local.attempt == 0
+    {
+        *until = view.member.now.mono;
+    }
 }
