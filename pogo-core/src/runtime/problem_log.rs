@@ -28,6 +28,7 @@ pub(super) enum Topic {
     TaskFailed,
     CastsDropped,
     Hung,
+    Overloaded,
     InitialDiffers,
     DeadLetter,
 }
@@ -57,6 +58,10 @@ impl Topic {
             Self::Hung => {
                 ("child does not read its requests", "more children do not read their requests")
             }
+            Self::Overloaded => (
+                "child does not keep up with its requests",
+                "more children do not keep up with their requests",
+            ),
             Self::InitialDiffers => (
                 "the spec of an initial child was ignored",
                 "the specs of more initial children were ignored",

@@ -8,6 +8,9 @@ use super::{
     run::{Control, Notice, Run, shorten},
 };
 
+const LOSSES_REASON: &str = "calls keep timing out or being refused as busy: the child gets more requests than it can \
+                             serve, or its handlers or its store are slow";
+
 /// Receives the panic that ended a run, or `None` if the run continues or ended otherwise.
 type CauseCallback = Box<dyn FnOnce(Option<&str>) + Send>;
 
@@ -76,10 +79,17 @@ impl Run {
         self.publish_health();
     }
 
+    /// Logs and publishes that the run keeps losing calls.
+    pub(super) fn report_losses(&self) {
+        self.report(Topic::Overloaded, 1, LOSSES_REASON.to_owned());
+        self.publish_health();
+    }
+
     pub(super) fn publish_health(&self) {
         let mut control = self.control();
         let own = control.rare().condition.unhealthy.clone();
-        let unhealthy = self.mailbox.is_hung().then(hang_reason).or(own);
+        let losses = || self.mailbox.has_sustained_losses().then(|| LOSSES_REASON.to_owned());
+        let unhealthy = self.mailbox.is_hung().then(hang_reason).or(own).or_else(losses);
         // Send while holding the lock, so that the latest state arrives last.
         self.notify(Notice::Health(self.start.run, unhealthy));
         drop(control);

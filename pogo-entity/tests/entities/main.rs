@@ -19,6 +19,8 @@ mod life_cycle;
 #[cfg(test)]
 mod messages;
 #[cfg(test)]
+mod overload;
+#[cfg(test)]
 mod rollbacks;
 #[cfg(test)]
 mod tickets;

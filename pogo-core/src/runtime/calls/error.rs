@@ -50,7 +50,8 @@ pub enum CallError {
         /// The JSON error message.
         reason: String,
     },
-    /// Too many requests are pending. This one was rejected and not executed.
+    /// Too many requests are pending: the mailbox is full, or the child is overloaded and could not reply in time. This one
+    /// was rejected and not executed.
     #[error(
         "{id:?} is busy: too many pending requests; this one was not delivered and can be retried"
     )]

@@ -64,11 +64,10 @@ impl InProgress {
         self.read.push_back((request, caller_waits_until));
     }
 
-    /// Records that the caller of a request has stopped waiting.
-    pub(super) fn abandon(&mut self, request: u64) {
-        if let Some((_, deadline)) = self.position(request).and_then(|at| self.read.get_mut(at)) {
-            *deadline = None;
-        }
+    /// Records that the caller of a request has stopped waiting. Returns its deadline if the request is in progress.
+    pub(super) fn abandon(&mut self, request: u64) -> Option<Instant> {
+        let (_, deadline) = self.position(request).and_then(|at| self.read.get_mut(at))?;
+        deadline.take()
     }
 
     pub(super) fn end(&mut self, request: u64) {

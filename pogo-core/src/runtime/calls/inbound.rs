@@ -170,7 +170,7 @@ impl Inbound {
         } else {
             Responder::discard()
         };
-        match run.mailbox.put(Envelope { deadline, payload: Payload::Json(request, responder) }) {
+        match run.mailbox.put(&run, Envelope::new(deadline, Payload::Json(request, responder))) {
             Ok(envelope) if replies => {
                 // The child may have replied already.
                 if let Some(pending) = self.lock().requests.get_mut(&number) {

@@ -4,7 +4,7 @@ use std::{
     any::{Any, TypeId},
     collections::VecDeque,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{
     sync::{Notify, oneshot},
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 use super::{
@@ -21,6 +21,8 @@ use super::{
     idle::IdleTimer,
     in_progress::{InProgress, Progress},
     inbound::Inbound,
+    losses::{self, Losses},
+    overload::{Load, Timing},
     responsiveness::Responsiveness,
     wire::Outcome,
 };
@@ -53,6 +55,8 @@ struct Queue {
     last: u64,
     in_progress: InProgress,
     responsiveness: Responsiveness,
+    load: Load,
+    losses: Losses,
     is_closed: bool,
     /// Whether the run reads with `next_request`.
     closes_at_stop: bool,
@@ -60,10 +64,57 @@ struct Queue {
     stopping: Option<Box<BacklogBudget>>,
 }
 
+impl Queue {
+    /// Returns whether the run has begun to read, and is not about to stop. Only then is a backlog its own fault.
+    fn is_serving(&self) -> bool {
+        self.responsiveness.has_begun()
+            && !self.is_closed
+            && self.stopping.is_none()
+            && !self.in_progress.is_awaited()
+    }
+
+    /// Removes and returns the requests that `keeps` rejects. It is called in the order of the queue.
+    fn retain(&mut self, mut keeps: impl FnMut(&Envelope) -> bool) -> Returned {
+        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        let (kept, removed) = waiting.partition(|(_, envelope)| keeps(envelope));
+        self.waiting = kept;
+        self.bytes = self.waiting.iter().map(|(_, envelope)| envelope.bytes()).sum();
+        Returned(removed)
+    }
+
+    /// Removes the calls that an overloaded run cannot answer in time.
+    fn shed(&mut self, now: Instant) -> Returned {
+        let timings = self.waiting.iter().map(|(_, envelope)| envelope.timing());
+        match self.load.examine(now, timings) {
+            Some(mut admission) => self.retain(|envelope| admission.admits(envelope.timing())),
+            None => Returned::default(),
+        }
+    }
+
+    /// Removes the next request and marks it as in progress, unless a stop forbids that.
+    fn pop(&mut self, now: Instant) -> Option<(u64, Envelope)> {
+        let may_read = self.in_progress.allows_read(|| now);
+        let next = if may_read { self.waiting.pop_front() } else { None };
+        let Some((number, envelope)) = next else {
+            self.load = Load::default();
+            return None;
+        };
+        let deadline = envelope.timing().map(|it| it.deadline);
+        // An expired call is skipped, so it says nothing about the run's pace.
+        if deadline.is_none_or(|it| it > now) {
+            self.load.on_read(now);
+        }
+        self.in_progress.begin(number, deadline);
+        self.bytes -= envelope.bytes();
+        Some((number, envelope))
+    }
+}
+
 /// A queued request and its caller's deadline.
 pub(super) struct Envelope {
-    pub(super) deadline: Instant,
-    pub(super) payload: Payload,
+    queued: Instant,
+    deadline: Instant,
+    payload: Payload,
 }
 
 pub(super) enum Payload {
@@ -112,7 +163,7 @@ impl<C: Callable> ErasedRequest for TypedRequest<C> {
 
 impl Mailbox {
     /// Appends a request and returns the sequence number with which it can be withdrawn.
-    pub(super) fn put(&self, envelope: Envelope) -> Result<u64, Unread> {
+    pub(super) fn put(&self, run: &Arc<Run>, envelope: Envelope) -> Result<u64, Unread> {
         let bytes = envelope.bytes();
         let refusal = {
             let mut queue = self.lock();
@@ -125,7 +176,7 @@ impl Mailbox {
             } else {
                 queue.last += 1;
                 queue.bytes += bytes;
-                queue.responsiveness.on_arrival(Instant::now);
+                queue.responsiveness.on_arrival(|| envelope.queued);
                 let number = queue.last;
                 queue.waiting.push_back((number, envelope));
                 self.unlock(queue);
@@ -134,6 +185,7 @@ impl Mailbox {
             }
         };
         envelope.reject(refusal.clone());
+        self.count_losses(run, usize::from(refusal == Unread::Busy));
         Err(refusal)
     }
 
@@ -144,6 +196,10 @@ impl Mailbox {
 
     pub(in crate::runtime) fn is_hung(&self) -> bool {
         self.lock().responsiveness.is_hung
+    }
+
+    pub(in crate::runtime) fn has_sustained_losses(&self) -> bool {
+        self.lock().losses.are_sustained()
     }
 
     pub(in crate::runtime) fn has_served(&self) -> bool {
@@ -160,22 +216,39 @@ impl Mailbox {
     }
 
     /// Removes a request whose caller has stopped waiting. Returns false if it is no longer queued.
-    pub(super) fn withdraw(&self, run: &Run, number: u64) -> bool {
-        let (taken, is_hung) = {
+    pub(super) fn withdraw(&self, run: &Arc<Run>, number: u64) -> bool {
+        let now = Instant::now();
+        let (taken, deadline, is_hung) = {
             let mut queue = self.lock();
             let at = queue.waiting.binary_search_by_key(&number, |(number, _)| *number);
             let taken = at.ok().and_then(|at| queue.waiting.remove(at));
             queue.bytes -= taken.as_ref().map_or(0, |(_, envelope)| envelope.bytes());
-            queue.in_progress.abandon(number);
-            let is_hung = !queue.is_closed && queue.responsiveness.on_withdrawal(Instant::now());
+            let unread_until = taken.as_ref().map(|(_, envelope)| envelope.deadline);
+            let deadline = queue.in_progress.abandon(number).or(unread_until);
+            let is_hung = !queue.is_closed && queue.responsiveness.on_withdrawal(now);
             self.unlock(queue);
-            (taken, is_hung)
+            (taken, deadline, is_hung)
         };
         if is_hung {
             run.report_hang();
         }
+        self.count_losses(run, usize::from(deadline.is_some_and(|it| losses::is_timeout(now, it))));
         // Dropping a request sends a response, so it must happen outside the lock.
         taken.is_some()
+    }
+
+    /// Counts requests that were refused or have timed out.
+    fn count_losses(&self, run: &Arc<Run>, lost: usize) {
+        if lost == 0 {
+            return;
+        }
+        let begins_series = {
+            let queue = &mut *self.lock();
+            queue.is_serving() && queue.losses.record(lost, queue.last)
+        };
+        if begins_series {
+            run.runtime.spawn(watch_losses(Arc::downgrade(run)));
+        }
     }
 
     /// Waits for the next valid request. Invalid and expired requests are rejected and skipped.
@@ -237,15 +310,13 @@ impl Mailbox {
         queue.stopping.get_or_insert_default().limit(Instant::now(), grace);
         queue.is_closed |= *reason == StopReason::Terminated || queue.closes_at_stop;
         // The successor has time for a slow call, and the grace period may not.
-        let mut calls = VecDeque::new();
+        let mut calls = Returned::default();
         if queue.in_progress.end_wait() && matches!(reason, StopReason::Moving { .. }) {
-            let waiting = std::mem::take(&mut queue.waiting).into_iter();
-            (queue.waiting, calls) = waiting.partition(|(_, envelope)| envelope.is_cast());
-            queue.bytes = queue.waiting.iter().map(|(_, envelope)| envelope.bytes()).sum();
+            calls = queue.retain(Envelope::is_cast);
         }
         drop(queue);
         self.wake_all();
-        Returned(calls)
+        calls
     }
 
     /// Makes the run finish its requests before a voluntary stop, and notifies the driver of the progress.
@@ -348,23 +419,19 @@ impl Mailbox {
         if queue.in_progress.on_read() {
             self.progressed.notify_waiters();
         }
-        let (may_read, unfinished) =
-            (queue.in_progress.allows_read(Instant::now), queue.in_progress.len());
-        let next = if may_read { queue.waiting.pop_front() } else { None };
-        let has_recovered =
-            queue.responsiveness.on_read(unfinished, next.is_some().then(Instant::now));
-        if let Some((number, envelope)) = &next {
-            queue
-                .in_progress
-                .begin(*number, Some(envelope.deadline).filter(|_| !envelope.is_cast()));
-            queue.bytes -= envelope.bytes();
-            if !queue.waiting.is_empty() {
-                // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
-                // reading.
-                self.arrived.notify_one();
-            }
+        let now = Instant::now();
+        let refused = if queue.is_serving() { queue.shed(now) } else { Returned::default() };
+        let unfinished = queue.in_progress.len();
+        let next = queue.pop(now);
+        let has_recovered = queue.responsiveness.on_read(unfinished, next.is_some().then_some(now));
+        if next.is_some() && !queue.waiting.is_empty() {
+            // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
+            // reading.
+            self.arrived.notify_one();
         }
         drop(queue);
+        self.count_losses(run, refused.0.len());
+        refused.reject(&Unread::Busy);
         if has_recovered {
             run.publish_health();
         }
@@ -377,15 +444,43 @@ impl Mailbox {
     }
 }
 
-/// Unread requests that go to the child's next run.
+/// Ends each period of a series of losses, and publishes the changes of the run's health.
+async fn watch_losses(run: Weak<Run>) {
+    loop {
+        sleep(losses::PERIOD).await;
+        let Some(run) = run.upgrade().filter(|it| !it.is_over()) else { return };
+        let mut queue = run.mailbox.lock();
+        let were_sustained = queue.losses.are_sustained();
+        let received = queue.last;
+        queue.losses.end_period(received);
+        let are_sustained = queue.losses.are_sustained();
+        let is_over = !queue.losses.is_in_series();
+        drop(queue);
+        match (were_sustained, are_sustained) {
+            (false, true) => run.report_losses(),
+            (true, false) => run.publish_health(),
+            (false, false) | (true, true) => {}
+        }
+        if is_over {
+            return;
+        }
+    }
+}
+
+/// Unread requests that have been removed from the mailbox.
+#[derive(Default)]
 #[must_use = "dropping a request fails its call"]
 pub(in crate::runtime) struct Returned(VecDeque<(u64, Envelope)>);
 
 impl Returned {
-    /// Makes the callers retry.
+    /// Makes the callers retry with the child's next run.
     pub(in crate::runtime) fn send_back(self) {
+        self.reject(&Unread::NotHere);
+    }
+
+    fn reject(self, why: &Unread) {
         for (_, envelope) in self.0 {
-            envelope.reject(Unread::NotHere);
+            envelope.reject(why.clone());
         }
     }
 }
@@ -411,6 +506,15 @@ impl fmt::Debug for Mailbox {
 }
 
 impl Envelope {
+    pub(super) fn new(deadline: Instant, payload: Payload) -> Self {
+        Self { queued: Instant::now(), deadline, payload }
+    }
+
+    /// Returns `None` for a cast, whose sender no longer waits.
+    fn timing(&self) -> Option<Timing> {
+        (!self.is_cast()).then_some(Timing { queued: self.queued, deadline: self.deadline })
+    }
+
     const fn bytes(&self) -> usize {
         match &self.payload {
             Payload::Value(_) => 0,

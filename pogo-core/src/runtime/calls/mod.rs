@@ -20,8 +20,10 @@ mod in_progress;
 mod inbound;
 mod listener;
 mod local_runs;
+mod losses;
 mod mailbox;
 mod outbound;
+mod overload;
 mod raw_streams;
 mod request;
 mod responsiveness;
@@ -85,7 +87,7 @@ enum Unread {
     NotHere,
     /// The child has a different kind than the caller expected.
     OtherKind,
-    /// Too many requests are pending.
+    /// Too many requests are pending, or the run cannot answer this one in time.
     Busy,
     /// The caller's deadline has passed.
     Expired,

@@ -1,14 +1,17 @@
 //! The three request types: typed call, cast (no reply) and raw JSON call.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     Callable, LocalResult, Unread,
-    mailbox::{Envelope, Mailbox, Payload, Responder, TypedRequest},
+    mailbox::{Envelope, Payload, Responder, TypedRequest},
     wire::Outcome,
 };
+use crate::runtime::run::Run;
 
 /// A request that can be delivered locally or remotely, in as many attempts as needed.
 pub(in crate::runtime) trait CallRequest: Send + Sync {
@@ -20,7 +23,7 @@ pub(in crate::runtime) trait CallRequest: Send + Sync {
     const REPLIES: bool;
 
     /// Queues the request in the mailbox of a local run.
-    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<Self::Reply>, Unread>;
+    fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<Self::Reply>, Unread>;
 
     /// Serialises the request for another member.
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error>;
@@ -50,11 +53,11 @@ impl<C: Callable> CallRequest for Call<'_, C> {
     const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = true;
 
-    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<C::Reply>, Unread> {
+    fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<C::Reply>, Unread> {
         let (responder, answer) = oneshot::channel();
         let asked =
             Box::new(TypedRequest::<C> { request: self.0.clone(), responder: Some(responder) });
-        let envelope = mailbox.put(Envelope { deadline, payload: Payload::Value(asked) })?;
+        let envelope = run.mailbox.put(run, Envelope::new(deadline, Payload::Value(asked)))?;
         Ok(Queued { envelope, answer: PendingReply::Value(answer) })
     }
 
@@ -75,9 +78,9 @@ impl<C: Callable> CallRequest for Cast<'_, C> {
     const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = false;
 
-    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<()>, Unread> {
+    fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<()>, Unread> {
         let asked = Box::new(TypedRequest::<C> { request: self.0.clone(), responder: None });
-        let envelope = mailbox.put(Envelope { deadline, payload: Payload::Value(asked) })?;
+        let envelope = run.mailbox.put(run, Envelope::new(deadline, Payload::Value(asked)))?;
         Ok(Queued { envelope, answer: PendingReply::Nothing(()) })
     }
 
@@ -98,11 +101,11 @@ impl CallRequest for Untyped<'_> {
     const KIND: Option<&'static str> = None;
     const REPLIES: bool = true;
 
-    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<Self::Reply>, Unread> {
+    fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<Self::Reply>, Unread> {
         let (responder, answer) = oneshot::channel();
         let request = Bytes::copy_from_slice(self.0.get().as_bytes());
         let payload = Payload::Json(request, Responder::local(responder));
-        let envelope = mailbox.put(Envelope { deadline, payload })?;
+        let envelope = run.mailbox.put(run, Envelope::new(deadline, payload))?;
         Ok(Queued { envelope, answer: PendingReply::Json(answer) })
     }
 

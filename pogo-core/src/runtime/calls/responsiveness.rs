@@ -21,6 +21,11 @@ pub(super) struct Responsiveness {
 }
 
 impl Responsiveness {
+    /// Returns whether the run has ever looked for a request.
+    pub(super) const fn has_begun(&self) -> bool {
+        self.reads.is_some()
+    }
+
     pub(super) fn on_arrival(&mut self, now: impl FnOnce() -> Instant) {
         if self.reads.is_some() {
             self.occupied_since.get_or_insert_with(now);

@@ -359,7 +359,7 @@ impl Router {
         if E::KIND.is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
             return Err(rejection::<E>(id, Unread::OtherKind));
         }
-        let queued = call.put(&run.mailbox, deadline).map_err(|why| rejection::<E>(id, why))?;
+        let queued = call.put(run, deadline).map_err(|why| rejection::<E>(id, why))?;
         progress.may_be_delivered.store(true, Ordering::Relaxed);
         let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
         let response = match queued.answer {
@@ -691,7 +691,7 @@ fn invalid_request(id: &ChildId, error: &serde_json::Error) -> AttemptError {
 
 /// A guard that withdraws a request from the mailbox if its call is cancelled.
 struct WithdrawGuard<'a> {
-    run: &'a Run,
+    run: &'a Arc<Run>,
     envelope: u64,
     progress: &'a Progress,
     is_over: bool,

@@ -2,6 +2,7 @@
 
 mod deadlines;
 pub(in crate::runtime) mod manual_clock;
+mod overload;
 mod runs;
 mod session;
 mod waits;
