@@ -44,6 +44,21 @@ tests:
         exp_samples:
           - {labels: '{alertname="PogoGone"}', value: 1}
 
+  - name: another member is blocked, first briefly and then for minutes
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_members_blocked{job="pogo", instance="a"}'
+        values: 0 1 0 1 1 1 0
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="PogoMemberBlocked"}', value: 1}
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+
   - name: the store fills
     interval: 1m
     input_series:

@@ -22,6 +22,17 @@ groups:
             Their children fail over to other members. Find the failed members with `pogo members` and restart them.
             A member that does not rejoin stops counting as missing after one hour.
 
+      - alert: PogoMemberBlocked
+        # The other members report it, because a blocked member often cannot be scraped.
+        expr: max by (job) (pogo_members_blocked) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The runtime of {{ $value }} members of {{ $labels.job }} is blocked"
+          description: >-
+            Their children do not run, and do not fail over. Run `pogo status` on another member: it names the member
+            and any child that does not yield. Pause or fix that child, and restart the member.
+
       - alert: PogoClusterDivided
         expr: >-
           max by (job) (sum by (job, instance) (pogo_members))

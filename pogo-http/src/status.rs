@@ -136,6 +136,16 @@ impl ClusterStatus {
         self
     }
 
+    /// Adds the members whose runtime is blocked.
+    fn with_blocked(mut self, blocked: &[MemberName]) -> Self {
+        let reason = "its runtime is blocked, so its children do not run; a child that causes this is listed as \
+                      unhealthy. Pause or fix that child, and restart the member";
+        let problems = blocked.iter().map(|name| Problem::of_member(name, "blocked", reason));
+        self.problems.splice(..0, problems);
+        self.healthy &= blocked.is_empty();
+        self
+    }
+
     /// Adds a warning if the store is nearly full.
     fn with_storage(mut self, members: &[MemberView], storage: Option<Storage>) -> Self {
         if let Some((me, reason)) =
@@ -293,7 +303,8 @@ pub(super) async fn show(
         ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
             .with_services(Services::read(supervisor, &children).await?.problems)
             .with_reload_error(&members, api.reload_error().map(redact))
-            .with_storage(&members, metrics.storage);
+            .with_storage(&members, metrics.storage)
+            .with_blocked(&metrics.blocked_names);
     status.notices.extend(supervisor.fork_notice().await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));
@@ -348,6 +359,17 @@ mod tests {
         let status = ClusterStatus::new(&[], &[], &Health::Healthy, &[child(&json!({}))], &[]);
         let status = status.with_forks(&["c".parse().unwrap()]);
         assert_eq!((status.healthy, &*status.problems[0].status), (false, "forked"));
+    }
+
+    #[test]
+    fn blocked_member_needs_attention() {
+        let status = || ClusterStatus::new(&[member(&json!({}))], &[], &Health::Healthy, &[], &[]);
+        assert!(status().with_blocked(&[]).healthy);
+        let name = MemberName::new("m").unwrap();
+        let status = status().with_blocked(std::slice::from_ref(&name));
+        assert!(!status.healthy);
+        assert_eq!(status.problems[0].status, "blocked");
+        assert_eq!(status.problems[0].member, Some(name));
     }
 
     #[test]

@@ -26,6 +26,7 @@ use super::{
     runs::Runs,
     session::{SessionInput, SessionManager},
     wait_log::WaitLog,
+    watchdog::Watchdog,
 };
 use crate::{
     LOG,
@@ -59,6 +60,7 @@ pub(super) struct Driver {
     pub(super) dispatcher: Dispatcher,
     pub(super) problems: ProblemLog,
     pub(super) waits: WaitLog,
+    pub(super) watchdog: Watchdog,
     /// Whether the session cannot carry calls, and that has not been logged.
     pub(super) lacks_listener: bool,
 }
@@ -112,6 +114,7 @@ impl Driver {
             self.runs.next_timer(),
             self.problems.next_flush(),
             self.waits.next_sample(),
+            self.watchdog.next_check(&self.runs),
         ];
         let due = timers.into_iter().flatten().min();
         let timer = async {
@@ -134,6 +137,9 @@ impl Driver {
     fn fire_timers(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
         for input in self.runs.fire_timers(now) {
+            stopped |= self.handle(input);
+        }
+        if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {

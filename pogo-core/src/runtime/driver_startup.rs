@@ -23,6 +23,7 @@ use super::{
     runs::Runs,
     session::{Joiner, SessionManager},
     supervisor::{Inner, Supervisor},
+    watchdog::Watchdog,
 };
 use crate::{
     LOG,
@@ -150,6 +151,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         commands,
         dispatcher,
         waits: super::wait_log::WaitLog::default(),
+        watchdog: Watchdog::default(),
         lacks_listener: false,
         problems: ProblemLog::default(),
     };

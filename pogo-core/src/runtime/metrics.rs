@@ -11,6 +11,7 @@ use super::{
         MetricKind::{Counter, Gauge},
         MetricsRegistry,
     },
+    watchdog,
 };
 use crate::{
     id::{ChildId, MemberName},
@@ -75,6 +76,8 @@ pub struct Metrics {
     pub backend_requests: Histogram,
     /// The calls and casts that this member has sent, by the kind of the child. The kind is empty if it is unknown.
     pub calls: BTreeMap<String, CallMetrics>,
+    /// The members whose children cannot run, because their runtime has been blocked for at least 10 s.
+    pub blocked_names: Vec<MemberName>,
 }
 
 /// Collects metrics from the node's events.
@@ -185,6 +188,7 @@ impl MetricsCollector {
         Metrics {
             members_missing: missing_names.len() as u64,
             missing_names,
+            blocked_names: watchdog::blocked(seen.iter().map(|it| &it.id.name), node),
             members,
             children,
             children_unhealthy,
@@ -236,6 +240,8 @@ impl Metrics {
         }
         let help = "Members that failed within the last hour and are not back.";
         registry.add(Gauge, "pogo_members_missing", help, self.members_missing);
+        let help = "Members whose children cannot run, because their runtime is blocked.";
+        registry.add(Gauge, "pogo_members_blocked", help, self.blocked_names.len() as u64);
         let help = "Children of the cluster that report themselves unhealthy.";
         registry.add(Gauge, "pogo_children_unhealthy", help, self.children_unhealthy);
         let help = "Children that this member runs.";

@@ -66,6 +66,7 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 mod wait_log;
+mod watchdog;
 
 #[doc(hidden)]
 pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};

@@ -39,6 +39,7 @@ use super::{
     simulated_pause::Gate,
     subtasks::Subtasks,
     supervisor::Supervisor,
+    watchdog::ActivePolls,
 };
 use crate::{
     id::{MemberName, RunId},
@@ -106,6 +107,7 @@ pub(super) struct Run {
     /// A handle that does not keep the member alive, or `None` if the node is driven manually.
     pub(super) supervisor: Option<Supervisor<()>>,
     pub(super) runtime: Handle,
+    pub(super) polls: ActivePolls,
     notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
@@ -237,6 +239,7 @@ impl Run {
             gate,
             supervisor,
             runtime,
+            polls: ActivePolls::default(),
             notices,
             control: Mutex::default(),
             changed: Notify::new(),
@@ -444,6 +447,7 @@ impl Run {
         }
         let mut child = Some(child);
         poll_fn(move |task| {
+            let _polling = self.polls.enter();
             let ended = match &mut child {
                 Some(child) if !self.is_aborted(task.waker()) => {
                     let child = AssertUnwindSafe(child.as_mut()).catch_unwind();

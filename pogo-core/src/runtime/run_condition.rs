@@ -8,6 +8,8 @@ use super::{
     run::{Control, Notice, Run, shorten},
 };
 
+const BLOCKING_REASON: &str = "the child does not yield, and blocks its member's runtime: move blocking work to \
+                               `spawn_blocking`";
 const LOSSES_REASON: &str = "calls keep timing out or being refused as busy: the child gets more requests than it can \
                              serve, or its handlers or its store are slow";
 
@@ -18,6 +20,8 @@ type CauseCallback = Box<dyn FnOnce(Option<&str>) + Send>;
 pub(super) struct Condition {
     /// The reason that the child gave to `set_unhealthy`.
     unhealthy: Option<String>,
+    /// Whether the run does not yield while its runtime is blocked.
+    is_blocking: bool,
     panic: Option<String>,
     callbacks: Vec<CauseCallback>,
 }
@@ -85,11 +89,20 @@ impl Run {
         self.publish_health();
     }
 
+    /// Publishes whether the run blocks its runtime.
+    pub(super) fn report_blocking(&self, is_blocking: bool) {
+        self.control().rare().condition.is_blocking = is_blocking;
+        self.publish_health();
+    }
+
     pub(super) fn publish_health(&self) {
         let mut control = self.control();
-        let own = control.rare().condition.unhealthy.clone();
+        let condition = &control.rare().condition;
+        let blocking = condition.is_blocking.then(|| BLOCKING_REASON.to_owned());
+        let hang = self.mailbox.is_hung().then(hang_reason);
+        let own = condition.unhealthy.clone();
         let losses = || self.mailbox.has_sustained_losses().then(|| LOSSES_REASON.to_owned());
-        let unhealthy = self.mailbox.is_hung().then(hang_reason).or(own).or_else(losses);
+        let unhealthy = blocking.or(hang).or(own).or_else(losses);
         // Send while holding the lock, so that the latest state arrives last.
         self.notify(Notice::Health(self.start.run, unhealthy));
         drop(control);

@@ -119,6 +119,15 @@ impl Runs {
         &self.runtime
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.live.is_empty()
+    }
+
+    /// Returns the runs whose code a thread is executing right now.
+    pub(super) fn being_polled(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.live.values().map(|it| &it.run).filter(|it| it.polls.any())
+    }
+
     /// Adds a run. It is spawned no later than the next [`launch`](Self::launch).
     pub(super) fn start(&mut self, member: MemberName, start: StartChild, fence: Option<Fence>) {
         let id = start.run;

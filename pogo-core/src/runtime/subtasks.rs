@@ -1,6 +1,11 @@
 //! The tasks that a child spawns, and what their failures mean for its run.
 
-use std::{future::Future, panic::AssertUnwindSafe, pin::pin, sync::Arc};
+use std::{
+    future::{Future, poll_fn},
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::Arc,
+};
 
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
@@ -37,7 +42,11 @@ impl Run {
     ) {
         let run = Arc::clone(self);
         let task = async move {
-            let task = pin!(AssertUnwindSafe(task).catch_unwind());
+            let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
+            let task = poll_fn(|context| {
+                let _polling = run.polls.enter();
+                task.as_mut().poll(context)
+            });
             let reason = match run.gate.pass(Fenced::new(run.fence.as_ref(), task)).await {
                 None | Some(Ok(Ok(()))) => return,
                 Some(Ok(Err(error))) => ExitReason::Failed(error_text(&*error)),

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod allow_lists;
+mod blocking;
 mod call_failures;
 mod calls;
 mod casts;

@@ -6,3 +6,4 @@ mod overload;
 mod runs;
 mod session;
 mod waits;
+mod watchdog;

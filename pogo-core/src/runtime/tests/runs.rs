@@ -48,7 +48,7 @@ impl Fixture {
         Self::on(Handle::current(), code)
     }
 
-    fn on<F, Fut>(runtime: Handle, code: F) -> Self
+    pub(super) fn on<F, Fut>(runtime: Handle, code: F) -> Self
     where
         F: Fn(u32, ChildContext<u32>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Exit> + Send + 'static,
@@ -59,7 +59,7 @@ impl Fixture {
         Self { runs: Runs::new(kinds, runtime, sender), notices }
     }
 
-    fn start(&mut self) {
+    pub(super) fn start(&mut self) {
         self.start_as("k", &json!(1), None);
     }
 
