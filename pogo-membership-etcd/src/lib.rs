@@ -9,6 +9,9 @@
 //! source, `keys.rs` has the key layout, `generation.rs` handles data loss, and `reconnect.rs`
 //! handles broken connections.
 
+#[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
+compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
+
 mod claim_batches;
 mod claims;
 mod config;

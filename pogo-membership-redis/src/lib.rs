@@ -10,6 +10,9 @@
 //! source, `keys.rs` has the key layout, `generation.rs` handles data loss, `discovery.rs` finds
 //! the primary, and `reconnect.rs` handles broken connections.
 
+#[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
+compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
+
 mod address;
 mod claims;
 mod cluster;

@@ -4,13 +4,17 @@ use std::{fmt::Display, sync::Arc};
 
 use pogo_core::backend::Tls;
 use pogo_net::tls::TrustedCertificates;
+#[cfg(feature = "aws-lc-rs")]
+use rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]
+use rustls::crypto::ring::default_provider;
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, aws_lc_rs},
+    crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
 };
 
@@ -19,8 +23,8 @@ use crate::error::Failure;
 /// Builds the configuration for one connection. Blocks if it reads the system's trust store.
 pub(crate) fn client_config(tls: &Tls, verifies_server: bool) -> Result<ClientConfig, Failure> {
     // Respect a crypto provider that the application has installed.
-    let provider = CryptoProvider::get_default()
-        .map_or_else(|| Arc::new(aws_lc_rs::default_provider()), Arc::clone);
+    let provider =
+        CryptoProvider::get_default().map_or_else(|| Arc::new(default_provider()), Arc::clone);
     let verifier = if verifies_server {
         verifier(tls, Arc::clone(&provider))?
     } else {

@@ -1,12 +1,12 @@
 //! Selects a backend by URL scheme.
 
-#[cfg(feature = "etcd")]
+#[cfg(any(feature = "etcd", feature = "etcd-ring"))]
 use pogo_membership_etcd::EtcdOnly;
 #[cfg(feature = "gossip")]
 use pogo_membership_gossip::GossipOnly;
 #[cfg(feature = "libp2p")]
 use pogo_membership_libp2p::Libp2pOnly;
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "redis", feature = "redis-ring"))]
 use pogo_membership_redis::RedisOnly;
 
 use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly};
@@ -74,22 +74,22 @@ fn libp2p(_url: &str) -> Result<Backend, BackendError> {
     Err(BackendError::NotBuiltIn { scheme: "libp2p".to_owned(), feature: "libp2p" })
 }
 
-#[cfg(feature = "etcd")]
+#[cfg(any(feature = "etcd", feature = "etcd-ring"))]
 fn etcd(url: &str) -> Result<Backend, BackendError> {
     EtcdOnly::open(url)
 }
 
-#[cfg(not(feature = "etcd"))]
+#[cfg(not(any(feature = "etcd", feature = "etcd-ring")))]
 fn etcd(_url: &str) -> Result<Backend, BackendError> {
     Err(BackendError::NotBuiltIn { scheme: "etcd".to_owned(), feature: "etcd" })
 }
 
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "redis", feature = "redis-ring"))]
 fn redis(url: &str) -> Result<Backend, BackendError> {
     RedisOnly::open(url)
 }
 
-#[cfg(not(feature = "redis"))]
+#[cfg(not(any(feature = "redis", feature = "redis-ring")))]
 fn redis(_url: &str) -> Result<Backend, BackendError> {
     Err(BackendError::NotBuiltIn { scheme: "redis".to_owned(), feature: "redis" })
 }
@@ -127,7 +127,7 @@ mod tests {
         assert_eq!(error("gossip://127.0.0.1"), text);
     }
 
-    #[cfg(feature = "etcd")]
+    #[cfg(any(feature = "etcd", feature = "etcd-ring"))]
     #[test]
     fn etcd_is_opened_by_its_scheme() {
         let backend = AllBackends::open("etcd://127.0.0.1:2379/shop?name=one").unwrap();
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(backend.cluster.unwrap().as_str(), "shop");
     }
 
-    #[cfg(not(feature = "etcd"))]
+    #[cfg(not(any(feature = "etcd", feature = "etcd-ring")))]
     #[test]
     fn etcd_error_names_its_feature_if_disabled() {
         let text = "etcd is not part of this build: build with the feature `etcd`";
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(error("libp2p://127.0.0.1"), text);
     }
 
-    #[cfg(feature = "redis")]
+    #[cfg(any(feature = "redis", feature = "redis-ring"))]
     #[test]
     fn redis_is_opened_by_its_schemes() {
         for url in [
@@ -172,7 +172,7 @@ mod tests {
         }
     }
 
-    #[cfg(not(feature = "redis"))]
+    #[cfg(not(any(feature = "redis", feature = "redis-ring")))]
     #[test]
     fn redis_error_names_its_feature_if_disabled() {
         let text = "redis is not part of this build: build with the feature `redis`";

@@ -92,7 +92,7 @@ pub use pogo_core::runtime::Builder;
 #[doc(inline)]
 pub use pogo_entity as entity;
 /// The etcd backend: configuration and the fencing token epoch.
-#[cfg(feature = "etcd")]
+#[cfg(any(feature = "etcd", feature = "etcd-ring"))]
 pub use pogo_membership_etcd as etcd;
 /// The gossip backend: configuration, cluster keys and traffic statistics.
 #[cfg(feature = "gossip")]
@@ -101,7 +101,7 @@ pub use pogo_membership_gossip as gossip;
 #[cfg(feature = "libp2p")]
 pub use pogo_membership_libp2p as libp2p;
 /// The Redis backend: configuration and the fencing token epoch.
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "redis", feature = "redis-ring"))]
 pub use pogo_membership_redis as redis;
 /// Jobs that run once per due time in the cluster.
 #[cfg(feature = "schedule")]

@@ -133,6 +133,28 @@ fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
 }
 
 #[test]
+fn each_store_feature_enables_only_its_own_crypto_provider() {
+    for (features, expected) in [
+        ("etcd", "aws_lc_rs"),
+        ("redis", "aws_lc_rs"),
+        ("etcd-ring", "ring"),
+        ("redis-ring", "ring"),
+    ] {
+        let tree = Command::new(env!("CARGO"))
+            .args(["tree", "--locked", "-p", "pogo", "--features", features, "-e", "normal"])
+            .args(["--invert", "rustls", "--depth", "0", "--format", "{f}"])
+            .output()
+            .expect("cargo tree");
+        assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+
+        let text = String::from_utf8(tree.stdout).expect("cargo tree prints UTF-8");
+        let providers: Vec<_> =
+            text.trim().split(',').filter(|it| matches!(*it, "aws_lc_rs" | "ring")).collect();
+        assert_eq!(providers, [expected], "{features}");
+    }
+}
+
+#[test]
 fn every_crate_keeps_the_workspace_lints() {
     for package in workspace().workspace_packages() {
         let manifest =
