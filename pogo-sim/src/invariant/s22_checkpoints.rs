@@ -46,6 +46,8 @@ struct Writer {
     alarm_changed: Option<Timestamp>,
     /// When each state was written, by number.
     states: BTreeMap<u64, Timestamp>,
+    /// The state with which it exited.
+    final_state: Option<u64>,
     acked: Vec<(u64, AckedWrite)>,
 }
 
@@ -151,10 +153,9 @@ impl Checkpoints {
                     && it.inherited == *inherited
                     && it.alarm_changed > Some(writer.started)
             };
-            // A checkpoint that descends from the inherited state makes the longer history, so that is no tie.
+            // Unlike a checkpoint, the final state of an idle stop does not make a history longer.
             let may_tie = self.backend != BackendKind::Store
-                && writer.acked.len() == 1
-                && source.is_none_or(|it| !history.derives_from(writer, it, *inherited));
+                && writer.acked.iter().all(|(state, _)| Some(*state) == writer.final_state);
             if may_tie && inherited.is_some() && history.writers.iter().any(has_forked) {
                 continue;
             }
@@ -280,6 +281,7 @@ impl Law for Checkpoints {
                     is_superseded: false,
                     alarm_changed: None,
                     states: BTreeMap::new(),
+                    final_state: None,
                     acked: Vec::new(),
                 });
             }
@@ -291,6 +293,7 @@ impl Law for Checkpoints {
             Fact::Exited { host, child, run, exported, .. } => {
                 if let Some(writer) = self.writer(child, |it| it.host == *host && it.run == *run) {
                     writer.states.extend(exported.map(|state| (state, now)));
+                    writer.final_state = *exported;
                 }
             }
 
