@@ -1,13 +1,12 @@
 //! The turns for the messages that an entity receives.
 
-use std::time::Duration;
-
 use pogo_core::runtime::{ChildError, Exit, ReplyTo};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::{
     Runner,
+    events::BATCH_TIME,
     turn::{Room, Turn},
 };
 use crate::{
@@ -26,8 +25,6 @@ use crate::{
 
 /// The number of confirmations after which a generation is outdated for all senders.
 const RECENT_CONFIRMATIONS: usize = 2_048;
-/// How long one batch may delay other requests. Its remaining messages come with the next attempt.
-const BATCH_TIME: Duration = Duration::from_millis(100);
 const REASON_CHARS: usize = 500;
 
 impl<E: Entity> Runner<'_, E> {

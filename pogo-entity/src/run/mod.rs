@@ -1,6 +1,7 @@
 //! The loop of an entity's child: it takes one request, alarm or result at a time, and runs its handler on a draft.
 
 mod alarm;
+mod events;
 mod messages;
 mod requests;
 mod results;
@@ -12,17 +13,18 @@ use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{ChildContext, ChildError, Exit, ReplyTo},
+    runtime::{ChildContext, ChildError, Exit},
     spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
+use self::events::{Event, Events};
 use crate::{
-    Context, Entity, EntityKind, Request, Response, Stored,
+    Context, Entity, EntityKind, Stored,
     commits::Commits,
     json::dropped_fields,
     protocol::{channel::UniqueId, inbox::Generations},
-    relay::{Relay, Report},
+    relay::Relay,
     stored::Contents,
     time::Time,
 };
@@ -50,14 +52,6 @@ struct Runner<'a, E: Entity> {
     alarm_problem: Option<String>,
     published_timeout: Duration,
     published_problem: Option<String>,
-}
-
-#[expect(clippy::large_enum_variant, reason = "nearly every event is a request")]
-enum Event {
-    Alarm,
-    Report(Box<Report>),
-    Request(Request, ReplyTo<Response>),
-    Stop,
 }
 
 /// The source of one run's unique ids.
@@ -164,7 +158,7 @@ impl<'a, E: Entity> Runner<'a, E> {
     }
 
     async fn serve(&mut self, child: &ChildContext<Stored<E>>) -> Exit {
-        let reports = Arc::clone(&self.commits.relay.reports);
+        let mut events = Events::new(child, Arc::clone(&self.commits.relay.reports));
         loop {
             if self.commits.is_full() {
                 // Further requests stay in the mailbox, which is bounded.
@@ -172,16 +166,7 @@ impl<'a, E: Entity> Runner<'a, E> {
             }
             let is_sending =
                 !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
-            let next = self.commits.during(async {
-                tokio::select! {
-                    biased;
-                    _ = child.alarm() => Event::Alarm,
-                    report = reports.next(), if is_sending => Event::Report(Box::new(report)),
-                    next = child.next_request::<EntityKind<E>>() => {
-                        next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
-                    }
-                }
-            });
+            let next = self.commits.during(events.next(is_sending));
             // The rarer futures are boxed, because every active entity would pay for their size.
             match next.await? {
                 Event::Alarm => Box::pin(self.on_alarm()).await?,

@@ -2,9 +2,11 @@
 
 use pogo_core::runtime::{ChildError, Exit};
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::Instant;
 
 use super::{
     Runner,
+    events::BATCH_TIME,
     turn::{Room, Turn},
 };
 use crate::{
@@ -42,12 +44,13 @@ impl<E: Entity> Runner<'_, E> {
         Ok(())
     }
 
-    /// Removes each item that has a result, until a result handler fails.
+    /// Removes each item that has a result, until a result handler fails or the batch's time is up.
     async fn settle(
         &mut self,
         report: &Report,
         to: &Target,
     ) -> Result<Result<(), Failure>, ChildError> {
+        let began = Instant::now();
         for (position, result) in (report.position..).zip(&report.results) {
             let route = self.commits.draft.outbox.route(report.channel);
             let Some(item) = route.and_then(|it| it.channel.awaiting(position)).cloned() else {
@@ -69,6 +72,9 @@ impl<E: Entity> Runner<'_, E> {
             }
             self.commits.draft.outbox.settle(report.channel);
             self.commits.mark_dirty(Origin::Entity);
+            if began.elapsed() > BATCH_TIME {
+                break;
+            }
         }
         Ok(Ok(()))
     }

@@ -72,7 +72,7 @@ pub(crate) struct Provider {
 }
 
 /// Takes virtual time.
-async fn work(time: Duration) {
+pub(crate) async fn work(time: Duration) {
     tokio::time::timeout(time, std::future::pending::<()>()).await.unwrap_err();
 }
 

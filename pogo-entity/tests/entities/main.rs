@@ -11,6 +11,8 @@ mod consistency;
 #[cfg(test)]
 mod effects;
 #[cfg(test)]
+mod fairness;
+#[cfg(test)]
 mod fixture;
 #[cfg(test)]
 mod keys;

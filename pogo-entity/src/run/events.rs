@@ -1,0 +1,95 @@
+//! Chooses an entity's next event, so that alarms, results and requests take turns.
+
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+
+use futures_util::FutureExt;
+use pogo_core::runtime::{ChildContext, ReplyTo};
+use tokio::time::Instant;
+
+use crate::{
+    Entity, EntityKind, Request, Response, Stored,
+    relay::{Report, Reports},
+};
+
+/// How long one batch of messages or results may delay other events. The rest of it comes with the next attempt.
+pub(super) const BATCH_TIME: Duration = Duration::from_millis(100);
+/// The longest time for which requests come first. A slow event may merely have waited for the backend.
+const LONGEST_SHARE: Duration = Duration::from_secs(5);
+
+#[expect(clippy::large_enum_variant, reason = "nearly every event is a request")]
+pub(super) enum Event {
+    Alarm,
+    Report(Box<Report>),
+    Request(Request, ReplyTo<Response>),
+    Stop,
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    Alarm,
+    Reports,
+    Mailbox,
+}
+
+/// Serves the sources round-robin. After an alarm or a report, waiting requests get as much time as that has taken.
+pub(super) struct Events<'a, E: Entity> {
+    child: &'a ChildContext<Stored<E>>,
+    reports: Arc<Reports>,
+    last: Source,
+    /// When the last event began, if it was an alarm or a report.
+    began: Option<Instant>,
+    /// The end of the requests' share.
+    share_ends: Option<Instant>,
+}
+
+impl<'a, E: Entity> Events<'a, E> {
+    pub(super) const fn new(child: &'a ChildContext<Stored<E>>, reports: Arc<Reports>) -> Self {
+        Self { child, reports, last: Source::Mailbox, began: None, share_ends: None }
+    }
+
+    /// Waits for the next event. Only an entity that `is_sending` can get a report.
+    ///
+    /// This method is cancel safe.
+    pub(super) async fn next(&mut self, is_sending: bool) -> Event {
+        let order = self.order();
+        let mut alarm = pin!(self.child.alarm().map(|_| Event::Alarm));
+        let mut report = pin!(self.reports.next().map(|it| Event::Report(Box::new(it))));
+        let mut request =
+            pin!(self.child.next_request::<EntityKind<E>>().map(|next| {
+                next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
+            }));
+        let first_ready = poll_fn(|cx| {
+            for source in order {
+                let polled = match source {
+                    Source::Alarm => alarm.as_mut().poll(cx),
+                    Source::Reports if is_sending => report.as_mut().poll(cx),
+                    Source::Reports => Poll::Pending,
+                    Source::Mailbox => request.as_mut().poll(cx),
+                };
+                if let Poll::Ready(event) = polled {
+                    return Poll::Ready((source, event));
+                }
+            }
+            Poll::Pending
+        });
+        let (source, event) = first_ready.await;
+        self.last = source;
+        self.began = (!matches!(source, Source::Mailbox)).then(Instant::now);
+        event
+    }
+
+    /// Ends the last event, and returns the sources by their priority for the next one.
+    fn order(&mut self) -> [Source; 3] {
+        use Source::{Alarm, Mailbox, Reports};
+        if let Some(began) = self.began.take() {
+            let end = Instant::now() + began.elapsed().min(LONGEST_SHARE);
+            self.share_ends = self.share_ends.max(Some(end));
+        }
+        self.share_ends.take_if(|it| *it <= Instant::now());
+        match self.last {
+            Mailbox if self.share_ends.is_none() => [Alarm, Reports, Mailbox],
+            Alarm => [Reports, Mailbox, Alarm],
+            Reports | Mailbox => [Mailbox, Alarm, Reports],
+        }
+    }
+}
