@@ -30,6 +30,14 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// its stored reply or [`Cause::Interrupted`](crate::Cause::Interrupted).
     const REPEATABLE: bool = false;
 
+    /// How long a handler may keep running after its call has timed out. It is then cancelled, and none of its changes are stored.
+    ///
+    /// A [message](Context::send) and a [result](crate::Outgoing::then) each count as a call with a timeout of 10 s.
+    const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// How long the [alarm handler](Self::alarm) may run before it is cancelled and retried. By default it has no limit.
+    const ALARM_TIMEOUT: Option<Duration> = None;
+
     /// How long one attempt of an [effect](Context::effect) may take before it is cancelled and retried.
     const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -59,8 +67,8 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// again. Requests wait while it runs, so use [`Context::send`] and [`Context::effect`] to reach anything else.
     ///
     /// # Errors
-    /// After an error or a panic, nothing is stored. The entity serves requests and is unhealthy. The handler is retried
-    /// after as long as the alarm is overdue, but after at least 1 s and at most 60 s.
+    /// After an error, a panic or a [timeout](Self::ALARM_TIMEOUT), nothing is stored. The entity serves requests and is
+    /// unhealthy. The handler is retried after as long as the alarm is overdue, but after at least 1 s and at most 60 s.
     fn alarm(&mut self, _cx: &mut Context<Self>) -> impl Future<Output = Exit> + Send {
         std::future::ready(
             Err("it has set an alarm, but `Entity::alarm` is not implemented".into()),

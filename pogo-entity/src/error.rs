@@ -105,6 +105,8 @@ pub enum Cause {
     OutboxFull,
     /// The state does not fit beside the keys, tickets and messages that the entity must still remember.
     CheckpointFull,
+    /// The handler has exceeded its [time limit](crate::Entity::HANDLER_TIMEOUT), and has been cancelled.
+    TimedOut,
 }
 
 /// The result of a [message](crate::Context::send) whose handler returns `Reply<T, E>`.
@@ -118,7 +120,7 @@ pub enum DeliveryError<E = Never> {
     /// The receiver's handler returned this error.
     #[error("the receiver rejected the message: {0:?}")]
     Rejected(E),
-    /// The receiver's handler has failed in several attempts, for example with a panic.
+    /// The receiver's handler has timed out, or has failed in several attempts, for example with a panic.
     #[error("the message was not applied: {reason}")]
     #[non_exhaustive]
     Failed {

@@ -70,8 +70,8 @@ impl<E: Entity> Context<E> {
 impl<E: Entity, T> Outgoing<'_, E, T> {
     /// Passes `context` and the result to a write handler of the sender, whose changes take effect exactly once.
     ///
-    /// Like any write, that handler starts from the default state if the entity has been deleted. If it panics, it is retried,
-    /// and later messages to the same receiver wait.
+    /// Like any write, that handler starts from the default state if the entity has been deleted. If it panics or
+    /// [times out](Entity::HANDLER_TIMEOUT), it is retried, and later messages to the same receiver wait.
     #[expect(clippy::needless_pass_by_value, reason = "callers pass what the handler takes")]
     pub fn then<H, C: Json>(self, _handler: H, context: C)
     where

@@ -194,6 +194,12 @@ impl<S> ChildContext<S> {
     pub fn report_dead_letter(&self, reason: String) {
         self.run.report(Topic::DeadLetter, 1, reason);
     }
+
+    /// Logs and counts the failure of a handler like that of a task.
+    #[doc(hidden)]
+    pub fn report_failed_handler(&self, reason: String) {
+        self.run.report(Topic::TaskFailed, 1, reason);
+    }
 }
 
 /// Returns whether a run that stops for this reason may already have a successor.

@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
-use super::Report;
+use super::{CALL_TIMEOUT, Report};
 use crate::{
     Cause, Consistency, EffectId, Entity, Handlers, LOG, Request, Response, Stored,
     error::Failure,
@@ -22,7 +22,6 @@ use crate::{
 };
 
 const BATCH_MESSAGES: usize = 64;
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_MESSAGE_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_MESSAGE_RETRY: Duration = Duration::from_secs(10);
 const FIRST_EFFECT_RETRY: Duration = Duration::from_secs(1);

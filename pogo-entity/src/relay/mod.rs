@@ -23,6 +23,8 @@ use crate::{
     protocol::channel::{Generation, UniqueId},
 };
 
+/// The timeout of a call to a receiver. The time limits of message and result handlers count from it.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a channel may fail before its entity is unhealthy.
 const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// How often the handler of a message may fail, for example with a panic, before that becomes the message's result.

@@ -1,13 +1,13 @@
 //! The turn of the alarm handler, and its retries.
 
-use std::{panic::AssertUnwindSafe, time::Duration};
+use std::time::Duration;
 
-use futures_util::FutureExt;
 use pogo_core::runtime::Exit;
 use tracing::Instrument;
 
 use super::{
     Runner,
+    containment::contain,
     turn::{Room, encode},
 };
 use crate::{
@@ -15,7 +15,6 @@ use crate::{
     commits::{Origin, Retry},
     error::Failure,
     gate,
-    handlers::report_panic,
     time::{Time, backoff},
 };
 
@@ -50,8 +49,8 @@ impl<E: Entity> Runner<'_, E> {
             state.alarm(cx).await.map_err(|it| Failure::temporary(Cause::Other, it.to_string()))?;
             encode(&state, cx)
         };
-        let result = AssertUnwindSafe(turn).catch_unwind().instrument(span).await;
-        let next = result.map_err(|panic| report_panic(&self.cx.child, "alarm", &*panic))??;
+        let limit = E::ALARM_TIMEOUT.unwrap_or(Duration::MAX);
+        let next = contain(self.child, "alarm", limit, turn).instrument(span).await?;
         self.apply(next, Room::default())
     }
 

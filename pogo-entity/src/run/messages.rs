@@ -18,6 +18,7 @@ use crate::{
         channel::Header,
         inbox::{Generations, ROW_BYTES},
     },
+    relay::CALL_TIMEOUT,
     space,
     trace::Caller,
     wire::{Batch, Message, Receipt, Relayed},
@@ -70,7 +71,9 @@ impl<E: Entity> Runner<'_, E> {
                 ));
                 break;
             }
-            let turn = self.take_turn(&message.name, &message.args, &Caller::default()).await?;
+            let turn = self
+                .take_turn(&message.name, &message.args, &Caller::default(), CALL_TIMEOUT)
+                .await?;
             match self.conclude(message, turn, *is_last_attempt && index == 0) {
                 Ok(result) => self.commits.draft.inbox.record(header, result),
                 Err(failure) => {
@@ -120,7 +123,10 @@ impl<E: Entity> Runner<'_, E> {
             Turn::Unchanged(response) => Err(response.into_failure()),
         };
         match result {
-            Err(Failure { reason, is_retryable: false, cause }) if is_last => {
+            // The sender cannot count timeouts, because it has stopped waiting by then.
+            Err(Failure { reason, is_retryable: false, cause })
+                if is_last || cause == Cause::TimedOut =>
+            {
                 self.refuse(DeliveryError::Failed {
                     reason: reason.chars().take(REASON_CHARS).collect(),
                     cause,

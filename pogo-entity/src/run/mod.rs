@@ -1,6 +1,7 @@
 //! The loop of an entity's child: it takes one request, alarm or result at a time, and runs its handler on a draft.
 
 mod alarm;
+mod containment;
 mod events;
 mod messages;
 mod requests;
@@ -41,6 +42,8 @@ tokio::task_local! {
 
 struct Runner<'a, E: Entity> {
     kind: &'a EntityKind<E>,
+    /// The same child as in `cx`, which a running handler has borrowed.
+    child: &'a ChildContext<Stored<E>>,
     cx: Context<E>,
     commits: Commits<E>,
     /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
@@ -76,7 +79,7 @@ pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Sto
     runner.publish_condition();
     child.ready();
     runner.commits.dispatch_if_stored();
-    CURRENT.scope(child.id().clone(), runner.serve(&child)).await?;
+    CURRENT.scope(child.id().clone(), runner.serve()).await?;
     runner.commits.flush().await?;
     if child.stopping().await == StopReason::Idle
         && runner.commits.stored.is_vacant(|| runner.now())
@@ -89,7 +92,7 @@ pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Sto
 impl<'a, E: Entity> Runner<'a, E> {
     async fn load(
         kind: &'a EntityKind<E>,
-        child: &ChildContext<Stored<E>>,
+        child: &'a ChildContext<Stored<E>>,
     ) -> Result<Self, ChildError> {
         let stored = child.inherited()?;
         if child.spec().handover == Handover::StartFirst
@@ -113,6 +116,7 @@ impl<'a, E: Entity> Runner<'a, E> {
         let relay = Relay::new(kind, child.clone());
         Ok(Self {
             kind,
+            child,
             cx: Context {
                 child: child.clone(),
                 supervisor: child.supervisor()?,
@@ -157,8 +161,8 @@ impl<'a, E: Entity> Runner<'a, E> {
         self.cx.now().into()
     }
 
-    async fn serve(&mut self, child: &ChildContext<Stored<E>>) -> Exit {
-        let mut events = Events::new(child, Arc::clone(&self.commits.relay.reports));
+    async fn serve(&mut self) -> Exit {
+        let mut events = Events::new(self.child, Arc::clone(&self.commits.relay.reports));
         loop {
             if self.commits.is_full() {
                 // Further requests stay in the mailbox, which is bounded.

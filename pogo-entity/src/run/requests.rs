@@ -1,8 +1,7 @@
 //! The requests of callers: reads, and writes with a key, with a ticket or with neither.
 
-use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
-use futures_util::FutureExt;
 use pogo_core::{
     mutant::is_mutated,
     runtime::{ChildError, Exit, ReplyTo},
@@ -11,13 +10,14 @@ use tracing::Instrument;
 
 use super::{
     Runner,
-    turn::{NextState, Room, Turn, decode},
+    containment::contain,
+    turn::{NextState, Room, Turn, decode, time_limit},
 };
 use crate::{
     Cause, Entity, Request, Response,
     commits::{Basis, Origin},
     error::Failure,
-    handlers::{Handler, report_panic},
+    handlers::Handler,
     json::Raw,
     keys::{self, Key},
     protocol::tickets::{self, Outcome, Ticket, Verdict},
@@ -30,16 +30,17 @@ const TICKET_BYTES: usize = tickets::ROW_BYTES + tickets::OUTCOME_BYTES + space:
 
 impl<E: Entity> Runner<'_, E> {
     pub(super) async fn on_request(&mut self, request: &Request, to: ReplyTo<Response>) -> Exit {
+        let time_left = to.time_left();
         // A key or ticket is looked up even if this member lacks its handler.
         let reader = self.kind.handlers.by_name(request.name()).filter(|it| !it.is_write);
         let (response, basis) = match reader {
             Some(handler) if request.stale => {
-                to.send(self.read_stored(handler, request).await?);
+                to.send(self.read_stored(handler, request, time_left).await?);
                 return Ok(());
             }
             Some(_) if self.commits.draft.state.is_none() => (Response::Missing, Basis::Draft),
-            Some(_) => (self.respond(request, 0).await?, Basis::Draft),
-            None => self.write(request).await?,
+            Some(_) => (self.respond(request, time_left, 0).await?, Basis::Draft),
+            None => self.write(request, time_left).await?,
         };
         if is_mutated("reply precedes its commit") {
             to.send(response);
@@ -54,22 +55,26 @@ impl<E: Entity> Runner<'_, E> {
         &mut self,
         handler: &Handler<E>,
         request: &Request,
+        time_left: Duration,
     ) -> Result<Response, ChildError> {
         let Some(json) = self.commits.stored.state.clone() else { return Ok(Response::Missing) };
         let cx = &mut self.cx;
         cx.alarm = self.commits.stored.alarm;
         let span = request.trace.span(cx.id(), handler.name);
         let turn = async move { Ok((handler.code)(&mut decode(&json)?, &request.args, cx).await) };
-        let result =
-            self.commits.during(AssertUnwindSafe(turn).catch_unwind().instrument(span)).await?;
-        let result =
-            result.unwrap_or_else(|panic| Err(report_panic(&self.cx.child, handler.name, &*panic)));
+        let turn = contain(self.child, handler.name, time_limit::<E>(time_left), turn);
+        let result = self.commits.during(turn.instrument(span)).await?;
         Ok(result.unwrap_or_else(Response::NotApplied))
     }
 
     /// Runs the handler and applies its changes, if they leave room for a record of `added` bytes.
-    async fn respond(&mut self, request: &Request, added: usize) -> Result<Response, ChildError> {
-        Ok(match self.take_turn(request.name(), &request.args, &request.trace).await? {
+    async fn respond(
+        &mut self,
+        request: &Request,
+        time_left: Duration,
+        added: usize,
+    ) -> Result<Response, ChildError> {
+        Ok(match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
             Turn::Changed { reply, state } => self
                 .apply_request(state, added)
                 .map_or_else(Response::NotApplied, |()| Response::Ok(reply)),
@@ -83,7 +88,11 @@ impl<E: Entity> Runner<'_, E> {
         Ok(())
     }
 
-    async fn write(&mut self, request: &Request) -> Result<(Response, Basis), ChildError> {
+    async fn write(
+        &mut self,
+        request: &Request,
+        time_left: Duration,
+    ) -> Result<(Response, Basis), ChildError> {
         let now = self.now();
         self.commits.draft.expire(now);
         let response = if let Some(key) = &request.key {
@@ -91,11 +100,11 @@ impl<E: Entity> Runner<'_, E> {
             if let Some(repeated) = self.repeat_key(key, now) {
                 return Ok(repeated);
             }
-            self.write_with_key(request, key, now).await?
+            self.write_with_key(request, time_left, key, now).await?
         } else if let Some(ticket) = request.ticket() {
-            self.write_with_ticket(request, ticket, now).await?
+            self.write_with_ticket(request, time_left, ticket, now).await?
         } else {
-            self.respond(request, 0).await?
+            self.respond(request, time_left, 0).await?
         };
         Ok((response, Basis::Draft))
     }
@@ -114,6 +123,7 @@ impl<E: Entity> Runner<'_, E> {
     async fn write_with_key(
         &mut self,
         request: &Request,
+        time_left: Duration,
         key: Key,
         now: Time,
     ) -> Result<Response, ChildError> {
@@ -124,15 +134,16 @@ impl<E: Entity> Runner<'_, E> {
         if draft.keys.len() >= E::MAX_KEYS {
             return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
         }
-        let result = match self.take_turn(request.name(), &request.args, &request.trace).await? {
-            Turn::Changed { reply, state } => {
-                self.apply_with_key(state, key, &reply).map(|()| Response::Ok(reply))
-            }
-            Turn::Unchanged(response @ Response::Rejected(_)) => {
-                self.record_rejection(key).map(|()| response)
-            }
-            Turn::Unchanged(response) => Ok(response),
-        };
+        let result =
+            match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
+                Turn::Changed { reply, state } => {
+                    self.apply_with_key(state, key, &reply).map(|()| Response::Ok(reply))
+                }
+                Turn::Unchanged(response @ Response::Rejected(_)) => {
+                    self.record_rejection(key).map(|()| response)
+                }
+                Turn::Unchanged(response) => Ok(response),
+            };
         Ok(result.unwrap_or_else(Response::NotApplied))
     }
 
@@ -173,6 +184,7 @@ impl<E: Entity> Runner<'_, E> {
     async fn write_with_ticket(
         &mut self,
         request: &Request,
+        time_left: Duration,
         ticket: &Ticket,
         now: Time,
     ) -> Result<Response, ChildError> {
@@ -188,7 +200,7 @@ impl<E: Entity> Runner<'_, E> {
             Verdict::Known(Outcome::Cancelled) => return Ok(Response::Cancelled(interrupted())),
             Verdict::Expired(horizon) => return Ok(Response::Expired(horizon)),
             Verdict::Cancel => Response::NotApplied(interrupted()),
-            Verdict::Run => self.respond(request, TICKET_BYTES).await?,
+            Verdict::Run => self.respond(request, time_left, TICKET_BYTES).await?,
         };
         if let Response::Ok(reply) = &response {
             let outcome = if self.may_store(reply) {

@@ -14,7 +14,7 @@ use crate::{
     commits::Origin,
     error::Failure,
     outbox::{Item, Target},
-    relay::Report,
+    relay::{CALL_TIMEOUT, Report},
     trace::Caller,
 };
 
@@ -60,7 +60,9 @@ impl<E: Entity> Runner<'_, E> {
                 let args = to_raw_value(&(&then.context, result))?;
                 // A result must not wait for the outbox, which only results can shrink.
                 let room = Room { added: 0, removed: item.bytes(), outbox_reserve: usize::MAX };
-                let applied = match self.take_turn(&then.name, &args, &Caller::default()).await? {
+                let turn =
+                    self.take_turn(&then.name, &args, &Caller::default(), CALL_TIMEOUT).await?;
+                let applied = match turn {
                     Turn::Changed { state, .. } => self.apply(state, room),
                     Turn::Unchanged(response) => Err(response.into_failure()),
                 };

@@ -1,17 +1,16 @@
 //! One turn: a handler runs on a copy of the draft, and its changes then replace the draft or are discarded.
 
-use std::{mem, panic::AssertUnwindSafe};
+use std::{mem, time::Duration};
 
-use futures_util::FutureExt;
 use pogo_core::runtime::ChildError;
 use serde_json::value::RawValue;
 use tracing::Instrument;
 
-use super::Runner;
+use super::{Runner, containment::contain};
 use crate::{
     Cause, Context, Entity, Response,
     error::Failure,
-    handlers::{Handler, report_panic},
+    handlers::Handler,
     json::{Raw, round_trip},
     space,
     time::Time,
@@ -70,12 +69,13 @@ impl<'a, E: Entity> Runner<'a, E> {
         }
     }
 
-    /// Runs a handler. If a refused write resets the draft meanwhile, the turn fails retryably.
+    /// Runs a handler whose call has `time_left`. If a refused write resets the draft meanwhile, the turn fails retryably.
     pub(super) async fn take_turn(
         &mut self,
         name: &str,
         args: &RawValue,
         caller: &Caller,
+        time_left: Duration,
     ) -> Result<Turn<E>, ChildError> {
         let failed = |failure| Turn::Unchanged(Response::NotApplied(failure));
         let handler = match self.handler(name) {
@@ -83,7 +83,7 @@ impl<'a, E: Entity> Runner<'a, E> {
             Err(failure) => return Ok(failed(failure)),
         };
         let state = self.begin_turn(self.commits.draft.alarm);
-        let Self { cx, decoded, commits, .. } = self;
+        let Self { child, cx, decoded, commits, .. } = self;
         let span = caller.span(cx.id(), handler.name);
         let turn = async move {
             let mut state = state()?;
@@ -95,9 +95,8 @@ impl<'a, E: Entity> Runner<'a, E> {
             }
             Ok(Turn::Unchanged(response))
         };
-        let result = commits.during(AssertUnwindSafe(turn).catch_unwind().instrument(span)).await?;
-        let result =
-            result.unwrap_or_else(|panic| Err(report_panic(&self.cx.child, name, &*panic)));
+        let turn = contain(child, name, time_limit::<E>(time_left), turn);
+        let result = commits.during(turn.instrument(span)).await?;
         Ok(self.commits.refusal.clone().map_or(result, Err).unwrap_or_else(failed))
     }
 
@@ -117,6 +116,11 @@ impl<'a, E: Entity> Runner<'a, E> {
         self.decoded = state;
         Ok(())
     }
+}
+
+/// Returns how long a handler may run if its call has `time_left`.
+pub(super) const fn time_limit<E: Entity>(time_left: Duration) -> Duration {
+    time_left.saturating_add(E::HANDLER_TIMEOUT)
 }
 
 pub(super) fn decode<E: Entity>(json: &RawValue) -> Result<E, Failure> {

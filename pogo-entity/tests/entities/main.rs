@@ -25,6 +25,8 @@ mod rollbacks;
 #[cfg(test)]
 mod tickets;
 #[cfg(test)]
+mod timeouts;
+#[cfg(test)]
 mod traces;
 #[cfg(test)]
 mod turns;
