@@ -76,6 +76,8 @@ pub(crate) struct Commits<E: Entity> {
     pub(crate) retry: Option<Retry>,
     /// Why the draft was last reset to the stored contents, until the loop has noticed that.
     pub(crate) refusal: Option<Failure>,
+    /// Whether the backend has refused the latest write, so that it will probably refuse the draft too.
+    pub(crate) is_refusing: bool,
     pub(crate) relay: Relay<E>,
 }
 
@@ -99,6 +101,7 @@ impl<E: Entity> Commits<E> {
             is_wake_spent: false,
             retry: retry.map(|(alarm, at)| Retry { alarm, at }),
             refusal: None,
+            is_refusing: false,
             relay,
         }
     }
@@ -249,6 +252,7 @@ impl<E: Entity> Commits<E> {
                 self.stored = contents;
                 self.wake = write.wake;
                 self.is_wake_spent = false;
+                self.is_refusing = false;
             }
             Ok(None) => {}
             Err(error) => return self.fail(write, error),
@@ -285,6 +289,7 @@ impl<E: Entity> Commits<E> {
         self.draft = self.stored.clone();
         self.changes = None;
         self.refusal = Some(failure);
+        self.is_refusing |= write.has_changes;
         if !is_refused {
             return Err(error.into());
         }

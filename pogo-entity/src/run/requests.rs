@@ -38,6 +38,10 @@ impl<E: Entity> Runner<'_, E> {
                 to.send(self.read_stored(handler, request, time_left).await?);
                 return Ok(());
             }
+            // A read of the draft would fail together with each write that precedes it.
+            Some(handler) if self.commits.is_refusing => {
+                (self.read_stored(handler, request, time_left).await?, Basis::Stored)
+            }
             Some(_) if self.commits.draft.state.is_none() => (Response::Missing, Basis::Draft),
             Some(_) => (self.respond(request, time_left, 0).await?, Basis::Draft),
             None => self.write(request, time_left).await?,
@@ -50,7 +54,7 @@ impl<E: Entity> Runner<'_, E> {
         Ok(())
     }
 
-    /// Runs a read handler on the stored state, so that its response need not wait for the backend.
+    /// Runs a read handler on the stored state, so that its response depends on no pending write.
     async fn read_stored(
         &mut self,
         handler: &Handler<E>,

@@ -21,6 +21,8 @@ mod life_cycle;
 #[cfg(test)]
 mod messages;
 #[cfg(test)]
+mod refusals;
+#[cfg(test)]
 mod rollbacks;
 #[cfg(test)]
 mod tickets;
