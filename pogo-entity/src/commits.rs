@@ -3,7 +3,11 @@
 //! One write is in flight at a time. It covers every turn that finished before it was sent, and proves that this instance
 //! is current. If those turns have changed nothing, a confirmation takes its place.
 
-use std::{mem, pin::pin, time::SystemTime};
+use std::{
+    mem,
+    pin::{Pin, pin},
+    time::SystemTime,
+};
 
 use futures_util::future::{BoxFuture, OptionFuture, TryFutureExt};
 use pogo_core::{
@@ -169,12 +173,29 @@ impl<E: Entity> Commits<E> {
     ) -> Result<T, ChildError> {
         let mut work = pin!(work);
         loop {
+            if let Some(output) = self.until_reset(work.as_mut()).await? {
+                return Ok(output);
+            }
+        }
+    }
+
+    /// Like [`during`](Self::during), but returns `None` as soon as a refusal resets the draft.
+    pub(crate) async fn until_reset<T>(
+        &mut self,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<Option<T>, ChildError> {
+        loop {
             self.begin_write();
             let write = OptionFuture::from(self.write.as_mut().map(|it| &mut it.result));
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
-                Some(result) = write => self.end_write(result)?,
-                output = &mut work => return Ok(output),
+                Some(result) = write => result,
+                output = &mut work => return Ok(Some(output)),
+            };
+            let has_failed = result.is_err();
+            self.end_write(result)?;
+            if has_failed {
+                return Ok(None);
             }
         }
     }

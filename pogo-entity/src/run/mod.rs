@@ -8,7 +8,7 @@ mod requests;
 mod results;
 mod turn;
 
-use std::{hash::Hash, panic::catch_unwind, sync::Arc, time::Duration};
+use std::{hash::Hash, panic::catch_unwind, pin::pin, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::ChildId,
@@ -170,16 +170,18 @@ impl<'a, E: Entity> Runner<'a, E> {
             }
             let is_sending =
                 !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
-            let next = self.commits.during(events.next(is_sending));
+            let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
             // The rarer futures are boxed, because every active entity would pay for their size.
-            match next.await? {
-                Event::Alarm => Box::pin(self.on_alarm()).await?,
-                Event::Report(report) => Box::pin(self.on_report(*report)).await?,
-                Event::Request(request, to) => match &request.relayed {
+            match next {
+                Some(Event::Alarm) => Box::pin(self.on_alarm()).await?,
+                Some(Event::Report(report)) => Box::pin(self.on_report(*report)).await?,
+                Some(Event::Request(request, to)) => match &request.relayed {
                     Some(relayed) => Box::pin(self.on_relayed(relayed, to)).await?,
                     None => self.on_request(&request, to).await?,
                 },
-                Event::Stop => return Ok(()),
+                Some(Event::Stop) => return Ok(()),
+                // The condition was that of the discarded draft.
+                None => {}
             }
             self.publish_condition();
         }

@@ -125,6 +125,21 @@ fn message_and_result_take_effect_once_if_the_store_refuses_a_step() {
 }
 
 #[test]
+fn sender_goes_idle_if_the_store_has_refused_its_message() {
+    let mut bank = Bank::new();
+    bank.act("a", Act::Add(0)).unwrap();
+    bank.via = bank.avoid_holder("a");
+    let member = bank.via.clone();
+    let deny = |is_denied| Op::Store(StoreOp::Denied(member.parse().unwrap(), is_denied));
+    bank.sim.happen(deny(true)).unwrap();
+    let request = json!({"name": "act", "args": notify("b", Act::Add(1))});
+    assert_eq!(bank.inject("a", &request)["not_applied"]["cause"], "store_refused");
+    bank.sim.happen(deny(false)).unwrap();
+    bank.run_for(MINUTE);
+    assert_eq!(bank.lookup("a").unwrap().status, Status::Idle);
+}
+
+#[test]
 fn deleted_sender_delivers_and_its_next_life_is_a_new_sender() {
     let mut bank = Bank::new();
     for life in 1..=2 {
