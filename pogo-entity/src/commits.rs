@@ -112,11 +112,14 @@ impl<E: Entity> Commits<E> {
 
     /// Returns whether so many replies wait that further requests should stay in the mailbox.
     pub(crate) fn is_full(&mut self) -> bool {
-        if self.waiting.len() >= limits::CALLS_WAITING && self.changes.is_none() {
-            // During an outage, the reads that have timed out must not block stale reads.
-            self.waiting.retain(|(to, ..)| to.is_wanted());
-        }
-        self.waiting.len() >= limits::CALLS_WAITING
+        let in_flight = self.write.as_mut().map(|it| &mut it.replies);
+        in_flight.into_iter().chain([&mut self.waiting]).any(|replies| {
+            if replies.len() >= limits::CALLS_WAITING && self.changes.is_none() {
+                // During an outage, the reads that have timed out must not block stale reads.
+                replies.retain(|(to, ..)| to.is_wanted());
+            }
+            replies.len() >= limits::CALLS_WAITING
+        })
     }
 
     /// Returns whether the draft's alarm is one whose handler has failed.

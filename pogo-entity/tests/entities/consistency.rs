@@ -10,9 +10,11 @@ use std::{
 
 use pogo_core::{
     runtime::{ChildKinds, Exit},
-    spec::{ChildSpec, Exclusivity},
+    spec::{ChildSpec, Exclusivity, limits::CALLS_WAITING},
 };
-use pogo_entity::{Call, Consistency, Context, Entity, EntityError, EntityRef, Handlers, Reply};
+use pogo_entity::{
+    Call, Cause, Consistency, Context, Entity, EntityError, EntityRef, Handlers, Reply,
+};
 use pogo_sim::{
     kit::SimCluster,
     plan::{BackendKind, Op, StoreOp},
@@ -175,6 +177,26 @@ fn isolated_holder_of_an_available_kind_still_answers() {
     setup.outdate_holder();
     assert_eq!(setup.get(setup.holder), Ok(1));
     assert_eq!(setup.set(setup.holder, 0), Err(EntityError::Rejected(())));
+}
+
+#[test]
+fn reads_that_wait_for_a_write_are_bounded() {
+    let mut setup = Setup::<AVAILABLE>::new(BackendKind::Store, 1, HOUR);
+    setup.sim.happen(Op::Store(StoreOp::Outage(true))).unwrap();
+    setup.call(setup.holder, |it| it.write(Session::set, (2, HOUR)).key("k")).unwrap_err();
+    let session = Session::<AVAILABLE>::named(&setup.sim.supervisor(setup.holder).unwrap(), "a");
+    let session = session.unwrap();
+    let mut reads = Vec::new();
+    // The entity and its mailbox each hold one limit's worth.
+    for _ in 0..3 {
+        for _ in 0..CALLS_WAITING {
+            let session = session.clone();
+            reads.push(setup.sim.spawn(async move { session.read(Session::get, ()).await }));
+        }
+        setup.sim.run_for(SECOND / 10).unwrap();
+    }
+    let last = setup.sim.finished(reads.pop().unwrap());
+    assert_eq!(last.and_then(|it| it.unwrap_err().cause()), Some(Cause::Busy));
 }
 
 #[test]
