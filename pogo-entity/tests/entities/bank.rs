@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -69,6 +69,8 @@ pub(crate) struct Provider {
     pub(crate) attempts: Mutex<Vec<EffectId>>,
     pub(crate) is_down: AtomicBool,
     pub(crate) breaks_result_handlers: AtomicBool,
+    /// How often a write handler has begun.
+    pub(crate) turns: AtomicU32,
 }
 
 /// Takes virtual time.
@@ -95,6 +97,7 @@ impl Provider {
 #[expect(clippy::unused_async, reason = "every handler is async")]
 impl Purse {
     pub(crate) async fn act(&mut self, act: Act, cx: &mut Context<Self>) -> Reply<String, String> {
+        cx.shared().turns.fetch_add(1, Relaxed);
         let member = cx.supervisor().clone();
         let purse = |name: &str| Self::named(&member, name).unwrap();
         for act in if let Act::All(all) = act { all } else { vec![act] } {

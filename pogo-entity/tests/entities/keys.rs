@@ -4,7 +4,7 @@ use pogo_entity::{Cause, Entity, EntityError};
 use serde_json::json;
 
 use crate::{
-    bank::{Act, Bank},
+    bank::{Act, Bank, Purse},
     fixture::{Account, Cluster, SECOND, Then, not_applied},
 };
 
@@ -98,4 +98,16 @@ fn full_keys_refuse_only_keyed_writes_and_leave_the_state_its_room() {
     assert!(bank.act_with(0, "a", Act::Print(100_000)).is_ok());
     bank.act("a", Act::Grow(1_040_000)).unwrap();
     assert_eq!(bank.act_with(0, "a", Act::Print(100_000)), Err(EntityError::ReplyLost));
+}
+
+#[test]
+fn largest_state_waits_until_the_keys_have_expired() {
+    let mut bank = Bank::new();
+    for key in 0..30 {
+        bank.act_with(key, "a", Act::Add(1)).unwrap();
+    }
+    let error = bank.act("a", Act::Grow(1_047_000)).unwrap_err();
+    assert_eq!((error.cause(), error.is_retryable()), (Some(Cause::CheckpointFull), true));
+    bank.run_for(Purse::KEY_LIFETIME);
+    assert_eq!(bank.act("a", Act::Grow(1_047_000)).unwrap(), "30");
 }

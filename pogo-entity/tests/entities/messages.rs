@@ -172,6 +172,20 @@ fn attempt_of_a_frozen_sender_is_refused_after_the_confirmation() {
 }
 
 #[test]
+fn sender_that_cannot_pass_the_gate_delivers_nothing() {
+    let mut bank = Bank::new();
+    bank.act("b", Act::Add(0)).unwrap();
+    bank.act("a", send("b", Act::Panic)).unwrap();
+    bank.run_for(SECOND / 2);
+    bank.sim.happen(Op::Store(StoreOp::Outage(true))).unwrap();
+    bank.run_for(SECOND / 2);
+    let turns = bank.provider.turns.load(Relaxed);
+    assert!(turns > 3, "the message is being retried");
+    bank.run_for(MINUTE);
+    assert_eq!(bank.provider.turns.load(Relaxed), turns);
+}
+
+#[test]
 fn full_inbox_refuses_messages_and_admits_confirmations() {
     let mut bank = Bank::new();
     bank.act("b", Act::Add(0)).unwrap();
