@@ -1,9 +1,12 @@
 //! Wallets as entities. Each member reads commands from its standard input, and can reach every wallet.
 //!
 //! ```text
-//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7946?name=a'
-//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7947?name=b&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7946?name=a&quorum=2'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7947?name=b&quorum=2&seeds=127.0.0.1:7946'
+//! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7948?name=c&quorum=2&seeds=127.0.0.1:7946'
 //! ```
+//!
+//! Without `quorum=2`, both sides of a network partition could spend the same money.
 #![expect(clippy::print_stdout, reason = "the example prints its replies")]
 
 mod wallet;
