@@ -3,7 +3,11 @@
 //! One write is in flight at a time. It covers every turn that finished before it was sent, and proves that this instance
 //! is current. If those turns have changed nothing, a confirmation takes its place.
 
-use std::{mem, pin::pin, time::SystemTime};
+use std::{
+    mem,
+    pin::{Pin, pin},
+    time::SystemTime,
+};
 
 use futures_util::future::{BoxFuture, OptionFuture, TryFutureExt};
 use pogo_core::{
@@ -76,6 +80,8 @@ pub(crate) struct Commits<E: Entity> {
     pub(crate) retry: Option<Retry>,
     /// Why the draft was last reset to the stored contents, until the loop has noticed that.
     pub(crate) refusal: Option<Failure>,
+    /// Whether the backend has refused the latest write, so that it will probably refuse the draft too.
+    pub(crate) is_refusing: bool,
     pub(crate) relay: Relay<E>,
 }
 
@@ -99,17 +105,21 @@ impl<E: Entity> Commits<E> {
             is_wake_spent: false,
             retry: retry.map(|(alarm, at)| Retry { alarm, at }),
             refusal: None,
+            is_refusing: false,
             relay,
         }
     }
 
     /// Returns whether so many replies wait that further requests should stay in the mailbox.
     pub(crate) fn is_full(&mut self) -> bool {
-        if self.waiting.len() >= limits::CALLS_WAITING && self.changes.is_none() {
-            // During an outage, the reads that have timed out must not block stale reads.
-            self.waiting.retain(|(to, ..)| to.is_wanted());
-        }
-        self.waiting.len() >= limits::CALLS_WAITING
+        let in_flight = self.write.as_mut().map(|it| &mut it.replies);
+        in_flight.into_iter().chain([&mut self.waiting]).any(|replies| {
+            if replies.len() >= limits::CALLS_WAITING && self.changes.is_none() {
+                // During an outage, the reads that have timed out must not block stale reads.
+                replies.retain(|(to, ..)| to.is_wanted());
+            }
+            replies.len() >= limits::CALLS_WAITING
+        })
     }
 
     /// Returns whether the draft's alarm is one whose handler has failed.
@@ -166,12 +176,29 @@ impl<E: Entity> Commits<E> {
     ) -> Result<T, ChildError> {
         let mut work = pin!(work);
         loop {
+            if let Some(output) = self.until_reset(work.as_mut()).await? {
+                return Ok(output);
+            }
+        }
+    }
+
+    /// Like [`during`](Self::during), but returns `None` as soon as a refusal resets the draft.
+    pub(crate) async fn until_reset<T>(
+        &mut self,
+        mut work: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<Option<T>, ChildError> {
+        loop {
             self.begin_write();
             let write = OptionFuture::from(self.write.as_mut().map(|it| &mut it.result));
-            tokio::select! {
+            let result = tokio::select! {
                 biased;
-                Some(result) = write => self.end_write(result)?,
-                output = &mut work => return Ok(output),
+                Some(result) = write => result,
+                output = &mut work => return Ok(Some(output)),
+            };
+            let has_failed = result.is_err();
+            self.end_write(result)?;
+            if has_failed {
+                return Ok(None);
             }
         }
     }
@@ -249,6 +276,7 @@ impl<E: Entity> Commits<E> {
                 self.stored = contents;
                 self.wake = write.wake;
                 self.is_wake_spent = false;
+                self.is_refusing = false;
             }
             Ok(None) => {}
             Err(error) => return self.fail(write, error),
@@ -285,6 +313,7 @@ impl<E: Entity> Commits<E> {
         self.draft = self.stored.clone();
         self.changes = None;
         self.refusal = Some(failure);
+        self.is_refusing |= write.has_changes;
         if !is_refused {
             return Err(error.into());
         }

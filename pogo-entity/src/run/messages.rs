@@ -1,13 +1,12 @@
 //! The turns for the messages that an entity receives.
 
-use std::time::Duration;
-
 use pogo_core::runtime::{ChildError, Exit, ReplyTo};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::{
     Runner,
+    events::BATCH_TIME,
     turn::{Room, Turn},
 };
 use crate::{
@@ -19,6 +18,7 @@ use crate::{
         channel::Header,
         inbox::{Generations, ROW_BYTES},
     },
+    relay::CALL_TIMEOUT,
     space,
     trace::Caller,
     wire::{Batch, Message, Receipt, Relayed},
@@ -26,8 +26,6 @@ use crate::{
 
 /// The number of confirmations after which a generation is outdated for all senders.
 const RECENT_CONFIRMATIONS: usize = 2_048;
-/// How long one batch may delay other requests. Its remaining messages come with the next attempt.
-const BATCH_TIME: Duration = Duration::from_millis(100);
 const REASON_CHARS: usize = 500;
 
 impl<E: Entity> Runner<'_, E> {
@@ -73,7 +71,9 @@ impl<E: Entity> Runner<'_, E> {
                 ));
                 break;
             }
-            let turn = self.take_turn(&message.name, &message.args, &Caller::default()).await?;
+            let turn = self
+                .take_turn(&message.name, &message.args, &Caller::default(), CALL_TIMEOUT)
+                .await?;
             match self.conclude(message, turn, *is_last_attempt && index == 0) {
                 Ok(result) => self.commits.draft.inbox.record(header, result),
                 Err(failure) => {
@@ -123,7 +123,10 @@ impl<E: Entity> Runner<'_, E> {
             Turn::Unchanged(response) => Err(response.into_failure()),
         };
         match result {
-            Err(Failure { reason, is_retryable: false, cause }) if is_last => {
+            // The sender cannot count timeouts, because it has stopped waiting by then.
+            Err(Failure { reason, is_retryable: false, cause })
+                if is_last || cause == Cause::TimedOut =>
+            {
                 self.refuse(DeliveryError::Failed {
                     reason: reason.chars().take(REASON_CHARS).collect(),
                     cause,

@@ -1,28 +1,31 @@
 //! The loop of an entity's child: it takes one request, alarm or result at a time, and runs its handler on a draft.
 
 mod alarm;
+mod containment;
+mod events;
 mod messages;
 mod requests;
 mod results;
 mod turn;
 
-use std::{hash::Hash, panic::catch_unwind, sync::Arc, time::Duration};
+use std::{hash::Hash, panic::catch_unwind, pin::pin, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{ChildContext, ChildError, Exit, ReplyTo},
+    runtime::{ChildContext, ChildError, Exit},
     spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
 
+use self::events::{Event, Events};
 use crate::{
-    Context, Entity, EntityKind, Request, Response, Stored,
+    Context, Entity, EntityKind, Stored,
     commits::Commits,
     json::dropped_fields,
     protocol::{channel::UniqueId, inbox::Generations},
-    relay::{Relay, Report},
+    relay::Relay,
     stored::Contents,
     time::Time,
 };
@@ -39,6 +42,8 @@ tokio::task_local! {
 
 struct Runner<'a, E: Entity> {
     kind: &'a EntityKind<E>,
+    /// The same child as in `cx`, which a running handler has borrowed.
+    child: &'a ChildContext<Stored<E>>,
     cx: Context<E>,
     commits: Commits<E>,
     /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
@@ -50,14 +55,6 @@ struct Runner<'a, E: Entity> {
     alarm_problem: Option<String>,
     published_timeout: Duration,
     published_problem: Option<String>,
-}
-
-#[expect(clippy::large_enum_variant, reason = "nearly every event is a request")]
-enum Event {
-    Alarm,
-    Report(Box<Report>),
-    Request(Request, ReplyTo<Response>),
-    Stop,
 }
 
 /// The source of one run's unique ids.
@@ -82,7 +79,7 @@ pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Sto
     runner.publish_condition();
     child.ready();
     runner.commits.dispatch_if_stored();
-    CURRENT.scope(child.id().clone(), runner.serve(&child)).await?;
+    CURRENT.scope(child.id().clone(), runner.serve()).await?;
     runner.commits.flush().await?;
     if child.stopping().await == StopReason::Idle
         && runner.commits.stored.is_vacant(|| runner.now())
@@ -95,7 +92,7 @@ pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Sto
 impl<'a, E: Entity> Runner<'a, E> {
     async fn load(
         kind: &'a EntityKind<E>,
-        child: &ChildContext<Stored<E>>,
+        child: &'a ChildContext<Stored<E>>,
     ) -> Result<Self, ChildError> {
         let stored = child.inherited()?;
         if child.spec().handover == Handover::StartFirst
@@ -119,6 +116,7 @@ impl<'a, E: Entity> Runner<'a, E> {
         let relay = Relay::new(kind, child.clone());
         Ok(Self {
             kind,
+            child,
             cx: Context {
                 child: child.clone(),
                 supervisor: child.supervisor()?,
@@ -163,8 +161,8 @@ impl<'a, E: Entity> Runner<'a, E> {
         self.cx.now().into()
     }
 
-    async fn serve(&mut self, child: &ChildContext<Stored<E>>) -> Exit {
-        let reports = Arc::clone(&self.commits.relay.reports);
+    async fn serve(&mut self) -> Exit {
+        let mut events = Events::new(self.child, Arc::clone(&self.commits.relay.reports));
         loop {
             if self.commits.is_full() {
                 // Further requests stay in the mailbox, which is bounded.
@@ -172,25 +170,18 @@ impl<'a, E: Entity> Runner<'a, E> {
             }
             let is_sending =
                 !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
-            let next = self.commits.during(async {
-                tokio::select! {
-                    biased;
-                    _ = child.alarm() => Event::Alarm,
-                    report = reports.next(), if is_sending => Event::Report(Box::new(report)),
-                    next = child.next_request::<EntityKind<E>>() => {
-                        next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
-                    }
-                }
-            });
+            let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
             // The rarer futures are boxed, because every active entity would pay for their size.
-            match next.await? {
-                Event::Alarm => Box::pin(self.on_alarm()).await?,
-                Event::Report(report) => Box::pin(self.on_report(*report)).await?,
-                Event::Request(request, to) => match &request.relayed {
+            match next {
+                Some(Event::Alarm) => Box::pin(self.on_alarm()).await?,
+                Some(Event::Report(report)) => Box::pin(self.on_report(*report)).await?,
+                Some(Event::Request(request, to)) => match &request.relayed {
                     Some(relayed) => Box::pin(self.on_relayed(relayed, to)).await?,
                     None => self.on_request(&request, to).await?,
                 },
-                Event::Stop => return Ok(()),
+                Some(Event::Stop) => return Ok(()),
+                // The condition was that of the discarded draft.
+                None => {}
             }
             self.publish_condition();
         }

@@ -2,9 +2,11 @@
 
 use pogo_core::runtime::{ChildError, Exit};
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::Instant;
 
 use super::{
     Runner,
+    events::BATCH_TIME,
     turn::{Room, Turn},
 };
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
     commits::Origin,
     error::Failure,
     outbox::{Item, Target},
-    relay::Report,
+    relay::{CALL_TIMEOUT, Report},
     trace::Caller,
 };
 
@@ -42,12 +44,13 @@ impl<E: Entity> Runner<'_, E> {
         Ok(())
     }
 
-    /// Removes each item that has a result, until a result handler fails.
+    /// Removes each item that has a result, until a result handler fails or the batch's time is up.
     async fn settle(
         &mut self,
         report: &Report,
         to: &Target,
     ) -> Result<Result<(), Failure>, ChildError> {
+        let began = Instant::now();
         for (position, result) in (report.position..).zip(&report.results) {
             let route = self.commits.draft.outbox.route(report.channel);
             let Some(item) = route.and_then(|it| it.channel.awaiting(position)).cloned() else {
@@ -57,7 +60,9 @@ impl<E: Entity> Runner<'_, E> {
                 let args = to_raw_value(&(&then.context, result))?;
                 // A result must not wait for the outbox, which only results can shrink.
                 let room = Room { added: 0, removed: item.bytes(), outbox_reserve: usize::MAX };
-                let applied = match self.take_turn(&then.name, &args, &Caller::default()).await? {
+                let turn =
+                    self.take_turn(&then.name, &args, &Caller::default(), CALL_TIMEOUT).await?;
+                let applied = match turn {
                     Turn::Changed { state, .. } => self.apply(state, room),
                     Turn::Unchanged(response) => Err(response.into_failure()),
                 };
@@ -69,6 +74,9 @@ impl<E: Entity> Runner<'_, E> {
             }
             self.commits.draft.outbox.settle(report.channel);
             self.commits.mark_dirty(Origin::Entity);
+            if began.elapsed() > BATCH_TIME {
+                break;
+            }
         }
         Ok(Ok(()))
     }

@@ -11,6 +11,8 @@ mod consistency;
 #[cfg(test)]
 mod effects;
 #[cfg(test)]
+mod fairness;
+#[cfg(test)]
 mod fixture;
 #[cfg(test)]
 mod keys;
@@ -21,9 +23,13 @@ mod messages;
 #[cfg(test)]
 mod overload;
 #[cfg(test)]
+mod refusals;
+#[cfg(test)]
 mod rollbacks;
 #[cfg(test)]
 mod tickets;
+#[cfg(test)]
+mod timeouts;
 #[cfg(test)]
 mod traces;
 #[cfg(test)]
