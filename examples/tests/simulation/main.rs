@@ -142,6 +142,7 @@ fn rare_cases_keep_their_guarantees() {
         (100_718, "a strict child has run elsewhere while this member waited for its claim"),
         (103_092, "an owner forwards a child whose idle mark is on its way"),
         (206_467, "the release of the first quorum child overtakes its spec"),
+        (700_018, "the clock is set back while an alarm waits at the gate"),
     ] {
         run(seed).expect(case);
     }

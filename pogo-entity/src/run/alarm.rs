@@ -24,9 +24,10 @@ impl<E: Entity> Runner<'_, E> {
     /// Runs the alarm handler if it is due. The child's alarm may be earlier, or the clock may have been set back since.
     pub(super) async fn on_alarm(&mut self) -> Exit {
         self.commits.flush().await?;
-        let is_due = self.commits.handler_time() <= Some(self.now());
-        if let Some(alarm) = self.commits.draft.alarm.filter(|_| is_due)
+        // The gate can wait for a partition to heal, so check the time again afterwards.
+        if let Some(alarm) = self.commits.draft.alarm.filter(|_| self.is_alarm_due())
             && gate::pass(&self.cx.child).await.is_ok()
+            && self.is_alarm_due()
         {
             match self.take_alarm_turn().await {
                 Ok(()) => {
@@ -37,6 +38,10 @@ impl<E: Entity> Runner<'_, E> {
             }
         }
         self.commits.replace_alarm().await
+    }
+
+    fn is_alarm_due(&self) -> bool {
+        self.commits.handler_time() <= Some(self.now())
     }
 
     async fn take_alarm_turn(&mut self) -> Result<(), Failure> {
