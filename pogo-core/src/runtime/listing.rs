@@ -248,7 +248,7 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn crash_suspects(&self) -> Result<Option<CrashSuspects>, Stopped> {
-        self.read(|node| node.crash_suspects()).await
+        self.read(move |node| node.crash_suspects()).await
     }
 
     /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was

@@ -63,22 +63,16 @@ impl Crashes {
             return;
         }
         deaths.stamp = Some(stamp);
-        match record {
-            Some(record) => {
-                let deaths = self.of(record.version);
-                deaths.recorded = record.boots;
-                deaths.names.extend(record.names);
-                let boots = || record.suspicion.iter().flat_map(Suspicion::boots);
-                deaths
-                    .newer_suspicion
-                    .take_if(|it| boots().any(|boot| it.last_crash() == Some(boot)));
-                deaths.suspicion = record.suspicion;
-            }
-            None => {
-                self.clear_starts();
-                self.clear_suspicion();
-            }
-        }
+        let Some(record) = record else {
+            self.clear_starts();
+            return self.clear_suspicion();
+        };
+        let deaths = self.of(record.version);
+        deaths.recorded = record.boots;
+        deaths.names.extend(record.names);
+        let boots = || record.suspicion.iter().flat_map(Suspicion::boots);
+        deaths.newer_suspicion.take_if(|it| boots().any(|boot| it.last_crash() == Some(boot)));
+        deaths.suspicion = record.suspicion;
     }
 
     fn of(&mut self, version: Version) -> &mut Deaths {

@@ -42,7 +42,7 @@ fn crashes_of_one_member_do_not_quarantine_a_child() {
     assert_eq!(solo.status(&child), Some(Status::Starting));
     solo.ready(&child);
     solo.advance(Duration::from_secs(2));
-    assert!(solo.node.children.get(&id(&child)).unwrap().detail().crashes.is_empty());
+    assert!(!solo.node.children.get(&id(&child)).unwrap().detail().crashes.has_starts());
 }
 
 #[test]

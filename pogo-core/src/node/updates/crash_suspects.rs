@@ -158,7 +158,7 @@ fn earlier_suspicion(
 
 impl Inspect<'_> {
     /// Returns the children that successive member crashes have in common, until they are cleared (R11).
-    pub fn crash_suspects(self) -> Option<CrashSuspects> {
+    pub fn crash_suspects(&self) -> Option<CrashSuspects> {
         let children = &self.node().children;
         let ids = children.suspected();
         let suspicion = |id| {
