@@ -290,10 +290,7 @@ impl fmt::Display for Op {
             Self::Drain { member, deadline } => write!(f, "drain {member} {}", millis(*deadline)),
             Self::Shutdown(member) => write!(f, "shutdown {member}"),
             Self::Evict(member) => write!(f, "evict {member}"),
-            Self::Cut(groups) => {
-                let groups: Vec<String> = groups.iter().map(join).collect();
-                write!(f, "cut {}", groups.join("|"))
-            }
+            Self::Cut(groups) => write!(f, "cut {}", join_groups(groups)),
             Self::Heal => f.write_str("heal"),
             Self::Delay(delay) => write!(f, "delay {}", millis(*delay)),
             Self::Start { via, children, plan } => {
@@ -345,6 +342,10 @@ impl fmt::Display for Op {
             Self::Store(op) => write!(f, "store {op}"),
         }
     }
+}
+
+fn join_groups(groups: &[BTreeSet<MemberName>]) -> String {
+    groups.iter().map(join).collect::<Vec<_>>().join("|")
 }
 
 impl FromStr for Op {
