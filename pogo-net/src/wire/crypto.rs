@@ -8,7 +8,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use chacha20poly1305::{AeadInPlace, KeyInit, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::{AeadInOut, KeyInit, XChaCha20Poly1305};
 use pogo_core::{
     backend::key::{Key, KeyRing},
     id::ClusterName,
@@ -199,7 +199,7 @@ impl CipherContext {
     pub(super) fn seal(&self, nonce: &Nonce, message: &mut [u8]) -> Result<Tag, Refusal> {
         match &self.cipher {
             Cipher::Keyed(cipher) => cipher
-                .encrypt_in_place_detached(XNonce::from_slice(nonce), &self.context, message)
+                .encrypt_inout_detached(nonce.into(), &self.context, message.into())
                 .map(Into::into)
                 .map_err(|_error| Refusal::Oversized),
             Cipher::Plain { seed } => Ok(checksum(*seed, &[nonce, &self.context, message])),
@@ -209,10 +209,9 @@ impl CipherContext {
     /// Authenticates and decrypts `message` in place. On failure, its contents must not be used.
     pub(super) fn open(&self, nonce: &Nonce, message: &mut [u8], tag: &Tag) -> Result<(), Refusal> {
         let opened = match &self.cipher {
-            Cipher::Keyed(cipher) => {
-                let nonce = XNonce::from_slice(nonce);
-                cipher.decrypt_in_place_detached(nonce, &self.context, message, tag.into()).is_ok()
-            }
+            Cipher::Keyed(cipher) => cipher
+                .decrypt_inout_detached(nonce.into(), &self.context, message.into(), tag.into())
+                .is_ok(),
             Cipher::Plain { seed } => checksum(*seed, &[nonce, &self.context, message]) == *tag,
         };
         if opened { Ok(()) } else { Err(Refusal::Seal) }
@@ -241,7 +240,7 @@ impl Cipher {
 fn keystream(cipher: &XChaCha20Poly1305, label: &Nonce) -> [u8; Key::BYTES] {
     let mut bytes = [0; Key::BYTES];
     // Encryption fails only for messages of many gigabytes.
-    let sealed = cipher.encrypt_in_place_detached(XNonce::from_slice(label), &[], &mut bytes);
+    let sealed = cipher.encrypt_inout_detached(label.into(), &[], bytes.as_mut_slice().into());
     debug_assert!(sealed.is_ok(), "32 bytes can be sealed");
     bytes
 }
@@ -257,5 +256,24 @@ fn checksum(seed: u64, parts: &[&[u8]]) -> Tag {
 impl fmt::Debug for CipherContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("CipherContext(..)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The expected values were computed with libsodium. The tag covers the whole ciphertext.
+    #[test]
+    fn key_id_and_ciphertext_match_known_answers() {
+        let cluster = ClusterName::new("pogo").unwrap();
+        let keys = KeySet::new(&cluster, Some(&Key::from_bytes([7; Key::BYTES])), false);
+        assert_eq!(u32::from_be_bytes(keys.id), 0x55f7_37f7);
+
+        let mut message = [42; 1000];
+        let tag = keys.datagrams.seal(&[9; NONCE], &mut message).unwrap();
+        assert_eq!(u128::from_be_bytes(tag), 0x6eb6_a7c0_620f_6d26_cdcd_62fb_e91e_2506);
+        keys.datagrams.open(&[9; NONCE], &mut message, &tag).unwrap();
+        assert_eq!(message, [42; 1000]);
     }
 }
