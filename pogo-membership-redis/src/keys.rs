@@ -26,6 +26,7 @@
 //!
 //! Only `settling` has a TTL, so the `volatile-*` eviction policies cannot delete other keys.
 
+use percent_encoding::percent_encode_byte;
 use pogo_core::{
     id::{ClusterName, MemberId, MemberName, Scope},
     store::ConnectionId,
@@ -95,12 +96,14 @@ pub(crate) fn last(name: &MemberName) -> String {
 }
 
 /// Percent-encodes the characters that delimit hash tags and key components.
+///
+/// `utf8_percent_encode` would also encode non-ASCII characters, and thus change existing keys.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        match c {
-            '%' | '{' | '}' | ':' => escaped.extend(format!("%{:02X}", u32::from(c)).chars()),
-            c => escaped.push(c),
+        match u8::try_from(c) {
+            Ok(byte @ (b'%' | b'{' | b'}' | b':')) => escaped.push_str(percent_encode_byte(byte)),
+            _ => escaped.push(c),
         }
     }
     escaped
@@ -145,5 +148,10 @@ mod tests {
             };
             assert_eq!(session(&member).len(), SESSION_BYTES);
         }
+    }
+
+    #[test]
+    fn only_delimiters_are_escaped() {
+        assert_eq!(escape("%{}: /ü\u{125}"), "%25%7B%7D%3A /ü\u{125}");
     }
 }

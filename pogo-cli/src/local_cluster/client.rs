@@ -6,7 +6,10 @@ use hyper::Method;
 use pogo::{ChildSpec, MemberView};
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::client::{ClientError, Connection};
+use crate::{
+    client::{ClientError, Connection},
+    text::segment,
+};
 
 /// A client for one agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,13 +94,13 @@ impl Client {
         self.connection().text("/metrics").await
     }
 
-    /// Calls a child with the request `null`. Only slashes in `id` are escaped.
+    /// Calls a child with the request `null`.
     pub(crate) async fn call<T: DeserializeOwned>(self, id: &str) -> Result<T, ClientError> {
         #[derive(Deserialize)]
         struct Response<T> {
             reply: T,
         }
-        let path = format!("/v1/children/{}/call", id.replace('/', "%2F"));
+        let path = format!("/v1/children/{}/call", segment(id));
         let response: Response<T> =
             self.connection().request(Method::POST, &path, Some("null".into())).await?;
         Ok(response.reply)

@@ -5,6 +5,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use data_encoding::{BASE64_NOPAD, HEXLOWER_PERMISSIVE};
+
 pub use super::key_ring::KeyRing;
 use super::{BackendUrl, random};
 
@@ -92,7 +94,7 @@ impl Key {
     pub fn from_text(text: &str) -> Result<Self, KeyError> {
         // Hex dump tools wrap their output.
         let text: String = BackendUrl::plain(text).split_whitespace().collect();
-        hex(&text).or_else(|| base64(&text)).map(Self).ok_or_else(|| KeyError::Malformed {
+        decode(&text).map(Self).ok_or_else(|| KeyError::Malformed {
             found: match text.len() {
                 0 => "nothing".to_owned(),
                 len => format!("{len} bytes of other text"),
@@ -111,8 +113,7 @@ impl Key {
 
     /// Encodes the key as 64 hex digits, the format of a key file.
     pub fn to_text(&self) -> String {
-        let digit = |value: u8| char::from_digit(u32::from(value), 16).unwrap_or_default();
-        self.0.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+        HEXLOWER_PERMISSIVE.encode(&self.0)
     }
 
     /// Returns the raw secret, for deriving encryption keys.
@@ -147,46 +148,12 @@ pub(super) fn read_key_file<T>(
     }
 }
 
-fn hex(text: &str) -> Option<[u8; Key::BYTES]> {
-    let digits: Option<Vec<u8>> =
-        text.chars().map(|c| u8::try_from(c.to_digit(16)?).ok()).collect();
-    let bytes: Option<Vec<u8>> = digits?
-        .chunks(2)
-        .map(|pair| match pair {
-            [high, low] => Some(high << 4 | low),
-            _ => None,
-        })
-        .collect();
-    bytes?.try_into().ok()
-}
-
-/// Decodes standard base64, with or without padding.
-fn base64(text: &str) -> Option<[u8; Key::BYTES]> {
-    let text = match text.strip_suffix('=') {
-        Some(text) if text.len() == 43 => text,
-        Some(_) => return None,
-        None => text,
-    };
-    let (mut bytes, mut bits, mut held) = (Vec::with_capacity(Key::BYTES), 0_u32, 0_u32);
-    for c in text.bytes() {
-        let sextet = match c {
-            b'A'..=b'Z' => c - b'A',
-            b'a'..=b'z' => c - b'a' + 26,
-            b'0'..=b'9' => c - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = (bits << 6 | u32::from(sextet)) & 0xffff;
-        held += 6;
-        if held >= 8 {
-            held -= 8;
-            bytes.push(u8::try_from((bits >> held) & 0xff).ok()?);
-        }
-    }
-    // Unused trailing bits must be zero, so that the encoding is canonical.
-    let left_over = bits & ((1 << held) - 1);
-    if left_over == 0 { bytes.try_into().ok() } else { None }
+/// Decodes a key from hex, or from standard base64 with or without padding.
+fn decode(text: &str) -> Option<[u8; Key::BYTES]> {
+    let key = |bytes: Vec<u8>| bytes.try_into().ok();
+    let unpadded = text.strip_suffix('=').unwrap_or(text);
+    let hex = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok().and_then(key);
+    hex.or_else(|| BASE64_NOPAD.decode(unpadded.as_bytes()).ok().and_then(key))
 }
 
 #[cfg(test)]
@@ -211,6 +178,34 @@ mod tests {
             assert_eq!(Key::from_text(text).unwrap(), counting(), "{text}");
         }
         assert_eq!(counting().to_text(), HEX);
+    }
+
+    #[test]
+    fn base64_that_has_only_hex_digits_is_read_as_base64() {
+        assert_eq!(Key::from_text(&"A".repeat(43)).unwrap(), Key::from_bytes([0; Key::BYTES]));
+    }
+
+    #[test]
+    fn other_lengths_alphabets_and_paddings_are_rejected() {
+        let zeros = |count: usize| "A".repeat(count);
+        for text in [
+            format!("{HEX}="),
+            format!("{HEX}0"),
+            format!("0x{HEX}"),
+            HEX.replacen('0', "+", 1),
+            // 31 and 33 bytes.
+            format!("{}==", zeros(42)),
+            zeros(42),
+            zeros(44),
+            // The URL-safe alphabet.
+            format!("-_{}=", zeros(41)),
+            // Two padded blocks that add up to 32 bytes.
+            format!("AAA={}", zeros(40)),
+            // Trailing bits that are not zero.
+            format!("{}B", zeros(42)),
+        ] {
+            assert!(matches!(Key::from_text(&text), Err(KeyError::Malformed { .. })), "{text}");
+        }
     }
 
     #[test]

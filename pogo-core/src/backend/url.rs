@@ -6,6 +6,8 @@
 
 use std::{collections::BTreeMap, fmt, io, path::Path, time::Duration};
 
+use percent_encoding::percent_decode_str;
+
 use super::{BackendError, Naming, user_input};
 use crate::id::MemberName;
 
@@ -238,28 +240,19 @@ impl fmt::Debug for BackendUrl {
 /// # Errors
 /// Returns [`BackendError::Malformed`] if an escape is incomplete or the result is not valid UTF-8.
 pub fn percent_decode(text: &str) -> Result<String, BackendError> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        let decoded = if byte == b'%' {
-            hex(rest.next()).zip(hex(rest.next())).map(|(high, low)| high << 4 | low)
-        } else {
-            Some(byte)
-        };
-        bytes.push(decoded.ok_or_else(|| malformed("`%` is not followed by two hex digits"))?);
+    // The decoder would pass an invalid escape through unchanged.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(malformed("`%` is not followed by two hex digits"));
     }
-    String::from_utf8(bytes).map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
+    String::from_utf8(percent_decode_str(text).collect())
+        .map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
 }
 
 /// Returns whether `rest` looks like `HOST:PORT,password=...`.
 fn has_password_option(rest: &str) -> bool {
     let mut options = rest.split([',', ';', '&', ' ']).skip(1).filter_map(|it| it.split_once('='));
     options.any(|(name, _)| name.eq_ignore_ascii_case("password"))
-}
-
-fn hex(digit: Option<u8>) -> Option<u8> {
-    let value = char::from(digit?).to_digit(16)?;
-    u8::try_from(value).ok()
 }
 
 fn malformed(reason: &str) -> BackendError {
@@ -290,6 +283,20 @@ mod tests {
         assert_eq!(url.rest(), "a%2Fb");
         assert_eq!(url.take("name").as_deref(), Some("a&bü+c"));
         assert_eq!(url.finish(), Ok(()));
+    }
+
+    #[test]
+    fn escapes_of_either_case_are_decoded_once() {
+        assert_eq!(percent_decode("%2f%2F%2541ü%00").unwrap(), "//%41ü\0");
+    }
+
+    #[test]
+    fn invalid_escape_is_rejected_before_invalid_utf8() {
+        let invalid = Err(malformed("`%` is not followed by two hex digits"));
+        for text in ["%", "a%4", "%4g", "%g4", "%%41", "%4%41", "%+1", "%ü", "%ff%"] {
+            assert_eq!(percent_decode(text), invalid, "{text}");
+        }
+        assert_eq!(percent_decode("%ff"), Err(malformed("a percent-encoded value is not UTF-8")));
     }
 
     #[test]
