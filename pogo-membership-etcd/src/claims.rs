@@ -12,9 +12,10 @@ use pogo_core::{
     id::MemberId,
     membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
-    store::{AbortOnDrop, decode, encode},
+    store::{decode, encode},
 };
 use tokio::{sync::Mutex, time::Instant};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     claim_batches::next_size,
@@ -32,7 +33,7 @@ pub(crate) struct EtcdClaims {
     batch_size: Mutex<usize>,
     /// The approximate number of claims on the lease.
     held: AtomicUsize,
-    _task: Arc<AbortOnDrop>,
+    _task: Arc<AbortOnDropHandle<()>>,
 }
 
 #[async_trait]
@@ -72,7 +73,7 @@ impl Claims for EtcdClaims {
 }
 
 impl EtcdClaims {
-    pub(crate) fn new(shared: Arc<Shared>, task: Arc<AbortOnDrop>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared>, task: Arc<AbortOnDropHandle<()>>) -> Self {
         Self { shared, batch_size: Mutex::new(MAX_BATCH), held: AtomicUsize::new(0), _task: task }
     }
 

@@ -8,12 +8,13 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        AbortOnDrop, ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log,
-        Presence, Witnesses, channel, decode, encode, lock,
+        ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log, Presence,
+        Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
 use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     LOG,
@@ -267,24 +268,25 @@ impl<'a> Attempt<'a> {
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);
-        let parts = Arc::new(AbortOnDrop(tokio::spawn(task).abort_handle()));
+        // Dropping the last part of the session aborts the task, which other members see as a crash.
+        let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(task)));
         let presence = EtcdPresence {
             shared: Arc::clone(&shared),
             log: Mutex::new(Log::default()),
-            _task: Arc::clone(&parts),
+            _task: Arc::clone(&task),
         };
         let records = EtcdRecords {
             shared: Arc::clone(&shared),
             stamps: StampReader::default(),
-            _task: Arc::clone(&parts),
+            _task: Arc::clone(&task),
         };
-        let claims = EtcdClaims::new(Arc::clone(&shared), Arc::clone(&parts));
+        let claims = EtcdClaims::new(Arc::clone(&shared), Arc::clone(&task));
         Session {
             me,
             presence: Arc::new(presence),
             records: Arc::new(records),
             claims: Some(Arc::new(claims)),
-            events: Box::pin(Events::new(receiver, shared, parts)),
+            events: Box::pin(Events::new(receiver, shared, task)),
         }
     }
 }

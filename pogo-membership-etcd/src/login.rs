@@ -11,11 +11,12 @@ use std::{
 };
 
 use etcd_client::Client;
-use pogo_core::store::{AbortOnDrop, lock};
+use pogo_core::store::lock;
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Failure;
 
@@ -44,7 +45,7 @@ pub(crate) struct Logins(Arc<Mutex<BTreeMap<Slot, Arc<Login>>>>);
 pub(crate) struct Login {
     result: watch::Receiver<Option<Result<Client, Failure>>>,
     started: Instant,
-    _task: AbortOnDrop,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Logins {
@@ -65,7 +66,7 @@ impl Logins {
             sender.send_replace(Some(result));
         });
         let started = Instant::now();
-        let login = Arc::new(Login { result, started, _task: AbortOnDrop(task.abort_handle()) });
+        let login = Arc::new(Login { result, started, _task: AbortOnDropHandle::new(task) });
         logins.insert(slot, Arc::clone(&login));
         login
     }

@@ -12,10 +12,11 @@ use pogo_core::{
         SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
-    store::{AbortOnDrop, Log, Presence, check_size, decode, encode, latest_values, lock, put},
+    store::{Log, Presence, check_size, decode, encode, latest_values, lock, put},
     time::Timestamp,
 };
 use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{LOG, owned_records::append, records, session::Shared, stamps::StampReader};
 
@@ -24,7 +25,7 @@ use crate::{LOG, owned_records::append, records, session::Shared, stamps::StampR
 pub(crate) struct EtcdPresence {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Mutex<Log>,
-    pub(crate) _task: Arc<AbortOnDrop>,
+    pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
 #[async_trait]
@@ -98,7 +99,7 @@ impl PresenceApi for EtcdPresence {
 pub(crate) struct EtcdRecords {
     pub(crate) shared: Arc<Shared>,
     pub(crate) stamps: StampReader,
-    pub(crate) _task: Arc<AbortOnDrop>,
+    pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
 #[async_trait]

@@ -8,8 +8,9 @@ use async_trait::async_trait;
 use pogo_core::{
     membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
-    store::{AbortOnDrop, decode, encode},
+    store::{decode, encode},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     error::{Intent, unavailable},
@@ -28,7 +29,7 @@ const MAX_BATCH: usize = 500;
 #[derive(Debug)]
 pub(crate) struct RedisClaims {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _task: Arc<AbortOnDrop>,
+    pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
 #[async_trait]

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use pogo_core::{membership::MembershipError, store::AbortOnDrop};
+use pogo_core::membership::MembershipError;
 use redis::{
     AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisError, Script, Value,
     aio::MultiplexedConnection,
 };
 use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     address::{Address, Servers},
@@ -25,7 +26,7 @@ use crate::{
 /// An established connection to one server.
 pub(crate) struct Connection {
     client: MultiplexedConnection,
-    _driver: AbortOnDrop,
+    _driver: AbortOnDropHandle<()>,
     /// The index of the address through which the server was found.
     pub(crate) index: usize,
     pub(crate) address: Address,
@@ -98,7 +99,7 @@ impl Connection {
             .map_err(|error| Failure::of(&error, user.as_deref()))?;
         Ok(Self {
             client,
-            _driver: AbortOnDrop(tokio::spawn(driver).abort_handle()),
+            _driver: AbortOnDropHandle::new(tokio::spawn(driver)),
             index: 0,
             address: address.clone(),
             failover: FailoverState::default(),

@@ -10,8 +10,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        AbortOnDrop, ConnectionId, Events, JoinProgress, JoinedGeneration, Lanes, LastRenewal,
-        Link, Log, Presence, Witnesses, channel, decode, encode, lock,
+        ConnectionId, Events, JoinProgress, JoinedGeneration, Lanes, LastRenewal, Link, Log,
+        Presence, Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -19,6 +19,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     LOG,
@@ -305,20 +306,21 @@ impl<'a> Attempt<'a> {
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), link);
-        let parts = Arc::new(AbortOnDrop(tokio::spawn(task).abort_handle()));
+        // Dropping the last part of the session aborts the task, which other members see as a crash.
+        let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(task)));
         let presence = RedisPresence {
             shared: Arc::clone(&shared),
             log: tokio::sync::Mutex::new(Log::default()),
-            _task: Arc::clone(&parts),
+            _task: Arc::clone(&task),
         };
-        let records = RedisRecords { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
-        let claims = RedisClaims { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
+        let records = RedisRecords { shared: Arc::clone(&shared), _task: Arc::clone(&task) };
+        let claims = RedisClaims { shared: Arc::clone(&shared), _task: Arc::clone(&task) };
         Session {
             me,
             presence: Arc::new(presence),
             records: Arc::new(records),
             claims: Some(Arc::new(claims)),
-            events: Box::pin(Events::new(receiver, shared, parts)),
+            events: Box::pin(Events::new(receiver, shared, task)),
         }
     }
 }

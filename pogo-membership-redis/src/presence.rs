@@ -11,14 +11,12 @@ use pogo_core::{
         SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
-    store::{
-        AbortOnDrop, Log, Presence, Segment, Table, check_size, decode, encode, latest_values,
-        lock, put,
-    },
+    store::{Log, Presence, Segment, Table, check_size, decode, encode, latest_values, lock, put},
     time::Timestamp,
 };
 use redis::cmd;
 use tokio::sync::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     error::Intent,
@@ -36,7 +34,7 @@ use crate::{
 pub(crate) struct RedisPresence {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Mutex<Log>,
-    pub(crate) _task: Arc<AbortOnDrop>,
+    pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
 #[async_trait]
@@ -137,7 +135,7 @@ pub(crate) fn in_order(segments: Vec<Pair>) -> impl Iterator<Item = Segment> {
 #[derive(Debug)]
 pub(crate) struct RedisRecords {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _task: Arc<AbortOnDrop>,
+    pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
 impl RedisRecords {

@@ -23,10 +23,8 @@ use std::{
 use futures_util::future::{join_all, try_join_all};
 use pogo::MemberStatus;
 use tempfile::TempDir;
-use tokio::{
-    task::JoinHandle,
-    time::{MissedTickBehavior, interval, sleep},
-};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 use self::{
     address::Ports,
@@ -86,7 +84,7 @@ pub struct Fleet {
     pub(crate) ready_timeout: Duration,
     ledger: Ledger,
     reader: Arc<Mutex<SpanReader>>,
-    watch: JoinHandle<()>,
+    _watch: AbortOnDropHandle<()>,
     processes: BTreeMap<String, (u64, Process)>,
     places: BTreeMap<String, Ports>,
     next_process: u64,
@@ -135,7 +133,7 @@ impl Fleet {
             ready_timeout: READY_TIMEOUT,
             ledger,
             reader,
-            watch,
+            _watch: AbortOnDropHandle::new(watch),
             processes: BTreeMap::new(),
             places: BTreeMap::new(),
             next_process: 1,
@@ -334,12 +332,6 @@ impl Fleet {
 
     fn reader(&self) -> MutexGuard<'_, SpanReader> {
         self.reader.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Fleet {
-    fn drop(&mut self) {
-        self.watch.abort();
     }
 }
 

@@ -209,10 +209,13 @@ impl LastRenewal {
     }
 }
 
-/// Aborts the session's background task when dropped. Other members see this as a crash.
+/// Aborts a task when dropped.
+#[doc(hidden)]
+#[deprecated(note = "use `tokio_util::task::AbortOnDropHandle`")]
 #[derive(Debug)]
 pub struct AbortOnDrop(pub AbortHandle);
 
+#[expect(deprecated, reason = "released API")]
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();

@@ -34,7 +34,7 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    connection::{AbortOnDrop, Disconnect, LastRenewal, Link, Outage, lock},
+    connection::{Disconnect, LastRenewal, Link, Outage, lock},
     feed::{Events, FeedItem, Receiver, Sender, Written, channel},
     lanes::{Admitted, Lanes},
     value_sizes::ValueSizes,
@@ -53,7 +53,11 @@ pub use self::{
 // to import variants or as a constructor.
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub use self::{AbortOnDrop as Parts, Disconnect as Fall, FeedItem as Told};
+#[expect(deprecated, reason = "released API")]
+pub use self::connection::{AbortOnDrop, AbortOnDrop as Parts};
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::{Disconnect as Fall, FeedItem as Told};
 #[doc(hidden)]
 #[deprecated(note = "renamed to `StoreGeneration`")]
 pub type Life = StoreGeneration;

@@ -25,9 +25,9 @@ use pogo_core::{
 use tokio::{
     net::TcpStream,
     sync::mpsc,
-    task::AbortHandle,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{CallEndpoint, LOG, address::Address, listener::Listener, lock};
 use crate::{
@@ -50,13 +50,13 @@ const ERROR_SOURCE: &str = "the member's call endpoint";
 /// Delegates to the store's `Presence` and adds call streams.
 #[derive(Debug)]
 pub(super) struct CallPresence {
+    /// The task that republishes the address when it changes.
+    _watcher: Option<AbortOnDropHandle<()>>,
     store: Arc<dyn Presence>,
     backend: &'static str,
     boot: BootId,
     listener: Option<Arc<Listener>>,
     cache: Arc<AddressCache>,
-    /// The task that republishes the address when it changes.
-    watcher: Option<AbortHandle>,
 }
 
 /// Cached call addresses of members, with the time of each lookup.
@@ -79,20 +79,19 @@ impl CallPresence {
                 return Err(error);
             }
             tracing::info!(target: LOG, listens = %listener.addr, %address, "listening for calls from other members");
-            watcher =
-                Some(tokio::spawn(watch_address(Arc::downgrade(&store), address)).abort_handle());
+            let task = tokio::spawn(watch_address(Arc::downgrade(&store), address));
+            watcher = Some(AbortOnDropHandle::new(task));
             open = Some(listener);
         }
         let cache = Arc::default();
-        Ok(Arc::new(Self { store, backend, boot: me.boot, listener: open, cache, watcher }))
-    }
-}
-
-impl Drop for CallPresence {
-    fn drop(&mut self) {
-        if let Some(watcher) = &self.watcher {
-            watcher.abort();
-        }
+        Ok(Arc::new(Self {
+            _watcher: watcher,
+            store,
+            backend,
+            boot: me.boot,
+            listener: open,
+            cache,
+        }))
     }
 }
 

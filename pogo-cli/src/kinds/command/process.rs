@@ -16,6 +16,7 @@ use tokio::{
     task::JoinSet,
     time::timeout,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     DeadlineExpired, Environment, ScheduleState, Settings,
@@ -25,7 +26,7 @@ use super::{
     run_lock,
     shim_protocol::{Control, LaunchRequest, ShimStatus},
     termination::Cleanup,
-    watchdog::{Deadline, Renewal},
+    watchdog::{Deadline, start_renewal},
 };
 
 /// How long `drop` blocks while the shim kills the program. On a busy machine the shim may finish
@@ -44,7 +45,7 @@ pub(super) struct Process {
     socket: Lines<BufReader<UnixStream>>,
     cleanup: Cleanup,
     /// Present if the program is strict or needs a quorum.
-    renewal: Option<Renewal>,
+    renewal: Option<AbortOnDropHandle<()>>,
 }
 
 impl Process {
@@ -70,7 +71,7 @@ impl Process {
             deadline,
         };
         agent.write_all(&request.to_bytes()?).await?;
-        let renew = |_| Renewal::start(cx.clone(), agent.as_fd().try_clone_to_owned()?);
+        let renew = |_| start_renewal(cx.clone(), agent.as_fd().try_clone_to_owned()?);
         let renewal = deadline.map(renew).transpose()?;
         Ok(Self {
             shim,

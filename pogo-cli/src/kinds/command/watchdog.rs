@@ -10,9 +10,9 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tokio::{
     runtime::{Builder, Runtime},
-    task::AbortHandle,
     time::sleep,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{ScheduleState, shim_protocol::Control};
 
@@ -54,29 +54,20 @@ pub(super) fn uptime() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-/// A task that renews one shim's deadline until this handle is dropped.
-#[derive(Debug)]
-pub(super) struct Renewal(AbortHandle);
-
-impl Renewal {
-    /// Starts sending deadlines to `socket`, which must be non-blocking.
-    pub(super) fn start(cx: ChildContext<ScheduleState>, socket: OwnedFd) -> io::Result<Self> {
-        let runtime = RUNTIME.as_ref().map_err(|error| {
-            io::Error::other(format!("cannot start the watchdog thread: {error}"))
-        })?;
-        let task = runtime.spawn(async move {
-            while let Ok(Some(deadline)) = Deadline::of(&cx).await {
-                Control::Renew(deadline).send(&socket);
-                let left = deadline.terminate_at.saturating_sub(uptime());
-                sleep((left / 4).max(MIN_INTERVAL)).await;
-            }
-        });
-        Ok(Self(task.abort_handle()))
-    }
-}
-
-impl Drop for Renewal {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+/// Sends a shim's deadlines to `socket`, which must be non-blocking, until the handle is dropped.
+pub(super) fn start_renewal(
+    cx: ChildContext<ScheduleState>,
+    socket: OwnedFd,
+) -> io::Result<AbortOnDropHandle<()>> {
+    let runtime = RUNTIME
+        .as_ref()
+        .map_err(|error| io::Error::other(format!("cannot start the watchdog thread: {error}")))?;
+    let task = runtime.spawn(async move {
+        while let Ok(Some(deadline)) = Deadline::of(&cx).await {
+            Control::Renew(deadline).send(&socket);
+            let left = deadline.terminate_at.saturating_sub(uptime());
+            sleep((left / 4).max(MIN_INTERVAL)).await;
+        }
+    });
+    Ok(AbortOnDropHandle::new(task))
 }
