@@ -18,6 +18,7 @@ use tokio::{sync::Mutex, time::Instant};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    NAME,
     claim_batches::next_size,
     error::unavailable,
     generation::raise_epoch,
@@ -104,12 +105,7 @@ impl EtcdClaims {
 
     async fn acquire_some(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         let shared = &self.shared;
-        if shared.entered.epoch.is_none() {
-            return Err(unavailable(
-                "the store's fencing token epoch is not known, so strict children cannot start: if \
-                 the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`",
-            ));
-        }
+        shared.entered.require_epoch(NAME)?;
         if shared.early_expiry.delays_claims(shared.clock.now().mono) {
             return Err(unavailable(
                 "claims are delayed for one lease period because a member's lease may have expired early",

@@ -10,19 +10,20 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, ResponseHeader, Txn, TxnOp,
 };
 use pogo_core::{
-    backend,
     id::{ClusterName, Scope},
     membership::MembershipError,
     store::{
         EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, next_epoch,
+        random_u64,
     },
     time::WallTime,
 };
 
 use crate::{
+    NAME,
     config::EtcdConfig,
     connect::{Connection, ConsensusRead},
-    error::{Failure, Intent, unavailable},
+    error::{Failure, Intent},
     keys::Keys,
     records::MAX_BATCH,
     session::Shared,
@@ -87,24 +88,18 @@ pub(crate) async fn enter(
     memory: &KnownState,
     now: WallTime,
 ) -> Result<JoinedGeneration, MembershipError> {
-    let known = memory.life;
     let first = config.is_new_store.then(|| first_epoch(now));
     let mut rolled_back = false;
     loop {
         let state = StoreState::at(connection, keys, memory).await.map_err(read_error)?;
         let StoreState { current: stored, cluster, is_older } = state;
         let current = stored.map(|(life, _)| life);
-        rolled_back |= known.is_some_and(|(known, _)| {
-            is_older || current.is_none_or(|stored| stored.number != known.number)
-        });
+        rolled_back |= memory.has_lost(current, is_older);
         let Some(next) = memory.next(current, is_older, first) else {
-            let life =
-                current.unwrap_or(StoreGeneration { number: 0, cluster, epoch: None, after: None });
-            let epoch = life.epoch.filter(|_| life.cluster == cluster);
-            return Ok(JoinedGeneration { life, cluster, epoch, rolled_back });
+            return Ok(JoinedGeneration::new(current, cluster, rolled_back));
         };
-        let after = known.map(|(known, _)| known.number);
-        let life = StoreGeneration { number: random()?, cluster, epoch: next.epoch, after };
+        let after = memory.life.map(|(known, _)| known.number);
+        let life = StoreGeneration { number: random_u64(NAME)?, cluster, epoch: next.epoch, after };
         let former = if next.settles { leases(connection, keys).await? } else { BTreeSet::new() };
         if begin(connection, keys, config, stored.map(|(_, at)| at), life, next.settles).await? {
             for lease in former {
@@ -115,7 +110,7 @@ pub(crate) async fn enter(
                     return Err(read_error(error));
                 }
             }
-            return Ok(JoinedGeneration { life, cluster, epoch: life.epoch, rolled_back });
+            return Ok(JoinedGeneration::new(Some(life), cluster, rolled_back));
         }
     }
 }
@@ -123,7 +118,7 @@ pub(crate) async fn enter(
 /// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.
 pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), MembershipError> {
     let Shared { entered, keys, config, .. } = shared;
-    let Some(next) = entered.raised(at_least, random()?, shared.clock.now().wall) else {
+    let Some(next) = entered.raised(at_least, random_u64(NAME)?, shared.clock.now().wall) else {
         return Ok(());
     };
     let (connection, _) = shared.link.connection()?;
@@ -184,12 +179,6 @@ fn read_error(failure: Failure) -> MembershipError {
     failure.into_error(Intent::Read, 0)
 }
 
-pub(crate) fn random() -> Result<u64, MembershipError> {
-    let bytes = backend::random()
-        .map_err(|error| unavailable(format!("cannot get random bytes: {error}")))?;
-    Ok(u64::from_le_bytes(bytes))
-}
-
 /// Reads and increases a cluster's fencing token epoch, as `pogo epoch` does.
 #[derive(Debug)]
 pub struct Epoch;
@@ -223,7 +212,8 @@ impl Epoch {
         let epoch = next_epoch(stored.and_then(|(life, _)| life.epoch), to)?;
         let id = response.header().map_or(0, ResponseHeader::cluster_id);
         let after = stored.map(|(life, _)| life.number);
-        let life = StoreGeneration { number: random()?, cluster: id, epoch: Some(epoch), after };
+        let life =
+            StoreGeneration { number: random_u64(NAME)?, cluster: id, epoch: Some(epoch), after };
         let mod_revision = stored.map(|(_, at)| at);
         if begin(&connection, &keys, config, mod_revision, life, true).await? {
             Ok(epoch)

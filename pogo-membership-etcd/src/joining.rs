@@ -9,7 +9,7 @@ use pogo_core::{
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
         ConnectionId, Events, JoinProgress, JoinedGeneration, LastRenewal, Log, Presence,
-        Witnesses, channel, decode, encode, lock,
+        Witnesses, channel, decode, encode, lock, random_u64,
     },
     time::Clock,
 };
@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    LOG,
+    LOG, NAME,
     claims::EtcdClaims,
     config::EtcdConfig,
     connect::{Connection, revision},
@@ -59,7 +59,7 @@ impl<'a> Attempt<'a> {
         remembered: RetainedState,
     ) -> Result<Self, MembershipError> {
         let keys = Keys::new(&join.cluster, &join.scope);
-        let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
+        let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let (connection, _) = Connection::open(config, from, &keys.epoch()).await?;
         let (mut known, now) = (lock(&remembered.memory).clone(), join.clock.now().wall);
         if lock(&remembered.last_contact).is_some_and(|at| may_have_expired(at, now)) {
@@ -109,7 +109,7 @@ impl<'a> Attempt<'a> {
         let wanted = i64::try_from(self.config.ttl.as_secs()).unwrap_or(i64::MAX);
         let mut client = self.connection.client.lease_client();
         let renewed = LastRenewal::new(self.join.clock.now().mono);
-        let id = lease_id(self.connection.term, generation::random()?);
+        let id = lease_id(self.connection.term, random_u64(NAME)?);
         let granting = client.grant(wanted, Some(LeaseGrantOptions::new().with_id(id)));
         let response = self.connection.with_timeout(granting).await.map_err(write_error)?;
         if response.ttl() > wanted {
@@ -235,13 +235,15 @@ impl<'a> Attempt<'a> {
     }
 
     fn remember(&self, me: &MemberId, joined: i64, snapshot: &Snapshot) {
-        let mut memory = lock(&self.remembered.memory);
-        memory.life = Some((self.entered.life, self.entered.cluster));
-        memory.epoch = memory.epoch.max(self.entered.epoch);
-        memory.revision = joined.max(snapshot.revision);
         let own = Some((self.keys.last_incarnation(&me.name).into_bytes(), joined));
-        memory.witnesses = Witnesses { own, seen: snapshot.newest.clone() };
-        memory.incarnation = me.incarnation;
+        let witnesses = Witnesses { own, seen: snapshot.newest.clone() };
+        let revision = joined.max(snapshot.revision);
+        lock(&self.remembered.memory).record_join(
+            &self.entered,
+            me.incarnation,
+            revision,
+            witnesses,
+        );
     }
 
     fn session(

@@ -4,10 +4,10 @@
 //! it has been replaced, while its successor expires the lease (etcd issue 15247). A renewal
 //! therefore counts only after a linearizable read finds a leased key in the same Raft term.
 
-use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
+use std::{convert::Infallible, sync::atomic::Ordering};
 
 use etcd_client::{LeaseKeepAliveStream, LeaseKeeper};
-use pogo_core::store::lock;
+use pogo_core::store::{fallback_delay, lock, renewal_interval};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{
@@ -17,8 +17,6 @@ use crate::{
     session::Shared,
 };
 
-/// Maximum interval between renewals, which also serve as connection health checks.
-const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum number of consecutive renewal attempts that a leader change may invalidate.
 const TRIES: u32 = 5;
 
@@ -92,11 +90,6 @@ impl<'a> Renewals<'a> {
     }
 }
 
-/// Returns the interval between renewals.
-fn renewal_interval(shared: &Shared) -> Duration {
-    (shared.config.ttl / 4).min(MAX_RENEWAL_INTERVAL)
-}
-
 /// Renews the lease periodically until a renewal fails, and returns that error.
 pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Failure {
     let mut renewals = Renewals::new(shared, connection);
@@ -105,7 +98,7 @@ pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Fail
         if let Err(failure) = renewals.renew().await {
             return failure;
         }
-        due += renewal_interval(shared);
+        due += renewal_interval(shared.config.ttl);
         // Skip renewals that were missed while the process was paused.
         due = due.max(Instant::now());
         sleep_until(due).await;
@@ -116,15 +109,9 @@ pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Fail
 /// lost response does not stop strict children.
 pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
     let config = &shared.config;
-    let overdue_after = renewal_interval(shared) + config.ttl / 8;
     let mut from = 0_usize;
     loop {
-        let due = shared.renewed.sent() + overdue_after;
-        let now = shared.clock.now().mono;
-        if now < due {
-            sleep(due.since(now)).await;
-            continue;
-        }
+        shared.renewed.overdue(&*shared.clock, config.ttl).await;
         // Start with a different server than the slow one.
         from = shared.server().unwrap_or(from).wrapping_add(1);
         let renewed = match Connection::open(config, from, &shared.keys.epoch()).await {
@@ -133,7 +120,7 @@ pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
         };
         tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");
         if !renewed {
-            sleep(config.ttl / 8).await;
+            sleep(fallback_delay(config.ttl)).await;
         }
     }
 }

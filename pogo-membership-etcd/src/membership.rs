@@ -12,7 +12,7 @@ use pogo_core::{
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, NameChoice, Session,
     },
-    store::{JoinProgress, KnownState, MAX_VALUE_BYTES, lock},
+    store::{JoinProgress, KnownState, capabilities, lock},
     time::WallTime,
 };
 use pogo_net::calls::Calls;
@@ -21,9 +21,6 @@ use crate::{LOG, NAME, config::EtcdConfig, early_lease_expiry::EarlyExpiry, join
 
 /// The time allowed for etcd to report an expired lease. It checks twice a second.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
-/// Maximum wait for membership views to converge. A commit normally reaches all watchers much
-/// sooner.
-const VIEW_SETTLE: Duration = Duration::from_secs(1);
 
 /// The state that each supervisor in this process retains between sessions.
 type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), RetainedState>;
@@ -70,15 +67,7 @@ impl Membership for EtcdMembership {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let ttl = self.config.ttl;
-        let mut it = Capabilities::least(ttl + EXPIRY_MARGIN, VIEW_SETTLE);
-        it.durability = Durability::Disk;
-        it.compare_and_set = Guarantee::Linearizable;
-        it.claims = Guarantee::Linearizable;
-        it.max_value_bytes = MAX_VALUE_BYTES;
-        it.collects = true;
-        it.lease_ttl = Some(ttl);
-        it
+        capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk)
     }
 
     fn is_join_progressing(&self) -> bool {

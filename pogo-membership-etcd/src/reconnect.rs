@@ -14,16 +14,16 @@ use std::{sync::Arc, time::Duration};
 use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use pogo_core::{
     membership::Event,
-    store::{ConnectionId, Disconnect, FeedItem, Outage, Sender, encode, lock},
+    store::{ConnectionId, Disconnect, FeedItem, Outage, Sender, encode, lock, random_u64},
 };
 use tokio::time::sleep;
 
 use crate::{
-    LOG,
+    LOG, NAME,
     connect::Connection,
     error::{Failure, Intent},
     feed::{Feed, disconnect_reason},
-    generation::{is_intact, random},
+    generation::is_intact,
     lease::{keep_alive, renew_as_fallback},
     maintenance,
     session::Shared,
@@ -81,7 +81,7 @@ async fn maintain(
                 Disconnect::Broken(error) => report_outage(&mut outage, shared, &error.to_string()),
                 Disconnect::Doubted => {}
             }
-            sleep(outage.pause(random().unwrap_or_default())).await;
+            sleep(outage.pause(random_u64(NAME).unwrap_or_default())).await;
             mark.number += 1;
             match reopen(shared, connection.index, outage.tries()).await {
                 Ok(opened) => break Arc::new(opened),

@@ -1,12 +1,12 @@
 //! Parsing of `etcd://` and `etcds://` URLs.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use pogo_core::{
     backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, Naming, TlsFiles, percent_decode,
+        Backend, BackendError, BackendUrl, Backends, Login, TlsFiles, UrlSettings, percent_decode,
     },
-    id::{ClusterName, MemberName},
+    id::ClusterName,
     store::parse_quota,
 };
 use pogo_net::calls::CallsUrl;
@@ -46,14 +46,7 @@ pub struct EtcdOnly;
 
 impl Backends for EtcdOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let url = BackendUrl::parse(url)?;
-        let parsed = parse(url)?;
-        Ok(Backend {
-            membership: Arc::new(EtcdMembership::new(parsed.config)),
-            cluster: Some(parsed.cluster),
-            name: parsed.name,
-            naming: parsed.naming,
-        })
+        parse(BackendUrl::parse(url)?)?.open(|config| Ok(EtcdMembership::new(config)))
     }
 }
 
@@ -68,14 +61,7 @@ impl EtcdConfig {
     }
 }
 
-struct Parsed {
-    config: EtcdConfig,
-    cluster: ClusterName,
-    name: Option<MemberName>,
-    naming: Naming,
-}
-
-fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
+fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
     let scheme = url.scheme().to_owned();
     let is_encrypted = match scheme.as_str() {
         "etcd" => false,
@@ -132,7 +118,7 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     if let Some(calls) = calls.read(&scheme)? {
         config = config.calls(calls);
     }
-    Ok(Parsed { config, cluster, name, naming })
+    Ok(UrlSettings { config, cluster, name, naming })
 }
 
 fn retention(text: &str) -> Result<Duration, String> {

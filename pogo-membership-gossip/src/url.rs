@@ -1,13 +1,10 @@
 //! Parses `gossip://` URLs.
 
-use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-    sync::Arc,
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use pogo_core::{
-    backend::{Backend, BackendError, BackendUrl, Backends, Naming},
-    id::{ClusterName, MemberName},
+    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
+    id::ClusterName,
 };
 
 use crate::{
@@ -64,32 +61,12 @@ impl GossipOnly {
 
 impl Backends for GossipOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let url = BackendUrl::parse(url)?;
-        if url.scheme() != NAME {
-            let (scheme, known) = (url.scheme().to_owned(), NAME.to_owned());
-            return Err(BackendError::UnknownScheme { scheme, known });
-        }
-        let parsed = parse(url)?;
-        let membership = GossipMembership::new(parsed.config).map_err(|error| setting(&error))?;
-        Ok(Backend {
-            membership: Arc::new(membership),
-            cluster: Some(parsed.cluster),
-            name: parsed.name,
-            naming: parsed.naming,
-        })
+        parse(BackendUrl::parse_with_scheme(url, NAME)?)?
+            .open(|config| GossipMembership::new(config).map_err(|error| setting(&error)))
     }
 }
 
-/// The settings parsed from a URL.
-#[derive(Debug)]
-pub(crate) struct Parsed {
-    pub(crate) config: GossipConfig,
-    cluster: ClusterName,
-    name: Option<MemberName>,
-    naming: Naming,
-}
-
-pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
+pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, BackendError> {
     let mut config = GossipConfig::new(bind(url.rest())?);
     if let Some(seeds) = url.take("seeds") {
         config = config.seeds(seeds_of(&seeds)?).map_err(|error| setting(&error))?;
@@ -134,7 +111,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         return Err(setting(&"`legacy_handshake` needs `key`"));
     }
     config.check().map_err(|error| setting(&error))?;
-    Ok(Parsed { config, cluster: ClusterName::new(cluster)?, name, naming })
+    Ok(UrlSettings { config, cluster: ClusterName::new(cluster)?, name, naming })
 }
 
 const PRESETS: [(&str, Timing); 3] =
@@ -186,6 +163,7 @@ fn setting(reason: &impl ToString) -> BackendError {
 
 #[cfg(test)]
 mod tests {
+    use pogo_core::backend::Naming;
     use tempfile::NamedTempFile;
 
     use super::*;
@@ -193,7 +171,7 @@ mod tests {
 
     const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
-    fn parsed(url: &str) -> Result<Parsed, BackendError> {
+    fn parsed(url: &str) -> Result<UrlSettings<GossipConfig>, BackendError> {
         parse(BackendUrl::parse(url)?)
     }
 

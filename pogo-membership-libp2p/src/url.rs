@@ -1,10 +1,10 @@
 //! Parses `libp2p://` URLs.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use pogo_core::{
-    backend::{Backend, BackendError, BackendUrl, Backends, Naming},
-    id::{ClusterName, MemberName},
+    backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
+    id::ClusterName,
 };
 use pogo_gossip::{engine::Form, key::KeyRing, timing::Timing};
 
@@ -43,32 +43,12 @@ pub struct Libp2pOnly;
 
 impl Backends for Libp2pOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let url = BackendUrl::parse(url)?;
-        if url.scheme() != NAME {
-            let (scheme, known) = (url.scheme().to_owned(), NAME.to_owned());
-            return Err(BackendError::UnknownScheme { scheme, known });
-        }
-        let parsed = parse(url)?;
-        let membership = Libp2pMembership::new(parsed.config).map_err(|error| setting(&error))?;
-        Ok(Backend {
-            membership: Arc::new(membership),
-            cluster: Some(parsed.cluster),
-            name: parsed.name,
-            naming: parsed.naming,
-        })
+        parse(BackendUrl::parse_with_scheme(url, NAME)?)?
+            .open(|config| Libp2pMembership::new(config).map_err(|error| setting(&error)))
     }
 }
 
-/// The settings parsed from a URL.
-#[derive(Debug)]
-pub(crate) struct Parsed {
-    pub(crate) config: Libp2pConfig,
-    cluster: ClusterName,
-    name: Option<MemberName>,
-    naming: Naming,
-}
-
-pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
+pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<Libp2pConfig>, BackendError> {
     if url.rest().trim_matches('/').is_empty() {
         return Err(setting(
             "after `libp2p://` there must be the address to listen on, as in `libp2p://0.0.0.0:7947` or \
@@ -111,7 +91,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     }
     config = with_files(config, files)?;
     config.check().map_err(|error| setting(&error))?;
-    Ok(Parsed { config, cluster: ClusterName::new(cluster)?, name, naming })
+    Ok(UrlSettings { config, cluster: ClusterName::new(cluster)?, name, naming })
 }
 
 const PRESETS: [(&str, Timing); 3] =
@@ -169,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    fn parsed(url: &str) -> Result<Parsed, BackendError> {
+    fn parsed(url: &str) -> Result<UrlSettings<Libp2pConfig>, BackendError> {
         parse(BackendUrl::parse(url)?)
     }
 

@@ -13,6 +13,7 @@ use pogo_core::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    NAME,
     error::{Intent, unavailable},
     generation::raise_epoch,
     keys::{SESSION_BYTES, session},
@@ -35,12 +36,7 @@ pub(crate) struct RedisClaims {
 #[async_trait]
 impl Claims for RedisClaims {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
-        if self.shared.entered.epoch.is_none() {
-            return Err(unavailable(
-                "the store's fencing token epoch is not known, so strict children cannot start: if \
-                 the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`",
-            ));
-        }
+        self.shared.entered.require_epoch(NAME)?;
         let mut outcomes = Vec::with_capacity(keys.len());
         let owner = encode(&self.shared.me);
         for keys in keys.chunks(MAX_BATCH) {

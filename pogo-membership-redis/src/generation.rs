@@ -4,19 +4,20 @@
 //! latest log entry it received and its own last write are still there.
 
 use pogo_core::{
-    backend,
     id::{ClusterName, Scope},
     membership::MembershipError,
     store::{
         EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, next_epoch,
+        random_u64,
     },
     time::WallTime,
 };
 
 use crate::{
+    NAME,
     config::RedisConfig,
     connect::Connection,
-    error::{Failure, Intent, unavailable},
+    error::{Failure, Intent},
     keys::Keys,
     replication::{barrier, shared_barrier},
     scripts::{READ_GENERATION, SET_GENERATION},
@@ -94,40 +95,26 @@ pub(crate) async fn enter(
     memory: &RetainedState,
     now: WallTime,
 ) -> Result<JoinedGeneration, MembershipError> {
-    let known = memory.known.life;
+    let known = &memory.known;
     let first = config.is_new_store.then(|| first_epoch(now));
     let mut rolled_back = false;
     loop {
         let state = StoreState::at(connection, keys, memory)
             .await
             .map_err(|it| it.into_error(Intent::Read))?;
-        rolled_back |= known.is_some_and(|(known, _)| {
-            state.is_older || state.life.is_none_or(|stored| stored.number != known.number)
-        });
-        let Some(next) = memory.known.next(state.life, state.is_older, first) else {
-            let life = state.life.unwrap_or(StoreGeneration {
-                number: 0,
-                cluster: NO_CLUSTER_ID,
-                epoch: None,
-                after: None,
-            });
-            return Ok(JoinedGeneration {
-                life,
-                cluster: NO_CLUSTER_ID,
-                epoch: life.epoch,
-                rolled_back,
-            });
+        rolled_back |= known.has_lost(state.life, state.is_older);
+        let Some(next) = known.next(state.life, state.is_older, first) else {
+            return Ok(JoinedGeneration::new(state.life, NO_CLUSTER_ID, rolled_back));
         };
-        let after = known.map(|(known, _)| known.number);
-        let life =
-            StoreGeneration { number: random()?, cluster: NO_CLUSTER_ID, epoch: next.epoch, after };
+        let after = known.life.map(|(known, _)| known.number);
+        let life = StoreGeneration {
+            number: random_u64(NAME)?,
+            cluster: NO_CLUSTER_ID,
+            epoch: next.epoch,
+            after,
+        };
         if begin(connection, keys, config, state.text, life, next.settles).await? {
-            return Ok(JoinedGeneration {
-                life,
-                cluster: NO_CLUSTER_ID,
-                epoch: life.epoch,
-                rolled_back,
-            });
+            return Ok(JoinedGeneration::new(Some(life), NO_CLUSTER_ID, rolled_back));
         }
     }
 }
@@ -135,7 +122,7 @@ pub(crate) async fn enter(
 /// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.
 pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), MembershipError> {
     let Shared { entered, keys, config, .. } = shared;
-    let Some(next) = entered.raised(at_least, random()?, shared.clock.now().wall) else {
+    let Some(next) = entered.raised(at_least, random_u64(NAME)?, shared.clock.now().wall) else {
         return Ok(());
     };
     let (connection, _) = shared.link.connection()?;
@@ -159,12 +146,6 @@ async fn begin(
         Err(Failure::Conflict) => Ok(false),
         Err(failure) => Err(failure.into_error(Intent::Write)),
     }
-}
-
-pub(crate) fn random() -> Result<u64, MembershipError> {
-    let bytes = backend::random()
-        .map_err(|error| unavailable(format!("cannot get random bytes: {error}")))?;
-    Ok(u64::from_le_bytes(bytes))
 }
 
 /// Reads and increases a cluster's fencing token epoch, as `pogo epoch` does.
@@ -201,7 +182,7 @@ impl Epoch {
         let epoch = next_epoch(stored.life.and_then(|life| life.epoch), to)?;
         let after = stored.life.map(|life| life.number);
         let life = StoreGeneration {
-            number: random()?,
+            number: random_u64(NAME)?,
             cluster: NO_CLUSTER_ID,
             epoch: Some(epoch),
             after,

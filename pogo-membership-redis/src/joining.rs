@@ -11,7 +11,7 @@ use pogo_core::{
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
         ConnectionId, Events, JoinProgress, JoinedGeneration, Lanes, LastRenewal, Link, Log,
-        Presence, Witnesses, channel, decode, encode, lock,
+        Presence, Witnesses, channel, decode, encode, lock, random_u64,
     },
     time::Clock,
 };
@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    LOG,
+    LOG, NAME,
     address::Servers,
     claims::RedisClaims,
     config::RedisConfig,
@@ -82,7 +82,7 @@ impl<'a> Attempt<'a> {
         memory: Arc<Mutex<RetainedState>>,
     ) -> Result<Self, MembershipError> {
         let keys = Keys::new(&join.cluster, &join.scope);
-        let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
+        let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let connection = Connection::open(config, from, &keys).await?;
         connection.failover.check_writable()?;
         let server = Server::of(&connection).await?;
@@ -91,7 +91,7 @@ impl<'a> Attempt<'a> {
         let known = lock(&memory).clone();
         let now = join.clock.now().wall;
         let entered = generation::enter(&connection, &keys, config, &known, now).await?;
-        let (connection, first_label) = (Arc::new(connection), generation::random()?);
+        let (connection, first_label) = (Arc::new(connection), random_u64(NAME)?);
         Ok(Self { config, join, keys, memory, connection, entered, first_label, server })
     }
 
@@ -256,16 +256,11 @@ impl<'a> Attempt<'a> {
     }
 
     fn remember(&self, me: &MemberId, joined: i64, snapshot: &Snapshot) {
+        let own = Some((last(&me.name).into_bytes(), joined));
+        let witnesses = Witnesses { own, seen: snapshot.newest.clone() };
+        let revision = joined.max(snapshot.entry);
         let mut memory = lock(&self.memory);
-        let known = &mut memory.known;
-        known.life = Some((self.entered.life, self.entered.cluster));
-        known.epoch = known.epoch.max(self.entered.epoch);
-        known.revision = joined.max(snapshot.entry);
-        known.witnesses = Witnesses {
-            own: Some((last(&me.name).into_bytes(), joined)),
-            seen: snapshot.newest.clone(),
-        };
-        known.incarnation = me.incarnation;
+        memory.known.record_join(&self.entered, me.incarnation, revision, witnesses);
         memory.written_at.clone_from(&snapshot.written_at);
     }
 
@@ -294,7 +289,7 @@ impl<'a> Attempt<'a> {
             renewed,
             info: Mutex::new(info),
             memory: Arc::clone(&self.memory),
-            link: Link::new(crate::NAME, Arc::clone(&self.connection), link),
+            link: Link::new(NAME, Arc::clone(&self.connection), link),
             lanes: Lanes::default(),
             sizes: sender.value_sizes(),
             oom: OomState::new(sender.clone()),

@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use pogo_core::store::{ConnectionId, lock};
+use pogo_core::store::{ConnectionId, fallback_delay, lock, renewal_interval};
 use redis::cmd;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -15,9 +15,6 @@ use crate::{
     scripts::RENEW_LEASE,
     session::Shared,
 };
-
-/// Maximum interval between renewals, which also serve as connection health checks.
-const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The server's response to a renewal.
 struct Heartbeat {
@@ -57,11 +54,6 @@ pub(crate) async fn renew_once(
     heartbeat(shared, connection, link, replication).await.map(drop)
 }
 
-/// Returns the interval between renewals.
-fn renewal_interval(shared: &Shared) -> Duration {
-    (shared.config.ttl / 4).min(MAX_RENEWAL_INTERVAL)
-}
-
 /// Renews the lease periodically until a renewal fails, and returns that error.
 pub(crate) async fn keep_alive(
     shared: &Shared,
@@ -89,7 +81,7 @@ pub(crate) async fn keep_alive(
         }
         if due <= now {
             // Skip renewals that were missed while the process was paused.
-            due = (due + renewal_interval(shared)).max(now);
+            due = (due + renewal_interval(shared.config.ttl)).max(now);
         }
         // Add a millisecond to allow for the server's clock resolution.
         let next = due.min(now + heartbeat.next + Duration::from_millis(1));
@@ -104,14 +96,8 @@ pub(crate) async fn keep_alive(
 /// lost response does not stop strict children.
 pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
     let config = &shared.config;
-    let overdue_after = renewal_interval(shared) + config.ttl / 8;
     loop {
-        let due = shared.renewed.sent() + overdue_after;
-        let now = shared.clock.now().mono;
-        if now < due {
-            sleep(due.since(now)).await;
-            continue;
-        }
+        shared.renewed.overdue(&*shared.clock, config.ttl).await;
         let link =
             ConnectionId { boot: shared.me.boot, incarnation: shared.me.incarnation, number: 0 };
         let renewed = match Connection::open(config, 0, &shared.keys).await {
@@ -120,7 +106,7 @@ pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
         };
         tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");
         if !renewed {
-            sleep(config.ttl / 8).await;
+            sleep(fallback_delay(config.ttl)).await;
         }
     }
 }

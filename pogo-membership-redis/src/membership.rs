@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
-    store::{JoinProgress, MAX_VALUE_BYTES, lock},
+    store::{JoinProgress, capabilities, lock},
 };
 use pogo_net::calls::Calls;
 
@@ -22,9 +22,6 @@ use crate::{
 /// A margin for detecting an expired lease on a busy machine. Members normally check at the moment
 /// of expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
-/// Maximum wait for membership views to converge. A log entry normally reaches all readers much
-/// sooner.
-const VIEW_SETTLE: Duration = Duration::from_secs(1);
 
 /// The state that each supervisor in this process retains between sessions.
 type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), Arc<Mutex<RetainedState>>>;
@@ -80,15 +77,8 @@ impl Membership for RedisMembership {
     /// Reports `Durability::Server` until a join or `learn` has read the server's persistence
     /// settings.
     fn capabilities(&self) -> Capabilities {
-        let ttl = self.config.ttl;
-        let mut it = Capabilities::least(ttl + EXPIRY_MARGIN, VIEW_SETTLE);
-        it.durability = lock(&self.durability).unwrap_or(Durability::Server);
-        it.compare_and_set = Guarantee::BestEffort;
-        it.claims = Guarantee::BestEffort;
-        it.max_value_bytes = MAX_VALUE_BYTES;
-        it.collects = true;
-        it.lease_ttl = Some(ttl);
-        it
+        let durability = lock(&self.durability).unwrap_or(Durability::Server);
+        capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability)
     }
 
     fn accepts_best_effort_claims(&self) -> bool {

@@ -9,17 +9,17 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use pogo_core::store::{ConnectionId, Disconnect, Outage, lock};
+use pogo_core::store::{ConnectionId, Disconnect, Outage, lock, random_u64};
 use tokio::time::sleep;
 
 use crate::{
-    LOG,
+    LOG, NAME,
     address::Servers,
     cluster::track_nodes,
     connect::Connection,
     error::Failure,
     feed::Feed,
-    generation::{is_intact, random},
+    generation::is_intact,
     lease::{keep_alive, renew_as_fallback, renew_once},
     quota,
     scripts::REGISTER_CONNECTION,
@@ -66,7 +66,7 @@ async fn maintain(
             if outage.tell(&reason) {
                 tracing::warn!(target: LOG, %member, %reason, "the store is unavailable; retrying");
             }
-            sleep(outage.pause(random().unwrap_or_default())).await;
+            sleep(outage.pause(random_u64(NAME).unwrap_or_default())).await;
             mark.number += 1;
             match reopen(shared, connection.index, outage.tries(), mark).await {
                 Ok(opened) => break Arc::new(opened),

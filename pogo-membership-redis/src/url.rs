@@ -1,13 +1,11 @@
 //! Parsing of `redis://` URLs and their TLS, Sentinel and Cluster variants.
 
-use std::sync::Arc;
-
 use pogo_core::{
     backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, Naming, Reloading, TlsFiles,
+        Backend, BackendError, BackendUrl, Backends, Login, Reloading, TlsFiles, UrlSettings,
         percent_decode,
     },
-    id::{ClusterName, MemberName},
+    id::ClusterName,
     store::parse_quota,
 };
 use pogo_net::calls::CallsUrl;
@@ -60,13 +58,7 @@ pub struct RedisOnly;
 
 impl Backends for RedisOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let parsed = parse(url)?;
-        Ok(Backend {
-            membership: Arc::new(RedisMembership::new(parsed.config)),
-            cluster: Some(parsed.cluster),
-            name: parsed.name,
-            naming: parsed.naming,
-        })
+        parse(url)?.open(|config| Ok(RedisMembership::new(config)))
     }
 }
 
@@ -79,13 +71,6 @@ impl RedisConfig {
         let parsed = parse(url)?;
         Ok((parsed.config, parsed.cluster))
     }
-}
-
-struct Parsed {
-    config: RedisConfig,
-    cluster: ClusterName,
-    name: Option<MemberName>,
-    naming: Naming,
 }
 
 /// The database and cluster name, as given by the path and the parameters.
@@ -255,7 +240,7 @@ fn has_fragment(url: &str) -> bool {
         || query.ends_with("#insecure")
 }
 
-fn parse(text: &str) -> Result<Parsed, BackendError> {
+fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     let mut url = BackendUrl::parse(text)?;
     let scheme = url.scheme().to_owned();
     if has_fragment(text) {
@@ -305,7 +290,7 @@ fn parse(text: &str) -> Result<Parsed, BackendError> {
     if let Some(calls) = calls.read(&scheme)? {
         config = config.calls(calls);
     }
-    Ok(Parsed { config, cluster, name, naming })
+    Ok(UrlSettings { config, cluster, name, naming })
 }
 
 fn setting(scheme: &str, reason: &(impl ToString + ?Sized)) -> BackendError {

@@ -48,6 +48,34 @@ pub struct Backend {
     pub naming: Naming,
 }
 
+/// The settings in a backend URL. `C` is the backend's own configuration.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct UrlSettings<C> {
+    /// The backend's configuration.
+    pub config: C,
+    /// The cluster name.
+    pub cluster: ClusterName,
+    /// The member name, if the URL has one.
+    pub name: Option<MemberName>,
+    /// How to handle a member name that is already in use.
+    pub naming: Naming,
+}
+
+impl<C> UrlSettings<C> {
+    /// Creates the backend from its configuration with `new`.
+    ///
+    /// # Errors
+    /// Returns the error of `new`.
+    pub fn open<M: Membership + 'static>(
+        self,
+        new: impl FnOnce(C) -> Result<M, BackendError>,
+    ) -> Result<Backend, BackendError> {
+        let Self { config, cluster, name, naming } = self;
+        Ok(Backend { membership: Arc::new(new(config)?), cluster: Some(cluster), name, naming })
+    }
+}
+
 /// How a join handles a name that a live member already uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -131,11 +159,7 @@ pub struct MemoryOnly;
 
 impl Backends for MemoryOnly {
     fn open(url: &str) -> Result<Backend, BackendError> {
-        let mut url = BackendUrl::parse(url)?;
-        if url.scheme() != "memory" {
-            let (scheme, known) = (url.scheme().to_owned(), "memory".to_owned());
-            return Err(BackendError::UnknownScheme { scheme, known });
-        }
+        let mut url = BackendUrl::parse_with_scheme(url, "memory")?;
         let (name, _) = url.member()?;
         // Accept a trailing slash.
         let cluster = percent_decode(url.rest().trim_end_matches('/'))?;

@@ -74,6 +74,22 @@ impl BackendUrl {
         Ok(Self { scheme, rest, parameters, known: Vec::new(), may_split_password })
     }
 
+    /// Like [`parse`](Self::parse), for a backend that has a single scheme.
+    ///
+    /// # Errors
+    /// Also returns [`BackendError::UnknownScheme`] if the scheme is not `expected`.
+    #[doc(hidden)]
+    pub fn parse_with_scheme(url: &str, expected: &str) -> Result<Self, BackendError> {
+        let url = Self::parse(url)?;
+        if url.scheme != expected {
+            return Err(BackendError::UnknownScheme {
+                scheme: url.scheme,
+                known: expected.to_owned(),
+            });
+        }
+        Ok(url)
+    }
+
     /// Strips surrounding white space, quotes and invisible characters from `text`.
     pub fn plain(text: &str) -> &str {
         user_input::plain(text)

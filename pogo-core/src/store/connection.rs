@@ -1,21 +1,15 @@
-//! A session's connection state, reconnect backoff and lease renewal time.
+//! A session's connection state and reconnect backoff.
 
 use std::{
     fmt::Debug,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
 
 use super::{codec::ConnectionId, feed::FeedItem, feed::Sender};
-use crate::{
-    membership::{Backoff, Event, Health, MembershipError},
-    time::Timestamp,
-};
+use crate::membership::{Backoff, Event, Health, MembershipError};
 
 /// The bounds of the delay between reconnection attempts.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -185,27 +179,6 @@ impl Outage {
         self.reported = None;
         self.since = Some(Instant::now());
         self.is_doubted = false;
-    }
-}
-
-/// The send time of the latest acknowledged lease renewal.
-#[derive(Debug)]
-pub struct LastRenewal(AtomicU64);
-
-impl LastRenewal {
-    /// Starts with the send time of the initial lease request.
-    pub const fn new(sent: Timestamp) -> Self {
-        Self(AtomicU64::new(sent.as_nanos()))
-    }
-
-    /// Records that the renewal sent at `sent` was acknowledged.
-    pub fn acknowledge(&self, sent: Timestamp) {
-        self.0.fetch_max(sent.as_nanos(), Ordering::AcqRel);
-    }
-
-    /// Returns the send time of the latest acknowledged renewal.
-    pub fn sent(&self) -> Timestamp {
-        Timestamp::from_nanos(self.0.load(Ordering::Acquire))
     }
 }
 

@@ -99,6 +99,29 @@ impl StoreGeneration {
 }
 
 impl JoinedGeneration {
+    /// Describes a join of the server cluster `cluster`, whose generation record is `stored`.
+    #[doc(hidden)]
+    pub fn new(stored: Option<StoreGeneration>, cluster: u64, rolled_back: bool) -> Self {
+        let life =
+            stored.unwrap_or(StoreGeneration { number: 0, cluster, epoch: None, after: None });
+        let epoch = life.epoch.filter(|_| life.cluster == cluster);
+        Self { life, cluster, epoch, rolled_back }
+    }
+
+    /// Checks that claims may be granted.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError::Unavailable`] if the epoch is unknown.
+    #[doc(hidden)]
+    pub fn require_epoch(&self, backend: &'static str) -> Result<(), MembershipError> {
+        if self.epoch.is_some() {
+            return Ok(());
+        }
+        let reason = "the store's fencing token epoch is not known, so strict children cannot start: if \
+             the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`";
+        Err(MembershipError::Unavailable { backend, reason: reason.to_owned() })
+    }
+
     /// Returns the stored epoch, if there is one.
     pub fn token_epoch(&self) -> Option<TokenEpoch> {
         let counter = self.epoch.map(|_| self.life.number);
@@ -123,6 +146,31 @@ impl JoinedGeneration {
 }
 
 impl KnownState {
+    /// Records a completed join. `revision` and `witnesses` include its first snapshot.
+    #[doc(hidden)]
+    pub fn record_join(
+        &mut self,
+        joined: &JoinedGeneration,
+        incarnation: Incarnation,
+        revision: i64,
+        witnesses: Witnesses,
+    ) {
+        self.life = Some((joined.life, joined.cluster));
+        self.epoch = self.epoch.max(joined.epoch);
+        self.revision = revision;
+        self.witnesses = witnesses;
+        self.incarnation = incarnation;
+    }
+
+    /// Returns whether the store has lost data since the last join. The arguments are those of
+    /// [`next`](Self::next).
+    #[doc(hidden)]
+    pub fn has_lost(&self, there: Option<StoreGeneration>, is_older: bool) -> bool {
+        self.life.is_some_and(|(known, _)| {
+            is_older || there.is_none_or(|there| there.number != known.number)
+        })
+    }
+
     /// Decides whether the stored generation record must be replaced. Returns `None` if it is up to
     /// date.
     ///
@@ -134,9 +182,7 @@ impl KnownState {
         is_older: bool,
         first_epoch: Option<u64>,
     ) -> Option<NextGeneration> {
-        let has_lost = self.life.is_some_and(|(known, _)| {
-            is_older || there.is_none_or(|there| there.number != known.number)
-        });
+        let has_lost = self.has_lost(there, is_older);
         let epoch = there.and_then(|there| there.epoch);
         let raised = match (epoch, self.epoch) {
             (Some(there), Some(known)) if known > there || (known == there && has_lost) => {
@@ -169,6 +215,18 @@ pub fn first_epoch(now: WallTime) -> u64 {
     const START: u64 = 1_735_689_600_000;
     const QUARTER: u64 = 6 * 60 * 60 * 1_000;
     (now.as_millis().saturating_sub(START) / QUARTER).clamp(1, LARGEST_EPOCH)
+}
+
+/// Returns a random number from the operating system, for example for a new generation.
+///
+/// # Errors
+/// Returns [`MembershipError::Unavailable`] if the random number generator fails.
+#[cfg(feature = "runtime")]
+pub fn random_u64(backend: &'static str) -> Result<u64, MembershipError> {
+    crate::backend::random().map(u64::from_le_bytes).map_err(|error| MembershipError::Unavailable {
+        backend,
+        reason: format!("cannot get random bytes: {error}"),
+    })
 }
 
 /// The parameters of the next generation record to write.
@@ -296,6 +354,24 @@ mod tests {
     fn unknown_epoch_stays_unknown_after_a_wipe() {
         let next = knows(1, None).next(None, true, Some(9));
         assert_eq!(next, Some(NextGeneration { epoch: None, settles: true }));
+    }
+
+    #[test]
+    fn epoch_restored_onto_other_servers_grants_no_claims() {
+        let joined = |cluster| JoinedGeneration::new(Some(life(1, 3)), cluster, false);
+        assert!(joined(7).require_epoch("store").is_ok());
+        let error = joined(8).require_epoch("store").unwrap_err();
+        assert!(error.to_string().contains("`pogo epoch`"), "{error}");
+    }
+
+    #[test]
+    fn join_never_lowers_the_known_epoch() {
+        let mut known = knows(1, 5);
+        let joined = JoinedGeneration::new(Some(life(2, 3)), 7, true);
+        assert!(known.has_lost(Some(joined.life), false));
+        known.record_join(&joined, Incarnation::new(1), 4, Witnesses::default());
+        assert!(!known.has_lost(Some(joined.life), false));
+        assert_eq!((known.epoch, known.revision), (Some(5), 4));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Building blocks for backends that use an external store, such as etcd or Redis.
 //!
 //! They cover value encoding, the owned-record log, data loss detection, event ordering,
-//! compare-and-set writes, flow control and reconnection. The backend performs all I/O.
+//! compare-and-set writes, flow control, lease timing and reconnection. The backend performs all I/O.
 
 mod codec;
 #[cfg(feature = "runtime")]
@@ -12,6 +12,8 @@ mod feed_records;
 mod generation;
 #[cfg(feature = "runtime")]
 mod lanes;
+#[cfg(feature = "runtime")]
+mod lease;
 mod owned_record_log;
 #[cfg(feature = "runtime")]
 mod paging;
@@ -34,19 +36,24 @@ pub use self::{
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    connection::{Disconnect, LastRenewal, Link, Outage, lock},
+    connection::{Disconnect, Link, Outage, lock},
     feed::{Events, FeedItem, Receiver, Sender, Written, channel},
     lanes::{Admitted, Lanes},
+    lease::LastRenewal,
     value_sizes::ValueSizes,
 };
 // Shared by Pogo's own backends.
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use self::paging::{JoinProgress, PageSize};
 #[doc(hidden)]
 pub use self::{
     feed_records::{FeedRecord, SnapshotRecords, latest_values},
     records::{MAX_VALUE_BYTES, check_size},
+};
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::{
+    generation::random_u64,
+    lease::{capabilities, fallback_delay, renewal_interval},
+    paging::{JoinProgress, PageSize},
 };
 
 // Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used

@@ -1,8 +1,8 @@
 //! Tracks the transports in this process, so that supervisors with equal settings share one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
-use pogo_core::membership::MembershipError;
+use pogo_core::{membership::MembershipError, store::lock};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 
 use super::{
@@ -157,9 +157,4 @@ impl<N: Network> Entry<N> {
         let reason = format!("this process already listens on {address} {what}");
         Err(MembershipError::Misconfigured { backend: N::NAME, reason })
     }
-}
-
-/// Locks `mutex`. Poisoning is ignored, because a panic cannot leave a partial update.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
