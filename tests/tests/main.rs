@@ -29,9 +29,13 @@ mod elixir_parity;
 #[cfg(test)]
 mod failing_children;
 #[cfg(test)]
+mod imports;
+#[cfg(test)]
 mod node_layers;
 #[cfg(test)]
 mod on_demand;
+#[cfg(test)]
+mod runtime_layers;
 #[cfg(test)]
 mod scale;
 #[cfg(test)]

@@ -201,7 +201,7 @@ pub enum WaitError {
     Unlisted {
         /// The child's id.
         id: ChildId,
-        /// The result of [`why_unlisted`](super::Supervisor::why_unlisted).
+        /// The result of [`why_unlisted`](crate::runtime::Supervisor::why_unlisted).
         reason: String,
     },
 }

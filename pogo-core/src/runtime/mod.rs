@@ -13,101 +13,78 @@
 //! [`crate::node`] decides where and when each child runs, and this module executes that. Calls, idle timers, child
 //! sets and snapshots are built on top of it here.
 
-mod absence;
-mod alarm;
-mod allow_lists;
-mod apply;
-mod batch;
+// The modules form layers, which docs/development/architecture.md lists. Inside `runtime`, import an item from the
+// module that defines it, not from the re-exports below.
+
 mod builder;
-mod busy;
 mod calls;
-mod checkpoints;
 mod child;
-mod child_runner;
-mod clock;
-mod context;
-mod deadline;
-mod declared;
-mod deploy_records;
-mod dispatcher;
 mod driver;
-mod driver_startup;
-mod eligibility;
-mod entity_support;
 mod error;
-mod event_queue;
-mod events;
-mod fence;
-mod fifo_watch;
-mod filter;
-mod histogram;
-mod kind;
-mod listing;
-mod manual_driver;
+mod handle;
+mod messages;
 mod metrics;
-mod mode_changes;
-mod non_voters;
-mod pause;
-mod preflight;
-mod problem_log;
-mod quorum_fences;
-mod registry;
-mod run;
-mod run_condition;
-mod runs;
-mod session;
-mod shutdown_request;
-mod signals;
-mod simulated_pause;
-mod snapshot;
-mod stop_deadline;
-mod subtasks;
-mod supervisor;
-#[cfg(test)]
-mod tests;
-mod wait_log;
-mod watchdog;
+mod operations;
+mod primitives;
+mod simulation;
 
 #[doc(hidden)]
-pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
+pub use self::{
+    calls::{fuzz, fuzz as laws},
+    simulation::asker::ClusterView as Lookout,
+};
 // The name in 0.2.0.
 #[doc(hidden)]
-pub use self::context::CheckpointError as KeepError;
+pub use self::child::context::CheckpointError as KeepError;
 #[doc(hidden)]
-pub use self::entity_support::EntitySettings;
+pub use self::child::entity_support::EntitySettings;
 #[doc(hidden)]
-pub use self::filter::{EventFilter, EventFilter as Sieve};
+pub use self::messages::events::filter::{EventFilter, EventFilter as Sieve};
 #[doc(hidden)]
-pub use self::registry::{MetricKind, MetricsRegistry};
+pub use self::metrics::registry::{MetricKind, MetricsRegistry};
 /// Used by a [`Builder`] to open a backend from a URL.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,
 };
 
 pub use self::{
-    alarm::AlarmError,
-    apply::{ApplyError, ApplyOptions, ApplyReport},
     builder::Builder,
-    busy::BusyGuard,
-    calls::{
-        Asker, CallError, CallMetrics, Callable, Calling, ChildRef, ClusterView, PendingStream,
-        Replied, ReplyTo,
+    calls::error::CallError,
+    child::{
+        alarm::AlarmError,
+        busy::BusyGuard,
+        context::{CheckpointError, ChildContext, HandOverError, StateError},
+        definition::{Callable, Child, ChildError, Exit},
+        mailbox::ReplyTo,
     },
-    child::{Child, ChildError, Exit},
-    child_runner::{ChildKinds, ChildRunner},
-    clock::SystemClock,
-    context::{CheckpointError, ChildContext, HandOverError, StateError},
-    declared::Disagreement,
     error::{StartError, Stopped, WaitError},
-    events::{ChildWatch, EventItem, Events, Snapshot},
-    histogram::Histogram,
-    manual_driver::{HandleEffect, ManualDriver},
-    metrics::Metrics,
-    snapshot::{
-        ChildStateError, RestoreOptions, RestoreReport, SnapshotError, SnapshotFile, SnapshotStream,
+    handle::{
+        calls::Calling,
+        child_ref::ChildRef,
+        declared::Disagreement,
+        events::{ChildWatch, EventItem, Events},
+        supervisor::{Batch, DrainOutcome, Supervisor},
     },
-    stop_deadline::StopDeadline,
-    supervisor::{Batch, DrainOutcome, Supervisor},
+    messages::{
+        command::PendingStream, events::Snapshot, response::Replied, stop_deadline::StopDeadline,
+    },
+    metrics::{CallMetrics, Metrics, histogram::Histogram},
+    operations::{
+        apply::{ApplyError, ApplyOptions, ApplyReport},
+        snapshot::{
+            SnapshotError,
+            file::SnapshotFile,
+            restore::{RestoreOptions, RestoreReport},
+            state::ChildStateError,
+            stream::SnapshotStream,
+        },
+    },
+    primitives::clock::SystemClock,
+    simulation::{
+        asker::{Asker, ClusterView},
+        child_runner::{ChildKinds, ChildRunner},
+        manual_driver::{HandleEffect, ManualDriver},
+    },
 };
 pub use crate::node::mode_changes::ModeChange;
 pub use crate::node::snapshot::{

@@ -6,11 +6,11 @@ use std::fmt::Debug;
 use bytes::BytesMut;
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{
-    Unread,
-    wire::{Outcome, RequestHeader, ResponseHeader, put, take},
+use super::wire::{RequestHeader, ResponseHeader, put, take};
+use crate::{
+    id::ChildId,
+    runtime::messages::response::{Outcome, Unread},
 };
-use crate::id::ChildId;
 
 /// Checks the properties by decoding `bytes` both as requests and as responses.
 ///

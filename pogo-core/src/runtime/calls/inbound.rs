@@ -14,16 +14,24 @@ use tokio::{
 };
 
 use super::{
-    Unread,
     frame_writer::{FrameWriter, WriteError},
     local_runs::LocalRuns,
-    mailbox::{Envelope, Payload, Responder},
     outbound::{GO_AWAY, HEARTBEAT, HEARTBEAT_INTERVAL},
     raw_streams::PREAMBLE,
-    wire::{self, Outcome, RequestHeader, ResponseHeader},
+    wire::{self, RequestHeader, ResponseHeader},
 };
 use crate::{
-    id::ChildId, membership::Stream, runtime::fifo_watch, runtime::run::Run, spec::limits,
+    id::ChildId,
+    membership::Stream,
+    runtime::{
+        child::{
+            mailbox::{Envelope, Payload, RemoteCaller, Responder},
+            run::Run,
+        },
+        messages::response::{Outcome, Unread},
+        primitives::fifo_watch,
+    },
+    spec::limits,
 };
 
 /// If at least this many requests are pending, responses are written in batches.
@@ -166,7 +174,7 @@ impl Inbound {
             return refuse(Unread::Busy);
         }
         let responder = if replies {
-            Responder::remote(Arc::clone(self), number)
+            Responder::remote(Arc::<Self>::clone(self), number)
         } else {
             Responder::discard()
         };
@@ -206,8 +214,14 @@ impl Inbound {
         Some(pending)
     }
 
-    /// Sends the response to a request, unless it was already answered or cancelled.
-    pub(super) fn answer(&self, number: u64, outcome: Outcome, body: &[u8]) {
+    /// Locks the state and ignores poisoning, because no update can be left half done.
+    fn lock(&self) -> MutexGuard<'_, PendingRequests> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RemoteCaller for Inbound {
+    fn answer(&self, number: u64, outcome: Outcome, body: &[u8]) {
         if self.close(number).is_none() {
             return;
         }
@@ -225,8 +239,7 @@ impl Inbound {
         }
     }
 
-    /// Responds to a request that its run has dropped, with the run's panic if that is the cause.
-    pub(super) fn answer_lost(self: Arc<Self>, number: u64) {
+    fn answer_lost(self: Arc<Self>, number: u64) {
         let run = self.lock().requests.get(&number).map(|it| Arc::clone(&it.run));
         if let Some(run) = run {
             run.explain_loss(move |cause| {
@@ -235,13 +248,7 @@ impl Inbound {
         }
     }
 
-    /// Returns true if the caller is still waiting for this request's response.
-    pub(super) fn is_open(&self, number: u64) -> bool {
+    fn is_open(&self, number: u64) -> bool {
         self.lock().requests.contains_key(&number)
-    }
-
-    /// Locks the state and ignores poisoning, because no update can be left half done.
-    fn lock(&self) -> MutexGuard<'_, PendingRequests> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{inbound::serve, local_runs::LocalRuns};
-use crate::{membership::Incoming, runtime::fifo_watch};
+use crate::{membership::Incoming, runtime::primitives::fifo_watch};
 
 /// Maximum number of connections served at once. Each calling member uses one; further ones wait.
 const MAX_CONNECTIONS: usize = 4096;

@@ -5,16 +5,16 @@ use std::sync::{Arc, PoisonError, RwLock};
 use rustc_hash::FxHashMap;
 
 use super::raw_streams::Acceptors;
-use crate::{id::ChildId, runtime::run::Run};
+use crate::{id::ChildId, runtime::child::run::Run};
 
 /// The destinations of a member's inbound calls and streams.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct LocalRuns {
     /// If two runs of a child overlap, the newer one receives the calls.
     by_child: RwLock<FxHashMap<ChildId, Arc<Run>>>,
-    pub(super) raw_streams: Acceptors,
+    pub(in crate::runtime) raw_streams: Acceptors,
     /// Becomes true just before the member leaves. Each receiver delays the leave.
-    pub(super) leave_signal: tokio::sync::watch::Sender<bool>,
+    pub(in crate::runtime) leave_signal: tokio::sync::watch::Sender<bool>,
 }
 
 impl LocalRuns {

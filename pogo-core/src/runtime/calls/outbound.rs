@@ -21,9 +21,12 @@ use tokio::{
 
 use super::{
     frame_writer::{FrameWriter, WriteError},
-    wire::{self, Outcome, RequestHeader, ResponseHeader},
+    wire::{self, RequestHeader, ResponseHeader},
 };
-use crate::{membership::Stream, runtime::fifo_watch};
+use crate::{
+    membership::Stream,
+    runtime::{messages::response::Outcome, primitives::fifo_watch},
+};
 
 /// Reserved request number for heartbeats. A response to it shows that the other member is alive.
 pub(super) const HEARTBEAT: u64 = u64::MAX;

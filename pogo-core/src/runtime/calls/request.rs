@@ -6,12 +6,14 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{
-    Callable, LocalResult, Unread,
-    mailbox::{Envelope, Payload, Responder, TypedRequest},
-    wire::Outcome,
+use crate::runtime::{
+    child::{
+        definition::Callable,
+        mailbox::{Envelope, Payload, Responder, TypedRequest},
+        run::Run,
+    },
+    messages::response::{LocalResult, Outcome, Unread},
 };
-use crate::runtime::run::Run;
 
 /// A request that can be delivered locally or remotely, in as many attempts as needed.
 pub(in crate::runtime) trait CallRequest: Send + Sync {
@@ -46,7 +48,7 @@ pub(super) enum PendingReply<R> {
 }
 
 /// A call with the request and reply types of the kind `C`.
-pub(super) struct Call<'a, C: Callable>(pub(super) &'a C::Request);
+pub(in crate::runtime) struct Call<'a, C: Callable>(pub(in crate::runtime) &'a C::Request);
 
 impl<C: Callable> CallRequest for Call<'_, C> {
     type Reply = C::Reply;
@@ -71,7 +73,7 @@ impl<C: Callable> CallRequest for Call<'_, C> {
 }
 
 /// A typed request that expects no reply.
-pub(super) struct Cast<'a, C: Callable>(pub(super) &'a C::Request);
+pub(in crate::runtime) struct Cast<'a, C: Callable>(pub(in crate::runtime) &'a C::Request);
 
 impl<C: Callable> CallRequest for Cast<'_, C> {
     type Reply = ();
@@ -94,7 +96,7 @@ impl<C: Callable> CallRequest for Cast<'_, C> {
 }
 
 /// A call whose request and reply are raw JSON.
-pub(super) struct Untyped<'a>(pub(super) &'a RawValue);
+pub(in crate::runtime) struct Untyped<'a>(pub(in crate::runtime) &'a RawValue);
 
 impl CallRequest for Untyped<'_> {
     type Reply = Box<RawValue>;

@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
     pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -13,28 +12,28 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
 use super::{
-    CallError, Replied, Unread,
-    call_metrics::{CallCounter, CallMetrics},
+    counter::CallCounter,
+    directory::{Absence, ChildStatus, Directory, Target, UNCONFIRMED},
+    error::CallError,
     local_runs::LocalRuns,
     outbound::{Outbound, SendError},
     request::{CallRequest, PendingReply},
     timer::CallTimer,
-    wake::Target,
-    wire::{Outcome, RequestHeader},
+    wire::RequestHeader,
 };
 use crate::{
     id::{ChildId, FencingToken, Kind, MemberName},
-    membership::{DownReason, Health, MemberStatus, MembershipError, Stream},
-    node::{ChildInfo, Event, PendingReason, Reply, Status},
+    membership::{DownReason, Health, MemberStatus, MembershipError},
+    node::{ChildInfo, Event, PendingReason, Status},
     runtime::{
-        absence::{Absence, UNCONFIRMED},
+        child::{reason::shorten, run::Run},
         error::Stopped,
-        fifo_watch,
-        run::{Run, shorten},
+        messages::response::{Outcome, Replied, Unread},
+        metrics::CallMetrics,
+        primitives::fifo_watch,
     },
     spec::limits,
 };
@@ -51,42 +50,11 @@ const PROPAGATION_WAIT: Duration = Duration::from_millis(200);
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A subscription to a child's status as this member sees it.
-pub(in crate::runtime) type ChildStatus = fifo_watch::Receiver<Option<ChildInfo>>;
-/// A future that resolves to a new stream to another member.
-pub type PendingStream = BoxFuture<'static, Result<Stream, MembershipError>>;
-
-/// The router's source of child locations and connections.
-pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
-    fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<ChildStatus, Stopped>>;
-
-    /// Asks the node to wake or create a child. A `ClusterView` cannot do that.
-    fn wake(&self, _target: Target<'_>) -> BoxFuture<'static, Result<Reply, Stopped>> {
-        Box::pin(async { Err(Stopped) })
-    }
-
-    /// Checks whether a child that this member does not list really does not exist.
-    fn absence(&self, _target: Target<'_>) -> BoxFuture<'static, Result<Absence, Stopped>> {
-        Box::pin(async { Ok(Absence::Presumed) })
-    }
-
-    /// Returns whether some member is eligible to run the child.
-    fn has_owner(&self, _child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {
-        Box::pin(async { Ok(true) })
-    }
-
-    /// Starts connecting to another member. Returns `None` if no other member has that name.
-    fn connect(
-        &self,
-        member: &MemberName,
-    ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>>;
-}
-
 /// Routes the outgoing calls of one member.
 #[derive(Debug)]
 pub(in crate::runtime) struct Router {
-    pub(super) local_runs: Arc<LocalRuns>,
-    pub(super) directory: Box<dyn Directory>,
+    pub(in crate::runtime) local_runs: Arc<LocalRuns>,
+    pub(in crate::runtime) directory: Box<dyn Directory>,
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
     pub(in crate::runtime) timer: CallTimer,
@@ -200,7 +168,7 @@ impl Router {
     }
 
     /// Delivers a request to a child, and waits for the reply if the request expects one.
-    pub(super) async fn send<E: CallRequest>(
+    pub(in crate::runtime) async fn send<E: CallRequest>(
         &self,
         target: Target<'_>,
         call: &E,
@@ -608,7 +576,7 @@ async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
 
 impl Progress {
     /// Remembers why the child is not running. A child that keeps failing is also seen as starting or idle.
-    pub(in crate::runtime) fn note_status(&self, child: Option<&ChildInfo>) {
+    pub(super) fn note_status(&self, child: Option<&ChildInfo>) {
         let Some(child @ ChildInfo { id, status, .. }) = child else { return };
         *lock(&self.wait_reason) = child.wait_reason();
         if let Status::Backoff { last } | Status::Quarantined { last } = status {
@@ -621,7 +589,7 @@ impl Progress {
     }
 
     /// Returns the error for a call that has timed out.
-    pub(in crate::runtime) fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
+    pub(super) fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
         let may_have_run = self.may_be_delivered.into_inner();
         let last_error = self.last_error.into_inner().unwrap_or_else(PoisonError::into_inner);
         let timeout = || CallError::Timeout { id: id.clone(), within, may_have_run };

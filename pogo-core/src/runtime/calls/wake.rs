@@ -1,30 +1,10 @@
 //! Asks the node to wake or create the child that a call is addressed to (R32).
 
-use std::sync::Arc;
-
-use super::{CallError, router::Router};
+use super::{directory::Target, error::CallError, router::Router};
 use crate::{
-    id::ChildId,
-    node::{EntityMode, Reply, RequestError, StartChildError},
-    runtime::Stopped,
-    spec::ChildSpec,
+    node::{Reply, RequestError, StartChildError},
+    runtime::error::Stopped,
 };
-
-/// The child that a call is addressed to.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::runtime) struct Target<'a> {
-    pub(super) id: &'a ChildId,
-    /// The spec with which the call creates the child if it does not exist.
-    pub(super) spec: Option<&'a Arc<ChildSpec>>,
-    /// The mode of the child, if it is an entity (R38).
-    pub(super) entity: Option<EntityMode>,
-}
-
-impl<'a> From<&'a ChildId> for Target<'a> {
-    fn from(id: &'a ChildId) -> Self {
-        Self { id, spec: None, entity: None }
-    }
-}
 
 impl Router {
     /// Requests that the child runs. Only its status shows whether it does.

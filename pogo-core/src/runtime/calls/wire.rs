@@ -4,8 +4,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::Unread;
-use crate::{id::ChildId, spec::limits};
+use crate::{id::ChildId, runtime::messages::response::Outcome, spec::limits};
 
 /// Size of the length prefix in bytes.
 const LENGTH: usize = 4;
@@ -36,21 +35,6 @@ pub(super) enum RequestHeader {
 pub(super) struct ResponseHeader {
     pub(super) number: u64,
     pub(super) outcome: Outcome,
-}
-
-/// The result of a request. Add new variants at the end.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Outcome {
-    /// The frame's body holds the child's reply. A strict child includes its fencing token.
-    Replied { token: Option<u64> },
-    /// The cast was queued in the child's mailbox.
-    Taken,
-    /// The child has not read the request and never will.
-    Unread(Unread),
-    /// The child read the request but will not reply. If its run has panicked, the frame's body holds the message.
-    Lost,
-    /// The child replied, but the reply could not be sent for the given reason.
-    Unsaid(String),
 }
 
 /// The bytes are not a valid frame.

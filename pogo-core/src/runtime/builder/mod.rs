@@ -1,0 +1,663 @@
+//! The supervisor builder. It validates all settings before it starts anything.
+//!
+//! This code runs in the task that calls `start`, and launches the [driver](super::driver).
+
+mod non_voters;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    future::Future,
+    marker::PhantomData,
+    num::NonZeroU32,
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
+
+use crate::{
+    backend::{self, Backend, Backends, Naming},
+    id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
+    membership::{Guarantee, Join, Membership, NameChoice, Role},
+    node::{AllowList, Config, Consistency, RestartPolicy, http_text, is_long_enough_a_lease},
+    placement::{MaxLoad, MaxLoadError},
+    runtime::{
+        child::{
+            context::ChildContext,
+            definition::{Child, Exit},
+            kinds::{Closure, Kinds, Runnable, Typed},
+        },
+        driver::{
+            session::Joiner,
+            startup::{Plan, launch},
+        },
+        error::StartError,
+        handle::{declared::DeclaredSet, supervisor::Supervisor},
+        primitives::clock::SystemClock,
+    },
+    spec::{ChildSpec, Exclusivity, check_labels, limits},
+};
+
+/// Configures and starts a [`Supervisor`]. Only a scope and a backend are required.
+///
+/// # Examples
+/// ```
+/// # use pogo_core::runtime::{ChildContext, MemoryOnly};
+/// # type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let supervisor = Supervisor::builder("jobs")
+///     .backend("memory://example")
+///     .name("worker-1")
+///     .label("zone", "eu")
+///     .kind_fn("idle", |(): (), cx: ChildContext| async move {
+///         cx.stopping().await;
+///         Ok(())
+///     })
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use]
+pub struct Builder<B> {
+    scope: String,
+    cluster: Option<String>,
+    name: Option<String>,
+    source: Option<Source>,
+    kinds: Vec<(String, Arc<dyn Runnable>)>,
+    children: Vec<ChildSpec>,
+    sets: BTreeMap<String, Vec<ChildSpec>>,
+    config: Config,
+    restarts: Restarts,
+    min_members: u32,
+    max_moves: u32,
+    max_load: Option<f64>,
+    join_timeout: Duration,
+    request_timeout: Option<Duration>,
+    abort_past_deadline: bool,
+    is_client: bool,
+    backends: PhantomData<fn() -> B>,
+}
+
+/// Restart settings, stored separately so that the order of builder calls does not matter.
+#[derive(Debug, Clone, Copy, Default)]
+struct Restarts {
+    intensity: Option<(u32, Duration)>,
+    delays: Option<(Duration, Duration)>,
+    quarantine: Option<(Duration, Duration)>,
+}
+
+impl Restarts {
+    fn policy(self) -> Result<RestartPolicy, StartError> {
+        let mut policy = match self.intensity {
+            Some((restarts, window)) => RestartPolicy::counting(restarts, window),
+            None => RestartPolicy::default(),
+        };
+        if let Some((first, longest)) = self.delays {
+            if longest < first {
+                let reason = "the longest delay must not be shorter than the first";
+                return Err(StartError::Setting { setting: "restart_delays", reason });
+            }
+            (policy.first_delay, policy.longest_delay) = (first, longest);
+        }
+        if let Some((after, retry)) = self.quarantine {
+            (policy.patience, policy.quarantine_retry) = (Some(after), retry);
+        }
+        Ok(policy)
+    }
+}
+
+enum Source {
+    Url(String),
+    Membership(Arc<dyn Membership>),
+}
+
+impl<B: Backends> Supervisor<B> {
+    /// Returns a builder for a supervisor in `scope`.
+    pub fn builder(scope: impl Into<String>) -> Builder<B> {
+        Builder::new(scope.into())
+    }
+}
+
+impl<B: Backends> Builder<B> {
+    fn new(scope: String) -> Self {
+        let config = Config { check_moves: true, await_requests: true, ..Config::default() };
+        Self {
+            scope,
+            cluster: None,
+            name: None,
+            source: None,
+            kinds: Vec::new(),
+            children: Vec::new(),
+            sets: BTreeMap::new(),
+            min_members: config.min_members.get(),
+            max_moves: config.max_moves.get(),
+            max_load: None,
+            config,
+            restarts: Restarts::default(),
+            join_timeout: Duration::from_secs(15),
+            request_timeout: None,
+            abort_past_deadline: false,
+            is_client: false,
+            backends: PhantomData,
+        }
+    }
+
+    /// Sets the member name, which should be stable across restarts. Defaults to the host name.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Sets the cluster name, which separates clusters that share a backend. Defaults to the name
+    /// in the backend URL, or `pogo` if the URL has none.
+    pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
+        self.cluster = Some(cluster.into());
+        self
+    }
+
+    /// Selects the backend by URL. This is an alternative to [`membership`](Self::membership).
+    pub fn backend(mut self, url: impl Into<String>) -> Self {
+        self.source = Some(Source::Url(url.into()));
+        self
+    }
+
+    /// Uses an existing backend instance. This is an alternative to [`backend`](Self::backend).
+    pub fn membership(mut self, membership: Arc<dyn Membership>) -> Self {
+        self.source = Some(Source::Membership(membership));
+        self
+    }
+
+    /// Adds a label to this member. A child can require labels of the member that runs it.
+    pub fn label(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
+        self.config.metadata.labels.insert(label.into(), value.into());
+        self
+    }
+
+    /// Sets this member's share of children, relative to other members. Defaults to 1. A member
+    /// with weight 0 is an observer and runs no children.
+    pub const fn weight(mut self, weight: u16) -> Self {
+        self.config.metadata.weight = weight;
+        self
+    }
+
+    /// Makes this process a client, such as a web server or a short-lived program. It can call and manage children,
+    /// but runs none and counts towards no quorum. Its arrival, exit or crash moves no child and needs no cleanup.
+    ///
+    /// [`start`](Self::start) fails if no member is found within the [`join_timeout`](Self::join_timeout). The default
+    /// name is the host name with a random suffix.
+    pub const fn client(mut self) -> Self {
+        self.is_client = true;
+        self
+    }
+
+    /// Sets the application version shown for this member. It is informational only.
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.config.metadata.version = version.into();
+        self
+    }
+
+    /// Advertises the URL of this member's HTTP API, such as `http://10.0.0.5:7900` (at most
+    /// 2 KiB). Other members use it to fetch data that only this member has.
+    pub fn http(mut self, url: impl Into<String>) -> Self {
+        self.config.http = Some(url.into());
+        self
+    }
+
+    /// Registers a child kind. `child` holds the resources that all children of this kind share on
+    /// this member.
+    pub fn kind<C: Child>(mut self, child: C) -> Self {
+        self.kinds.push((C::KIND.to_owned(), Typed::erase(child)));
+        self
+    }
+
+    /// Registers a child kind implemented by a closure. Its children become ready when first
+    /// polled.
+    pub fn kind_fn<A, S, F, Fut>(mut self, kind: impl Into<String>, code: F) -> Self
+    where
+        F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Exit> + Send + 'static,
+        A: DeserializeOwned + Send + 'static,
+        S: 'static,
+    {
+        self.kinds.push((kind.into(), Closure::erase(code)));
+        self
+    }
+
+    /// Declares the children of the set `set`. Every member makes the same call, and the cluster runs each child once.
+    ///
+    /// A list takes effect once all live members that declare the set have the same one. During a rolling deploy, the
+    /// children therefore keep their old arguments until the last old member has left. A rollback works the same way.
+    /// If new arguments make a child fail, it therefore keeps failing until the rollback has reached every member.
+    /// A new set starts immediately. A lasting disagreement is logged, and [`Supervisor::disagreements`] returns it.
+    /// The arguments must serialize identically on every member, so use a `BTreeSet` instead of a `HashSet`.
+    ///
+    /// A changed child restarts with its state. A child that the list no longer has is stopped, and its state is kept
+    /// until you declare it again or [terminate](Supervisor::terminate_child) it. Each member applies the list again
+    /// when it starts, which undoes manual terminations and replacements. A [pause](Supervisor::pause_child) lasts.
+    ///
+    /// The children start in the background; [`Supervisor::wait_running`] waits for one. Several calls with the same
+    /// name add to one list, which can have up to [`limits::SET_CHILDREN`] children.
+    pub fn declare(
+        mut self,
+        set: impl Into<String>,
+        specs: impl IntoIterator<Item = ChildSpec>,
+    ) -> Self {
+        self.sets.entry(set.into()).or_default().extend(specs);
+        self
+    }
+
+    /// Adds initial children. Each is started only if the cluster has no record of it, so
+    /// terminated and completed children are not started again.
+    ///
+    /// An existing child keeps its spec, and a difference is logged. Prefer [`declare`](Self::declare), which
+    /// follows changes.
+    pub fn children(mut self, specs: impl IntoIterator<Item = ChildSpec>) -> Self {
+        self.children.extend(specs);
+        self
+    }
+
+    /// Sets the exclusivity of children whose spec does not set one. Defaults to `Available`.
+    pub const fn exclusivity(mut self, exclusivity: Exclusivity) -> Self {
+        self.config.exclusivity = exclusivity;
+        self
+    }
+
+    /// Allows strict children on a backend whose claims (lease-backed locks) are exclusive only as
+    /// long as the store loses no acknowledged write.
+    ///
+    /// `accept_best_effort_claims=yes` in a Redis URL has the same effect.
+    pub const fn accept_best_effort_claims(mut self) -> Self {
+        self.config.accept_best_effort_claims = true;
+        self
+    }
+
+    /// Aborts the process (`SIGABRT` on Unix) if a strict child blocks its thread past its lease
+    /// deadline. Other members then see a crash rather than a slow member.
+    ///
+    /// Before the deadline, or without this setting, such a child is reported as `Stuck`.
+    pub const fn abort_past_deadline(mut self) -> Self {
+        self.abort_past_deadline = true;
+        self
+    }
+
+    /// Delays starting children until this many members have been present at the same time. The
+    /// condition only has to be met once. Defaults to 1.
+    pub const fn min_members(mut self, members: u32) -> Self {
+        self.min_members = members;
+        self
+    }
+
+    /// Sets the exponential backoff for restarting a failed child. The delay doubles from `first`
+    /// up to `longest`, and resets after the child has run for a minute or has served a request. Defaults to 100 ms
+    /// and 30 s.
+    pub const fn restart_delays(mut self, first: Duration, longest: Duration) -> Self {
+        self.restarts.delays = Some((first, longest));
+        self
+    }
+
+    /// Quarantines a child that keeps failing for the duration `after` without ever running for a
+    /// minute or serving a request. A quarantined child is retried every `retry`. Defaults to 10 min and 2 min.
+    pub const fn quarantine(mut self, after: Duration, retry: Duration) -> Self {
+        self.restarts.quarantine = Some((after, retry));
+        self
+    }
+
+    /// Quarantines a child that needs more than `restarts` restarts within `window`. By default,
+    /// the number of restarts is not limited.
+    ///
+    /// With this setting:
+    ///
+    /// * The backoff resets after the child has run for `window`, instead of a minute.
+    /// * The longest delay is 10 s, unless [`restart_delays`](Self::restart_delays) is set.
+    /// * Time-based quarantine is disabled, unless [`quarantine`](Self::quarantine) is set.
+    pub const fn restart_intensity(mut self, restarts: u32, window: Duration) -> Self {
+        self.restarts.intensity = Some((restarts, window));
+        self
+    }
+
+    /// Limits the number of concurrent planned moves to this member. Defaults to 256.
+    pub const fn max_moves(mut self, moves: u32) -> Self {
+        self.max_moves = moves;
+        self
+    }
+
+    /// Limits every member to `factor` times its weighted share of the children, rounded up.
+    /// `factor` is from 1 to 100; 1.0 gives the most even load, and 1.25 causes fewer moves.
+    ///
+    /// With a bound, a running child moves only to restore the balance. By default there is no
+    /// bound, and the hash of a child's id determines its member.
+    ///
+    /// Set the same value on every member. If values differ, the lowest applies to all.
+    pub const fn max_load(mut self, factor: f64) -> Self {
+        self.max_load = Some(factor);
+        self
+    }
+
+    /// Sets how long after a member leaves or fails no child moves just to fill an underloaded
+    /// member. Defaults to 30 s, and applies only with [`max_load`](Self::max_load).
+    ///
+    /// If this exceeds one step of a rolling restart, most children move only once.
+    pub const fn rebalance_delay(mut self, delay: Duration) -> Self {
+        self.config.rebalance_delay = delay;
+        self
+    }
+
+    /// Sets how long to wait for a crashed member to return before its children fail over. Defaults
+    /// to zero.
+    pub const fn failover_delay(mut self, delay: Duration) -> Self {
+        self.config.failover_delay = delay;
+        self
+    }
+
+    /// Sets how long the cluster remembers a stopped or finished child. The default is 24 hours.
+    ///
+    /// After that, its records are garbage-collected and [`ending`](Supervisor::ending)
+    /// returns `None`. Initial children are remembered for ever. Give all members the same value,
+    /// and make it longer than any partition or outage that you expect.
+    pub const fn retention(mut self, retention: Duration) -> Self {
+        self.config.retention = retention;
+        self
+    }
+
+    /// Sets how many bytes of state this member keeps for its idle and paused children on etcd or Redis. Defaults to 64 MB.
+    ///
+    /// The member writes these copies back if the store loses data. Beyond the budget it discards the oldest, and only a
+    /// snapshot can then restore those children after such a loss. States below 256 bytes are always kept.
+    pub const fn idle_state_budget(mut self, bytes: usize) -> Self {
+        self.config.idle_state_budget = bytes;
+        self
+    }
+
+    /// Sets the interval between full reconciliation passes. These are a safety net: changes are
+    /// normally handled immediately. Defaults to 5 s.
+    pub const fn sync_interval(mut self, interval: Duration) -> Self {
+        self.config.sync_interval = interval;
+        self
+    }
+
+    /// Sets how long a child may take to become ready. Defaults to 30 s.
+    pub const fn start_timeout(mut self, timeout: Duration) -> Self {
+        self.config.start_timeout = timeout;
+        self
+    }
+
+    /// Sets how long a child released in a planned move waits for its new owner to start it.
+    /// Defaults to 10 s.
+    pub const fn handover_timeout(mut self, timeout: Duration) -> Self {
+        self.config.handover_timeout = timeout;
+        self
+    }
+
+    /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
+    ///
+    /// With the built-in backends, the timeout restarts whenever part of the cluster's state arrives.
+    pub const fn join_timeout(mut self, timeout: Duration) -> Self {
+        self.join_timeout = timeout;
+        self
+    }
+
+    /// Sets how long a request such as a start or stop may go without progress before it fails.
+    ///
+    /// Defaults to 5 s. With gossip and libp2p, it defaults to two detection windows if that is
+    /// longer: 10 s with the `lan` preset and 30 s with `wan`.
+    pub const fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the maximum time that starts wait for membership views to converge after a member is
+    /// added. The default depends on the backend.
+    ///
+    /// If convergence takes longer, a child may start twice when a member joins or is uncordoned,
+    /// and may miss the state of the other instance.
+    pub const fn view_settle(mut self, bound: Duration) -> Self {
+        self.config.view_settle = Some(bound);
+        self
+    }
+
+    /// Validates the settings, joins the cluster and starts the supervisor.
+    ///
+    /// Children run on the current tokio runtime. Use [`Supervisor::ready`] to wait until the
+    /// member is active.
+    ///
+    /// # Errors
+    /// Returns [`StartError`] if a setting is invalid or the join fails. Nothing is left running.
+    ///
+    /// # Cancel safety
+    /// Dropping the future stops everything that it started.
+    pub async fn start(self) -> Result<Supervisor<B>, StartError> {
+        let plan = self.plan()?;
+        let role = plan.config.metadata.role();
+        let backend = plan.joiner.membership.name();
+        let timeout = plan.joiner.join.within;
+        let member = match launch(plan).await {
+            Err(StartError::JoinTimeout { waited, last: None, .. }) if role == Role::Client => {
+                return Err(StartError::NoCluster { backend, waited });
+            }
+            inner => Supervisor::new(Arc::new(inner?)),
+        };
+        if role != Role::Voter {
+            non_voters::admit(&member, backend, timeout).await?;
+        }
+        Ok(member)
+    }
+
+    fn plan(mut self) -> Result<Plan, StartError> {
+        let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
+        self.check_settings()?;
+        let kinds = self.checked_kinds()?;
+        let sets = self.checked_sets(&kinds)?;
+        let scope = Scope::new(self.scope.as_str())?;
+        let backend = self.open()?;
+        let role = if backend.membership.votes() { Role::Voter } else { Role::NonVoter };
+        self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
+        self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
+        self.check_exclusivity(&*backend.membership, &sets)?;
+        self.config.request_timeout = self
+            .request_timeout
+            .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
+        let cluster = match (&self.cluster, backend.cluster) {
+            (Some(cluster), _) => ClusterName::new(cluster.as_str())?,
+            (None, Some(cluster)) => cluster,
+            (None, None) => ClusterName::new("pogo")?,
+        };
+        let name = match (&self.name, backend.name) {
+            (Some(name), _) => MemberName::new(name.as_str())?,
+            (None, Some(name)) => name,
+            (None, None) if self.is_client => MemberName::new(format!(
+                "{:.40}-client-{:08x}",
+                host_name(),
+                u32::from_le_bytes(random()?)
+            ))?,
+            (None, None) => MemberName::new(host_name())?,
+        };
+        let name = match backend.naming {
+            Naming::Exact => NameChoice::Exactly(name),
+            Naming::Suffixed => NameChoice::Suffixed(name),
+        };
+        let clock = Arc::new(SystemClock::start_now());
+        let boot = BootId::from_random(u128::from_le_bytes(random()?));
+        let seed = u64::from_le_bytes(random()?);
+        let join = Join {
+            cluster,
+            scope,
+            name,
+            boot,
+            metadata: self.config.metadata.clone(),
+            within: self.join_timeout,
+            clock: Arc::<SystemClock>::clone(&clock),
+        };
+        let joiner = Joiner { membership: backend.membership, join, seed };
+        Ok(Plan {
+            joiner,
+            config: self.config,
+            kinds,
+            children: self.children,
+            sets,
+            clock,
+            runtime,
+            abort_past_deadline: self.abort_past_deadline,
+        })
+    }
+
+    fn check_settings(&mut self) -> Result<(), StartError> {
+        check_labels("labels", &self.config.metadata.labels).map_err(StartError::Labels)?;
+        if !self.config.metadata.version.is_empty() {
+            check_text("version", &self.config.metadata.version, limits::VERSION_BYTES)?;
+        }
+        self.config.restart = self.restarts.policy()?;
+        for (setting, value) in [
+            ("sync_interval", self.config.sync_interval),
+            ("start_timeout", self.config.start_timeout),
+            ("handover_timeout", self.config.handover_timeout),
+            ("join_timeout", self.join_timeout),
+            ("request_timeout", self.request_timeout.unwrap_or(self.config.request_timeout)),
+            ("retention", self.config.retention),
+            ("restart_intensity", self.config.restart.window),
+            ("restart_delays", self.config.restart.first_delay),
+            ("quarantine", self.config.restart.quarantine_retry),
+        ] {
+            if value.is_zero() {
+                return Err(StartError::Setting { setting, reason: "must not be zero" });
+            }
+        }
+        self.config.min_members = positive("min_members", self.min_members)?;
+        self.config.max_moves = positive("max_moves", self.max_moves)?;
+        let invalid = StartError::Setting { setting: "max_load", reason: MaxLoadError::REASON };
+        self.config.max_load = self.max_load.map(MaxLoad::new).transpose().or(Err(invalid))?;
+        Ok(())
+    }
+
+    /// Builds the registry of kinds and validates the initial children against it.
+    fn checked_kinds(&mut self) -> Result<Kinds, StartError> {
+        let mut kinds = Kinds::default();
+        for (kind, code) in std::mem::take(&mut self.kinds) {
+            let kind = Kind::new(kind)?;
+            if !kinds.add(kind.clone(), code) {
+                return Err(StartError::DuplicateKind { kind });
+            }
+        }
+        for child in &self.children {
+            kinds
+                .check(child)
+                .and_then(|()| Ok(child.fits(self.config.exclusivity)?))
+                .map_err(|source| StartError::Child { id: child.id.clone(), source })?;
+        }
+        self.advertise(&kinds)?;
+        self.config.missing_state = kinds.missing_state();
+        self.config.entities = kinds.entities();
+        Ok(kinds)
+    }
+
+    /// Validates the declared lists, and publishes their digests (R36).
+    fn checked_sets(&mut self, kinds: &Kinds) -> Result<Vec<Arc<DeclaredSet>>, StartError> {
+        let (mut sets, mut seen) = (Vec::new(), BTreeSet::new());
+        for (name, specs) in std::mem::take(&mut self.sets) {
+            let set = DeclaredSet::new(&name, specs, (kinds, self.config.exclusivity), &mut seen)?;
+            self.config.declared_lists.insert(set.name.clone(), set.digest);
+            sets.push(Arc::new(set));
+        }
+        Ok(sets)
+    }
+
+    /// Sets the kinds, allow-lists and HTTP URL that this member publishes (R28).
+    fn advertise(&mut self, kinds: &Kinds) -> Result<(), StartError> {
+        let allow_lists = kinds.allow_lists();
+        if !AllowList::fit(&allow_lists) {
+            let reason = "must not have more than 50,000 values in total";
+            return Err(StartError::Setting { setting: "allow-lists", reason });
+        }
+        let is_offered = |kind: &Kind| !allow_lists.get(kind).is_some_and(AllowList::hides_kind);
+        let encoded = allow_lists.iter().filter(|(kind, _)| is_offered(kind));
+        let encoded = encoded.flat_map(|(kind, only)| only.to_kinds(kind));
+        let names = kinds.names().filter(|kind| is_offered(kind)).cloned();
+        self.config.metadata.kinds = names.chain(encoded).collect();
+        self.config.allow_lists = allow_lists;
+        if let Some(url) = self.config.http.as_ref().filter(|url| !url.is_empty()) {
+            check_text("HTTP URL", url, limits::ENDPOINT_BYTES)?;
+            self.config.metadata.kinds.extend(http_text(url).ok());
+        }
+        Ok(())
+    }
+
+    fn open(&mut self) -> Result<Backend, StartError> {
+        match self.source.take() {
+            None => Err(StartError::NoBackend),
+            Some(Source::Url(url)) => Ok(B::open(&url)?),
+            Some(Source::Membership(membership)) => {
+                Ok(Backend { membership, cluster: None, name: None, naming: Naming::Exact })
+            }
+        }
+    }
+
+    /// Checks that the backend supports the exclusivity of the scope and of each initial or declared child.
+    fn check_exclusivity(
+        &self,
+        membership: &dyn Membership,
+        sets: &[Arc<DeclaredSet>],
+    ) -> Result<(), StartError> {
+        let claims = membership.capabilities().claims;
+        let enough = match claims {
+            Guarantee::Linearizable => true,
+            Guarantee::BestEffort => self.config.accept_best_effort_claims,
+            Guarantee::None => false,
+        };
+        let (backend, capabilities) = (membership.name(), membership.capabilities());
+        for (kind, entity) in &self.config.entities {
+            if entity.consistency == Consistency::Linearizable
+                && self.config.may_fork(*entity, &capabilities)
+            {
+                return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
+            }
+        }
+        let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
+        let wanted = std::iter::once(self.config.exclusivity)
+            .chain(children.filter_map(|child| child.exclusivity));
+        for exclusivity in wanted {
+            match (exclusivity, capabilities.lease_ttl) {
+                (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !capabilities.contacts => {
+                    return Err(StartError::QuorumNotOffered { backend });
+                }
+                (Exclusivity::Strict, _) if !enough => {
+                    return Err(StartError::ClaimsTooWeak { backend, claims });
+                }
+                (Exclusivity::Strict, Some(ttl)) if !is_long_enough_a_lease(ttl) => {
+                    return Err(StartError::LeaseTooShort { backend, ttl });
+                }
+                (Exclusivity::Available | Exclusivity::Quorum { .. } | Exclusivity::Strict, _) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn positive(setting: &'static str, value: u32) -> Result<NonZeroU32, StartError> {
+    NonZeroU32::new(value).ok_or(StartError::Setting { setting, reason: "must not be zero" })
+}
+
+/// Returns random bytes from the operating system. The node itself has no source of randomness.
+fn random<const N: usize>() -> Result<[u8; N], StartError> {
+    backend::random().map_err(|source| StartError::System { what: "random bytes", source })
+}
+
+#[cfg(unix)]
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(not(unix))]
+fn host_name() -> String {
+    std::env::var("COMPUTERNAME").unwrap_or_default()
+}
+
+impl<B> fmt::Debug for Builder<B> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder")
+            .field("scope", &self.scope)
+            .field("config", &self.config)
+            .finish_non_exhaustive()
+    }
+}

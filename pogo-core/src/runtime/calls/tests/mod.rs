@@ -1,0 +1,4 @@
+//! Tests of calls between members that have no driver.
+
+mod overload;
+mod races;

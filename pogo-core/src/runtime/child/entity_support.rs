@@ -1,0 +1,106 @@
+//! What `pogo-entity` needs of a kind and of a run, besides the API of any other child (R38).
+
+use super::{
+    checkpoints,
+    context::{CheckpointError, ChildContext},
+};
+use crate::{
+    id::{ChildId, Kind},
+    membership::Guarantee,
+    node::{Consistency, EntityMode, StopReason},
+    runtime::messages::{notice::Notice, problem::Topic},
+    spec::{Args, ChildSpec},
+};
+
+/// The settings of a kind of entity.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct EntitySettings {
+    consistency: Consistency,
+    configure: fn(ChildSpec) -> ChildSpec,
+}
+
+impl EntitySettings {
+    /// Creates the settings from the items of the trait `Entity`.
+    pub const fn new(consistency: Consistency, configure: fn(ChildSpec) -> ChildSpec) -> Self {
+        Self { consistency, configure }
+    }
+
+    /// Returns the spec with which this release would create the entity `id`.
+    pub(in crate::runtime) fn spec(self, id: ChildId, kind: &Kind) -> Option<ChildSpec> {
+        let spec = ChildSpec::of_kind(id, kind.clone(), Args::new(&()).ok()?);
+        // The function may parse a name that it does not expect.
+        std::panic::catch_unwind(|| (self.configure)(spec)).ok()
+    }
+
+    /// Returns the mode of the whole kind, from the spec of an arbitrary entity.
+    pub(in crate::runtime) fn mode(self, kind: &Kind) -> EntityMode {
+        let sample = ChildId::new(format!("{kind}/0")).ok().and_then(|id| self.spec(id, kind));
+        EntityMode {
+            consistency: self.consistency,
+            exclusivity: sample.and_then(|it| it.exclusivity),
+        }
+    }
+}
+
+impl<S> ChildContext<S> {
+    /// Returns whether [`confirm`](Self::confirm) would succeed without a request to the backend.
+    #[doc(hidden)]
+    pub fn is_confirmed(&self) -> bool {
+        let Some(fence) = &self.run.fence else {
+            // An available child on gossip has nothing to ask.
+            let backend = self.run.supervisor.as_ref().and_then(|it| it.inner.facts.backend());
+            return backend.is_some_and(|it| it.compare_and_set == Guarantee::None);
+        };
+        let mut control = self.run.control();
+        !is_replaced(control.stop.as_ref())
+            && control.states().checkpoints.is_confirmed
+            && !fence.is_past()
+    }
+
+    /// Waits until the run's stored state is known to have been the latest at some time after the first poll.
+    ///
+    /// A strict or quorum run needs the backend for this only once. On gossip and libp2p, an available run gets no guarantee.
+    ///
+    /// # Errors
+    /// Returns an error if another instance may have replaced this one. The state is unchanged in any case.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn confirm(&self) -> Result<(), CheckpointError> {
+        if self.is_confirmed() {
+            return Ok(());
+        }
+        let number = self.run.control().states().checkpoints.begin_confirmation();
+        let request = checkpoints::Request { run: &self.run, number };
+        self.run.notify(Notice::Confirm(self.run(), number));
+        tokio::select! {
+            biased;
+            () = self.run.until(|it| is_replaced(it.stop.as_ref()).then_some(())) => {
+                Err(CheckpointError::Refused { reason: "this instance has been replaced".to_owned() })
+            }
+            result = request.result() => result,
+        }
+    }
+
+    /// Logs and counts a message that has failed, and whose result no handler receives.
+    #[doc(hidden)]
+    pub fn report_dead_letter(&self, reason: String) {
+        self.run.report(Topic::DeadLetter, 1, reason);
+    }
+
+    /// Logs and counts the failure of a handler like that of a task.
+    #[doc(hidden)]
+    pub fn report_failed_handler(&self, reason: String) {
+        self.run.report(Topic::TaskFailed, 1, reason);
+    }
+}
+
+/// Returns whether a run that stops for this reason may already have a successor.
+const fn is_replaced(reason: Option<&StopReason>) -> bool {
+    matches!(
+        reason,
+        Some(StopReason::OwnershipLost | StopReason::Superseded | StopReason::Terminated)
+    )
+}

@@ -1,0 +1,206 @@
+//! The type-erased registry of child kinds.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::{Future, poll_fn},
+    marker::PhantomData,
+    pin::pin,
+    sync::Arc,
+};
+
+use futures_util::future::BoxFuture;
+use serde::de::DeserializeOwned;
+
+use super::{
+    context::ChildContext,
+    definition::{Child, Exit},
+    entity_support::EntitySettings,
+    reason::error_text,
+    run::Run,
+};
+use crate::{
+    id::Kind,
+    node::{AllowList, EntityMode, MissingState, StartChildError},
+    spec::{Args, ChildSpec},
+};
+
+/// The type-erased implementation of a child kind.
+pub(in crate::runtime) trait Runnable: Send + Sync {
+    /// Checks that the arguments can be deserialized.
+    fn check(&self, args: &Args) -> Result<(), String>;
+
+    /// Checks everything that this member can check without starting the child.
+    fn accepts(&self, args: &Args) -> Result<(), String> {
+        self.check(args)
+    }
+
+    /// Returns the allow-list of children that this member runs, or `None` if it runs all.
+    fn allow_list(&self) -> Option<AllowList>;
+
+    /// Returns what a child does if its checkpoint is missing, or `None` for the default of its mode.
+    fn on_missing_state(&self) -> Option<MissingState> {
+        None
+    }
+
+    fn entity_settings(&self) -> Option<EntitySettings> {
+        None
+    }
+
+    /// Creates the future for one run. The outer `Err` means that the run could not be started.
+    fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>>;
+}
+
+/// The child kinds registered with one supervisor.
+#[derive(Clone, Default)]
+pub(in crate::runtime) struct Kinds(BTreeMap<Kind, Arc<dyn Runnable>>);
+
+impl Kinds {
+    /// Registers a kind. Returns `false` if it replaced one with the same name.
+    pub(in crate::runtime) fn add(&mut self, kind: Kind, code: Arc<dyn Runnable>) -> bool {
+        self.0.insert(kind, code).is_none()
+    }
+
+    pub(in crate::runtime) fn code(&self, kind: &Kind) -> Option<Arc<dyn Runnable>> {
+        self.0.get(kind).cloned()
+    }
+
+    pub(in crate::runtime) fn names(&self) -> impl Iterator<Item = &Kind> {
+        self.0.keys()
+    }
+
+    /// Returns the allow-lists of the kinds that have one (R28).
+    pub(in crate::runtime) fn allow_lists(&self) -> BTreeMap<Kind, AllowList> {
+        self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.allow_list()?))).collect()
+    }
+
+    /// Returns the settings of the kinds that override what happens if a checkpoint is missing (R9).
+    pub(in crate::runtime) fn missing_state(&self) -> BTreeMap<Kind, MissingState> {
+        self.0
+            .iter()
+            .filter_map(|(kind, code)| Some((kind.clone(), code.on_missing_state()?)))
+            .collect()
+    }
+
+    /// Returns the modes of the kinds that are entities (R38).
+    pub(in crate::runtime) fn entities(&self) -> BTreeMap<Kind, EntityMode> {
+        self.0
+            .iter()
+            .filter_map(|(kind, code)| Some((kind.clone(), code.entity_settings()?.mode(kind))))
+            .collect()
+    }
+
+    /// Validates a spec locally, including its arguments if the kind is registered here (R26).
+    pub(in crate::runtime) fn check(&self, spec: &ChildSpec) -> Result<(), StartChildError> {
+        spec.validate()?;
+        let code = self.0.get(&spec.kind);
+        code.map_or(Ok(()), |code| code.check(&spec.args))
+            .map_err(|reason| StartChildError::Args { kind: spec.kind.clone(), reason })
+    }
+}
+
+impl fmt::Debug for Kinds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.names()).finish()
+    }
+}
+
+/// Adapts a [`Child`] implementation to [`Runnable`].
+pub(in crate::runtime) struct Typed<C>(Arc<C>);
+
+impl<C: Child> Typed<C> {
+    pub(in crate::runtime) fn erase(child: C) -> Arc<dyn Runnable> {
+        Arc::new(Self(Arc::new(child)))
+    }
+}
+
+impl<C: Child> Runnable for Typed<C> {
+    fn check(&self, args: &Args) -> Result<(), String> {
+        decode::<C::Args>(args).map(drop)
+    }
+
+    fn accepts(&self, args: &Args) -> Result<(), String> {
+        self.0.accepts(&decode(args)?).map_err(|refusal| error_text(&*refusal))
+    }
+
+    fn allow_list(&self) -> Option<AllowList> {
+        self.0.allow_list()
+    }
+
+    fn on_missing_state(&self) -> Option<MissingState> {
+        self.0.on_missing_state()
+    }
+
+    fn entity_settings(&self) -> Option<EntitySettings> {
+        self.0.entity_settings()
+    }
+
+    fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {
+        let child = Arc::clone(&self.0);
+        Box::pin(async move {
+            // Without this block, the future would reserve space for the arguments twice.
+            let running = {
+                let args = decode::<C::Args>(&run.start.spec.args)?;
+                child.accepts(&args).map_err(|refusal| error_text(&*refusal))?;
+                child.run(args, ChildContext::new(run))
+            };
+            Ok(running.await)
+        })
+    }
+}
+
+/// Adapts a closure to [`Runnable`].
+pub(in crate::runtime) struct Closure<F, A, S> {
+    code: Arc<F>,
+    types: PhantomData<fn(A, S)>,
+}
+
+impl<F, A, S, Fut> Closure<F, A, S>
+where
+    F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Exit> + Send + 'static,
+    A: DeserializeOwned + Send + 'static,
+    S: 'static,
+{
+    pub(in crate::runtime) fn erase(code: F) -> Arc<dyn Runnable> {
+        Arc::new(Self { code: Arc::new(code), types: PhantomData })
+    }
+}
+
+impl<F, A, S, Fut> Runnable for Closure<F, A, S>
+where
+    F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Exit> + Send + 'static,
+    A: DeserializeOwned + Send + 'static,
+    S: 'static,
+{
+    fn check(&self, args: &Args) -> Result<(), String> {
+        decode::<A>(args).map(drop)
+    }
+
+    fn allow_list(&self) -> Option<AllowList> {
+        None
+    }
+
+    fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {
+        let code = Arc::clone(&self.code);
+        Box::pin(async move {
+            let args = decode::<A>(&run.start.spec.args)?;
+            let mut future = pin!(code(args, ChildContext::new(Arc::clone(&run))));
+            let mut polled = false;
+            let end = poll_fn(|task| {
+                let poll = future.as_mut().poll(task);
+                // A closure child is ready after its first poll (R10), unless it already finished.
+                if poll.is_pending() && !std::mem::replace(&mut polled, true) {
+                    run.ready(None);
+                }
+                poll
+            });
+            Ok(end.await)
+        })
+    }
+}
+
+fn decode<A: DeserializeOwned>(args: &Args) -> Result<A, String> {
+    args.decode().map_err(|error| error.to_string())
+}

@@ -1,0 +1,21 @@
+//! A child's run: the traits that an application implements, the context that a child gets, and the state behind it.
+//!
+//! This code runs on the children's runtime, which is the one that called `start` (R24). [`run::Run`] is shared, and other
+//! threads also call its methods, which never wait for the child. The driver thread stops a run and delivers results to it, and
+//! callers put requests in its [`mailbox`].
+
+mod active_polls;
+pub(super) mod alarm;
+pub(super) mod busy;
+mod checkpoints;
+pub(super) mod context;
+pub(super) mod definition;
+pub(super) mod entity_support;
+pub(super) mod fence;
+mod health;
+pub(super) mod kinds;
+pub(super) mod mailbox;
+pub(super) mod poll_gate;
+pub(super) mod reason;
+pub(super) mod run;
+mod subtasks;

@@ -1,0 +1,517 @@
+//! One run of a child on the application's runtime (R24).
+//!
+//! Every run sends exactly one [`Notice::Exited`], whether it returns, fails, panics, is aborted or
+//! loses its runtime. The child's future and the tasks that it spawned are dropped before that
+//! notice.
+
+use std::{
+    collections::VecDeque,
+    future::{Future, poll_fn},
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker, ready},
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::{
+    runtime::Handle,
+    sync::{
+        Notify,
+        mpsc::{UnboundedSender, error::SendError},
+    },
+    task::JoinSet,
+};
+use tracing::{Instrument, Span};
+
+use super::{
+    active_polls::ActivePolls,
+    alarm::AlarmState,
+    busy::Guards,
+    checkpoints::{self, Checkpoints},
+    fence::{Fence, Fenced},
+    health::{Condition, Explanations},
+    kinds::Runnable,
+    mailbox::Mailbox,
+    poll_gate::Gate,
+    reason::{error_text, panic_text, shorten},
+    subtasks::Subtasks,
+};
+use crate::{
+    id::MemberName,
+    node::{AlarmChange, ExitReason, RunEnd, StartChild, StateUsage, StopReason},
+    runtime::{
+        handle::supervisor::Supervisor,
+        messages::{
+            notice::Notice,
+            problem::{Problem, Topic},
+        },
+    },
+    spec::{AppStatus, Handover, limits},
+};
+
+/// State shared between the driver and one run.
+#[derive(Debug)]
+pub(in crate::runtime) struct Run {
+    pub(in crate::runtime) start: StartChild,
+    pub(super) member: MemberName,
+    /// The deadline check of a strict or quorum run.
+    pub(in crate::runtime) fence: Option<Fence>,
+    /// Suspends polling while a process pause is simulated.
+    pub(super) gate: Arc<Gate>,
+    /// A handle that does not keep the member alive, or `None` if the node is driven manually.
+    pub(super) supervisor: Option<Supervisor<()>>,
+    pub(super) runtime: Handle,
+    pub(in crate::runtime) polls: ActivePolls,
+    notices: UnboundedSender<Notice>,
+    control: Mutex<Control>,
+    changed: Notify,
+    /// The queue of incoming calls. Allocated lazily, because most children are never called.
+    pub(in crate::runtime) mailbox: LazyLock<Box<Mailbox>>,
+}
+
+/// The mutable state of a run.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub(in crate::runtime) struct Control {
+    pub(in crate::runtime) stop: Option<StopReason>,
+    pub(in crate::runtime) abort: bool,
+    /// The waker of the run's task, woken on every change.
+    task: Option<Waker>,
+    pub(super) finished: bool,
+    /// Whether the run lacks the latest state that was written before it.
+    pub(in crate::runtime) has_lost_state: bool,
+    /// Allocated lazily, because most children are stateless.
+    states: Option<Box<States>>,
+    /// Allocated lazily, because most children never take a busy guard.
+    pub(in crate::runtime) guards: Option<Arc<Guards>>,
+    /// How far the child has got in reading its inherited state.
+    reading: Reading,
+    stage: Stage,
+    pub(super) tasks: Option<Box<Subtasks>>,
+    /// Whether the child's future and all its tasks have been dropped.
+    pub(super) is_over: bool,
+    rare: Option<Box<Rare>>,
+}
+
+/// The state that few runs need. It is allocated on first use.
+#[derive(Debug, Default)]
+pub(super) struct Rare {
+    pub(super) alarm: AlarmState,
+    pub(super) condition: Condition,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Reading {
+    #[default]
+    NotRequested,
+    Requested,
+    Decoded,
+}
+
+impl Control {
+    /// Returns what the node needs to know to decide whether this exit loses state.
+    fn usage_at_exit(&mut self, reason: &ExitReason) -> Option<StateUsage> {
+        let has_failed = matches!(reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        // A run that has written state of its own has recovered from a decoding error.
+        if has_failed
+            && let Some(states) = &mut self.states
+            && states.is_undecodable
+            && !states.checkpoints.has_written()
+        {
+            if let Some(state) = states.to_return.take() {
+                states.checkpoints.hand_over(state);
+            }
+            return Some(StateUsage::Undecodable);
+        }
+        let is_stateful = self.reading != Reading::NotRequested || self.states.is_some();
+        if self.states.as_ref().is_some_and(|it| it.handover_failed)
+            || (is_stateful && *reason == ExitReason::Aborted)
+        {
+            return Some(StateUsage::Unsaved);
+        }
+        (has_failed && !is_stateful).then_some(StateUsage::Stateless)
+    }
+
+    /// Returns whether the child's future has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.stage == Stage::Ended
+    }
+
+    pub(super) const fn has_rare(&self) -> bool {
+        self.rare.is_some()
+    }
+
+    pub(super) fn rare(&mut self) -> &mut Rare {
+        self.rare.get_or_insert_default()
+    }
+
+    pub(in crate::runtime) fn states(&mut self) -> &mut States {
+        self.states.get_or_insert_default()
+    }
+}
+
+/// Application state that a run sends or receives.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
+pub(in crate::runtime) struct States {
+    /// States received from superseded instances.
+    pub(super) absorbed: VecDeque<Bytes>,
+    /// Whether the latest call to `hand_over` returned an error.
+    pub(super) handover_failed: bool,
+    /// Whether the size of the state has been warned about.
+    pub(super) is_large: bool,
+    /// Whether the child has called `absorbed`.
+    merges: bool,
+    /// Whether the child received state that it could not decode.
+    is_undecodable: bool,
+    /// The only copy of such state, which is handed back if the run fails.
+    to_return: Option<Bytes>,
+    pub(in crate::runtime) checkpoints: Checkpoints,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Starting,
+    Ready,
+    /// The child's future has ended.
+    Ended,
+}
+
+impl Run {
+    pub(in crate::runtime) fn new(
+        start: StartChild,
+        member: MemberName,
+        (fence, gate): (Option<Fence>, Arc<Gate>),
+        runtime: Handle,
+        (notices, supervisor): (UnboundedSender<Notice>, Option<Supervisor<()>>),
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            start,
+            member,
+            fence,
+            gate,
+            supervisor,
+            runtime,
+            polls: ActivePolls::default(),
+            notices,
+            control: Mutex::default(),
+            changed: Notify::new(),
+            mailbox: LazyLock::new(Box::default),
+        })
+    }
+
+    /// Returns whether the run has fully exited.
+    pub(in crate::runtime) fn is_over(&self) -> bool {
+        self.control().is_over
+    }
+
+    /// Returns the fence of a strict run.
+    pub(in crate::runtime) fn lease_fence(&self) -> Option<&Fence> {
+        self.fence.as_ref().filter(|it| it.is_of_lease())
+    }
+
+    /// Returns whether the run may still reply to calls: it has not exited, and its deadline has not passed.
+    pub(super) fn may_reply(&self) -> bool {
+        !self.is_over() && !self.fence.as_ref().is_some_and(Fence::is_past)
+    }
+
+    /// Prepares the run for spawning.
+    pub(in crate::runtime) fn prepare(
+        self: &Arc<Self>,
+        kind: Option<Arc<dyn Runnable>>,
+    ) -> Prepared {
+        Prepared { exit: ExitNotice { run: Arc::clone(self), reason: ExitReason::Aborted }, kind }
+    }
+
+    /// Updates the control state and wakes the run.
+    pub(in crate::runtime) fn update(&self, change: impl FnOnce(&mut Control)) {
+        let task = {
+            let mut control = self.control();
+            change(&mut control);
+            control.task.take()
+        };
+        task.into_iter().for_each(Waker::wake);
+        self.changed.notify_waiters();
+    }
+
+    pub(in crate::runtime) fn control(&self) -> MutexGuard<'_, Control> {
+        self.control.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the closure returns `Some`, calling it after every change.
+    pub(super) async fn until<T>(&self, look: impl Fn(&mut Control) -> Option<T>) -> T {
+        loop {
+            let mut changed = pin!(self.changed.notified());
+            // Register before checking, so that a concurrent change is not missed.
+            changed.as_mut().enable();
+            if let Some(found) = look(&mut self.control()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+
+    pub(super) fn ready(&self, endpoint: Option<String>) {
+        let first = {
+            let mut control = self.control();
+            let first = control.stage == Stage::Starting;
+            if first {
+                control.stage = Stage::Ready;
+                if self.start.inherited.is_some() && control.reading != Reading::Decoded {
+                    self.report_usage(StateUsage::Unread);
+                }
+            }
+            first
+        };
+        if first || endpoint.is_some() {
+            self.notify(Notice::Ready(self.start.run, endpoint));
+        }
+    }
+
+    /// Asks the driver to postpone the start timeout.
+    pub(super) fn extend_start(&self, by: std::time::Duration) {
+        self.notify(Notice::ExtendStart(self.start.run, by));
+    }
+
+    /// Records that the child requested its inherited state, and whether it decoded any.
+    pub(super) fn record_read(&self, is_decoded: bool) {
+        let reading = if is_decoded { Reading::Decoded } else { Reading::Requested };
+        let mut control = self.control();
+        if control.reading == Reading::NotRequested {
+            self.report_usage(StateUsage::Stateful);
+        }
+        if reading > control.reading {
+            control.reading = reading;
+            if is_decoded && control.stage == Stage::Ready {
+                self.report_usage(StateUsage::Decoded);
+            }
+        }
+    }
+
+    /// Records that the child could not decode its inherited state.
+    pub(super) fn record_undecodable(&self) {
+        self.control().states().is_undecodable = true;
+    }
+
+    /// Records that the child could not decode the state of an instance that it superseded. After a
+    /// start-first move, that is the state of its predecessor.
+    pub(super) fn record_unmerged(&self, state: Bytes) {
+        self.report_usage(StateUsage::MergeFailed);
+        if self.start.spec.handover == Handover::StartFirst {
+            self.control().states().to_return = Some(state);
+            self.record_undecodable();
+        }
+    }
+
+    /// Records that the child merges the state of superseded instances.
+    pub(super) fn record_merging(&self) {
+        if !std::mem::replace(&mut self.control().states().merges, true) {
+            self.report_usage(StateUsage::Merges);
+        }
+    }
+
+    /// Queues the state of a superseded instance for `absorbed`.
+    pub(in crate::runtime) fn absorb(&self, state: Bytes) {
+        self.update(|control| {
+            control.states().absorbed.push_back(state);
+            if !control.states().merges {
+                self.report_usage(StateUsage::DoesNotMerge);
+            }
+        });
+    }
+
+    pub(super) fn report_usage(&self, usage: StateUsage) {
+        self.notify(Notice::UsesState(self.start.run, usage));
+    }
+
+    pub(super) fn found(&self, finding: AppStatus) {
+        self.notify(Notice::Status(self.start.run, finding));
+    }
+
+    /// Logs a warning, once per run, if a state of `len` bytes is close to the limit.
+    pub(super) fn warn_if_large(&self, len: usize) {
+        let limit = limits::STATE_BYTES;
+        if len > limit / 4 * 3 && !std::mem::replace(&mut self.control().states().is_large, true) {
+            let reason = format!("it has {len} bytes, and at most {limit} can be stored");
+            self.report(Topic::LargeState, 1, reason);
+        }
+    }
+
+    /// Requests a checkpoint.
+    pub(super) fn checkpoint(
+        &self,
+        state: Bytes,
+        alarm: Option<AlarmChange>,
+    ) -> checkpoints::Request<'_> {
+        self.request_write(|number| Notice::Checkpoint(self.start.run, number, state, alarm))
+    }
+
+    /// Sends the notice of a checkpoint, given its sequence number.
+    pub(super) fn request_write(
+        &self,
+        notice: impl FnOnce(u64) -> Notice,
+    ) -> checkpoints::Request<'_> {
+        let mut control = self.control();
+        let number = control.states().checkpoints.begin();
+        // Send while holding the lock, so that sequence numbers arrive in order.
+        self.notify(notice(number));
+        checkpoints::Request { run: self, number }
+    }
+
+    /// Creates the span for the child's future or one of its tasks.
+    pub(super) fn span(&self) -> Span {
+        let (id, kind, member) = (&self.start.child, &self.start.spec.kind, &self.member);
+        tracing::info_span!(target: "pogo::child", parent: None, "child", %id, %kind, %member)
+    }
+
+    /// Has the driver count and log a problem. If the driver is gone, logs it directly.
+    pub(super) fn report(&self, topic: Topic, count: u64, reason: String) {
+        let (child, member) = (self.start.child.clone(), self.member.clone());
+        let problem = Box::new(Problem { topic, child, member, reason, count });
+        if let Err(SendError(Notice::Problem(problem))) =
+            self.notices.send(Notice::Problem(problem))
+        {
+            problem.log();
+        }
+    }
+
+    /// Returns whether an abort was requested or a linked task has failed. Registers `task` to be
+    /// woken if that happens later.
+    fn is_aborted(&self, task: &Waker) -> bool {
+        let mut control = self.control();
+        control.task.get_or_insert_with(|| task.clone()).clone_from(task);
+        if control.abort || control.tasks.as_ref().is_some_and(|it| it.failure.is_some()) {
+            return true;
+        }
+        // The run has survived the poll in which it dropped these requests.
+        let explanations = Explanations::take(&mut control, None);
+        drop(control);
+        explanations.deliver();
+        false
+    }
+
+    /// Polls the child to completion. This is not an `async fn` because that would make every run's
+    /// future several times larger.
+    fn run_to_end(
+        self: Arc<Self>,
+        kind: &dyn Runnable,
+    ) -> impl Future<Output = ExitReason> + use<> {
+        let (mut child, span) = (kind.start(Arc::clone(&self)), self.span());
+        // A disabled span must not add memory to every run.
+        if !span.is_disabled() {
+            child = Box::pin(child.instrument(span));
+        }
+        let mut child = Some(child);
+        poll_fn(move |task| {
+            let _polling = self.polls.enter();
+            let ended = match &mut child {
+                Some(child) if !self.is_aborted(task.waker()) => {
+                    let child = AssertUnwindSafe(child.as_mut()).catch_unwind();
+                    let fenced = Fenced::new(self.fence.as_ref(), child);
+                    ready!(self.gate.pass(fenced).poll_unpin(task))
+                }
+                Some(_) | None => None,
+            };
+            let dropped = catch_unwind(AssertUnwindSafe(|| drop(child.take())));
+            Poll::Ready(match (ended, dropped) {
+                (Some(Err(panic)), _) | (_, Err(panic)) => {
+                    ExitReason::Panicked(panic_text(&*panic))
+                }
+                (None, Ok(())) => ExitReason::Aborted,
+                (Some(Ok(Err(why))), Ok(())) => ExitReason::Unstartable(shorten(why)),
+                (Some(Ok(Ok(Err(error)))), Ok(())) => ExitReason::Failed(error_text(&*error)),
+                (Some(Ok(Ok(Ok(())))), Ok(())) => ExitReason::Normal,
+            })
+        })
+    }
+
+    /// Marks the child's future as ended and returns the tasks that it spawned.
+    fn end(&self) -> Option<JoinSet<()>> {
+        let mut control = self.control();
+        control.stage = Stage::Ended;
+        control.tasks.as_mut().map(|it| std::mem::take(&mut it.running))
+    }
+
+    pub(super) fn notify(&self, notice: Notice) {
+        // Sending fails only if the driver is gone, in which case the run is already being aborted.
+        drop(self.notices.send(notice));
+    }
+}
+
+/// A run that has not been spawned yet. It sends its exit notice even if it is dropped, for example
+/// on runtime shutdown.
+pub(in crate::runtime) struct Prepared {
+    exit: ExitNotice,
+    kind: Option<Arc<dyn Runnable>>,
+}
+
+impl Prepared {
+    /// Starts the run on the caller's runtime.
+    pub(in crate::runtime) fn spawn(self) {
+        let Self { mut exit, kind } = self;
+        let runtime = exit.run.runtime.clone();
+        runtime.spawn(async move {
+            exit.reason = match kind {
+                Some(kind) => Arc::clone(&exit.run).run_to_end(&*kind).await,
+                None => {
+                    ExitReason::Unstartable(format!("kind {} is unknown", exit.run.start.spec.kind))
+                }
+            };
+            if let Some(tasks) = exit.run.end() {
+                exit.run.notify(Notice::Ending(exit.run.start.run));
+                Box::pin(exit.run.stop_tasks(tasks, &mut exit.reason)).await;
+            }
+            drop(exit);
+        });
+    }
+}
+
+impl std::fmt::Debug for Prepared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Prepared").field(&self.exit.run.start.run).finish()
+    }
+}
+
+/// A drop guard that sends the run's exit notice, however its task ends.
+struct ExitNotice {
+    run: Arc<Run>,
+    reason: ExitReason,
+}
+
+impl Drop for ExitNotice {
+    fn drop(&mut self) {
+        let has_failed = matches!(self.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        // A request that an error drops stays `Lost`, because released programs rely on that.
+        let panic =
+            if let ExitReason::Panicked(text) = &self.reason { Some(text.clone()) } else { None };
+        let (explanations, finished, state) = {
+            let mut control = self.run.control();
+            control.stage = Stage::Ended;
+            control.is_over = true;
+            // The waker would keep the task allocated for as long as any `ChildContext` exists.
+            control.task = None;
+            if let Some(usage) = control.usage_at_exit(&self.reason) {
+                self.run.report_usage(usage);
+            }
+            if has_failed && control.has_rare() && control.rare().alarm.is_unhandled() {
+                self.run.notify(Notice::AlarmFailed(self.run.start.run));
+            }
+            (
+                Explanations::take(&mut control, panic),
+                control.finished,
+                control.states.as_mut().and_then(|it| it.checkpoints.take_handover()),
+            )
+        };
+        self.run.mailbox.close(&self.run);
+        self.run.changed.notify_waiters();
+        explanations.deliver();
+        if has_failed && self.run.mailbox.has_served() {
+            self.run.notify(Notice::Served(self.run.start.run));
+        }
+        let reason = self.reason.clone();
+        self.run.notify(Notice::Exited(self.run.start.run, RunEnd { reason, finished, state }));
+    }
+}

@@ -1,0 +1,101 @@
+//! The tasks that a child spawns, and what their failures mean for its run.
+
+use std::{
+    future::{Future, poll_fn},
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::Arc,
+};
+
+use futures_util::FutureExt;
+use tokio::task::JoinSet;
+use tracing::Instrument;
+
+use super::{
+    definition::Exit,
+    fence::Fenced,
+    reason::{error_text, panic_text, shorten},
+    run::Run,
+};
+use crate::{node::ExitReason, runtime::messages::problem::Topic};
+
+/// The tasks of one run.
+#[derive(Debug, Default)]
+pub(super) struct Subtasks {
+    pub(super) running: JoinSet<()>,
+    /// The first failure of a linked task, which ends the run.
+    pub(super) failure: Option<String>,
+}
+
+/// What happens if a task panics or returns an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnFailure {
+    Report,
+    FailRun,
+}
+
+impl Run {
+    pub(super) fn spawn(
+        self: &Arc<Self>,
+        task: impl Future<Output = Exit> + Send + 'static,
+        on_failure: OnFailure,
+    ) {
+        let run = Arc::clone(self);
+        let task = async move {
+            let mut task = pin!(AssertUnwindSafe(task).catch_unwind());
+            let task = poll_fn(|context| {
+                let _polling = run.polls.enter();
+                task.as_mut().poll(context)
+            });
+            let reason = match run.gate.pass(Fenced::new(run.fence.as_ref(), task)).await {
+                None | Some(Ok(Ok(()))) => return,
+                Some(Ok(Err(error))) => ExitReason::Failed(error_text(&*error)),
+                Some(Err(panic)) => ExitReason::Panicked(panic_text(&*panic)),
+            };
+            run.on_task_failed(reason.to_string(), on_failure);
+        };
+        let task = task.instrument(self.span());
+        let mut control = self.control();
+        if !control.has_ended() {
+            let running = &mut control.tasks.get_or_insert_default().running;
+            while running.try_join_next().is_some() {}
+            running.spawn_on(task, &self.runtime);
+        }
+    }
+
+    fn on_task_failed(&self, reason: String, on_failure: OnFailure) {
+        let mut unhandled = Some(reason);
+        self.update(|control| {
+            // A stopping child is not interrupted, because it could not hand over its state then.
+            if on_failure == OnFailure::FailRun
+                && control.stop.is_none()
+                && let Some(tasks) = control.tasks.as_mut().filter(|it| it.failure.is_none())
+            {
+                tasks.failure = unhandled.take();
+            }
+        });
+        if let Some(reason) = unhandled {
+            self.report(Topic::TaskFailed, 1, reason);
+        }
+    }
+
+    /// Aborts the tasks of an ended run and waits for them. Updates `reason` if a linked task failed.
+    ///
+    /// The failure is read last. A failing task drops its channels before it records the failure, so
+    /// the child may notice that first and return `Ok`.
+    pub(super) async fn stop_tasks(&self, mut running: JoinSet<()>, reason: &mut ExitReason) {
+        running.abort_all();
+        while let Some(ended) = running.join_next().await {
+            if let Some(panic) = ended.err().and_then(|error| error.try_into_panic().ok()) {
+                let reason = format!("panicked when it was aborted: {}", panic_text(&*panic));
+                self.report(Topic::TaskFailed, 1, reason);
+            }
+        }
+        let Some(failure) = self.control().tasks.take().and_then(|it| it.failure) else { return };
+        if matches!(reason, ExitReason::Normal | ExitReason::Aborted) {
+            *reason = ExitReason::Failed(shorten(format!("a linked task {failure}")));
+        } else {
+            self.report(Topic::TaskFailed, 1, failure);
+        }
+    }
+}

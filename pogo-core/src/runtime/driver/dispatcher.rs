@@ -1,0 +1,191 @@
+//! Serves the commands of supervisor handles, and passes the node's replies and events back to them.
+//!
+//! The real driver and the manual driver share this code. Each performs the I/O of an [`Action`] in its own way.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use tokio::{sync::oneshot, time::sleep};
+
+use super::{
+    direct_requests::DirectRequests, monitoring::collector::MetricsCollector, observers::Observers,
+    signal_watchers::SignalWatchers,
+};
+use crate::{
+    id::{Kind, MemberId, RequestId},
+    membership::Answer,
+    node::{
+        AllowList, AllowListError, Contact, Event, Input, Inspect, MemberView, MembershipRequest,
+        Node, Reply, Request,
+    },
+    runtime::{
+        calls::router::Router,
+        handle::entity_support::SharedFacts,
+        messages::{
+            command::{Command, PendingStream},
+            stop_deadline::StopDeadline,
+        },
+        metrics::Metrics,
+        primitives::fifo_watch,
+    },
+    time::Timestamp,
+};
+
+/// The part of a command that the driver must perform.
+pub(in crate::runtime) enum Action {
+    Input(Input),
+    /// Sends a request to the backend. Its response goes to [`Dispatcher::route`].
+    Backend(RequestId, MembershipRequest),
+    /// Replies after the delay.
+    Sleep(Duration, oneshot::Sender<()>),
+    /// Opens a stream to this peer.
+    Connect(MemberId, oneshot::Sender<Option<PendingStream>>),
+    /// Adds the members' addresses, and replies.
+    Members(Vec<MemberView>, oneshot::Sender<Vec<MemberView>>),
+    /// Adds the driver's own metrics, and replies.
+    Metrics(Box<Metrics>, oneshot::Sender<Metrics>),
+}
+
+/// The pending requests and the subscriptions of one supervisor's handles.
+pub(in crate::runtime) struct Dispatcher {
+    pub(super) router: Arc<Router>,
+    pub(in crate::runtime) facts: Arc<SharedFacts>,
+    pub(in crate::runtime) observers: Observers,
+    pub(in crate::runtime) signals: SignalWatchers,
+    /// Whether the node is ready. Dropping it tells the handles that the supervisor has stopped.
+    pub(in crate::runtime) ready: fifo_watch::Sender<bool>,
+    replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
+    last: RequestId,
+    direct: DirectRequests,
+    collector: MetricsCollector,
+}
+
+impl Dispatcher {
+    pub(in crate::runtime) fn new(router: Arc<Router>) -> Self {
+        Self {
+            router,
+            facts: Arc::default(),
+            observers: Observers::new(),
+            signals: SignalWatchers::default(),
+            ready: fifo_watch::Sender::new(false),
+            replies: BTreeMap::new(),
+            last: RequestId::new(0),
+            direct: DirectRequests::NONE,
+            collector: MetricsCollector::default(),
+        }
+    }
+
+    /// Answers a command, or returns what the driver must do for it.
+    pub(in crate::runtime) fn dispatch(
+        &mut self,
+        command: Command,
+        now: Timestamp,
+        node: &Node,
+        contact: impl FnOnce() -> Option<Contact>,
+    ) -> Option<Action> {
+        let inspect = node.inspect();
+        match command {
+            Command::Client(request, reply) => return Some(self.submit(request, reply)),
+            // The caller asks again.
+            Command::WakeEntity(_, _, reply) if !inspect.knows_entity_modes() => {
+                drop(reply.send(Reply::Restarted(Ok(false))));
+            }
+            Command::WakeEntity(mut spec, entity, reply) => {
+                let mode = inspect.mode_of_new(entity);
+                if mode != spec.exclusivity {
+                    Arc::make_mut(&mut spec).exclusivity = mode;
+                }
+                let request = Request::Activate { id: spec.id.clone(), spec: Some(spec) };
+                return Some(self.submit(request, reply));
+            }
+            Command::AllowLists(lists, reply) => return check_allow_lists(lists, reply, node),
+            Command::Shutdown => return Some(Action::Input(Input::Shutdown)),
+            Command::Signal(signal, is_raised) => {
+                return Some(Action::Input(Input::Signal { signal, is_raised }));
+            }
+            Command::Backend(request, reply) => {
+                return Some(Action::Backend(self.direct.begin(&request, reply), request));
+            }
+            Command::Sleep(after, reply) => return Some(Action::Sleep(after, reply)),
+            Command::Members(reply) => return Some(Action::Members(inspect.members(), reply)),
+            Command::Metrics(reply) => {
+                let mut metrics = Box::new(self.collector.read(now, inspect));
+                metrics.calls = self.router.metrics();
+                return Some(Action::Metrics(metrics, reply));
+            }
+            Command::Read(look) => look(inspect),
+            // Send errors below are ignored: the caller is no longer waiting.
+            Command::Connect(name, reply) => {
+                match inspect.members().into_iter().find(|it| !it.is_me && it.id.name == name) {
+                    Some(peer) => return Some(Action::Connect(peer.id, reply)),
+                    None => drop(reply.send(None)),
+                }
+            }
+            Command::StopDeadline(spec, reply) => {
+                let _sent = reply.send(StopDeadline::at(now, node, &spec, contact()));
+            }
+            Command::Subscribe(filter, reply) => {
+                drop(reply.send(self.observers.subscribe(filter, inspect)));
+            }
+            Command::Watch(id, reply) => drop(reply.send(self.observers.watch(id, inspect))),
+            Command::WatchSignals(reply) => drop(reply.send(self.signals.subscribe(inspect))),
+        }
+        None
+    }
+
+    fn submit(&mut self, request: Request, reply: oneshot::Sender<Reply>) -> Action {
+        self.last = self.last.next();
+        self.replies.insert(self.last, reply);
+        Action::Input(Input::Client(self.last, request))
+    }
+
+    /// Returns the node's input for any backend response. If a handle has made the request, it gets the response.
+    pub(in crate::runtime) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
+        self.direct.route(id, answer)
+    }
+
+    /// Passes a reply of the node to its caller. The reply to a local drain becomes the full report.
+    pub(in crate::runtime) fn reply(&mut self, id: RequestId, mut reply: Reply, node: Inspect<'_>) {
+        let Some(caller) = self.replies.remove(&id) else { return };
+        if matches!(reply, Reply::Drained(_)) {
+            reply = Reply::DrainReport(Box::new(node.drain_report()));
+        }
+        // The caller may have stopped waiting.
+        drop(caller.send(reply));
+    }
+
+    pub(in crate::runtime) fn observe(&mut self, now: Timestamp, event: Event, node: Inspect<'_>) {
+        if matches!(event, Event::Member(_) | Event::MemberGone { .. }) {
+            self.facts.refresh(node);
+        }
+        self.router.observe(&event);
+        self.collector.note(now, &event, node);
+        self.observers.publish(event, node);
+    }
+
+    pub(in crate::runtime) fn publish_readiness(&self, node: Inspect<'_>) {
+        let is_ready = node.is_ready();
+        self.ready.send_if_modified(|known| std::mem::replace(known, is_ready) != is_ready);
+    }
+}
+
+/// Replies to the caller, and returns the node's input if the lists are acceptable.
+fn check_allow_lists(
+    lists: BTreeMap<Kind, AllowList>,
+    reply: oneshot::Sender<Result<(), AllowListError>>,
+    node: &Node,
+) -> Option<Action> {
+    let result = node.check_allow_lists(&lists);
+    let input = result.is_ok().then_some(Input::AllowLists(lists));
+    // The caller may have stopped waiting.
+    drop(reply.send(result));
+    input.map(Action::Input)
+}
+
+/// Replies after the delay, unless the caller stops waiting first.
+pub(in crate::runtime) async fn reply_after(after: Duration, mut reply: oneshot::Sender<()>) {
+    tokio::select! {
+        biased;
+        () = sleep(after) => drop(reply.send(())),
+        () = reply.closed() => {}
+    }
+}

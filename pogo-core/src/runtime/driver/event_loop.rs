@@ -1,0 +1,370 @@
+//! The event loop that feeds inputs to the node and executes its outputs (R24).
+//!
+//! It runs on a dedicated thread. Input sources are polled in random order, each for a bounded
+//! time, and timers are checked between inputs. Starting ten thousand children therefore delays
+//! neither backend events nor deadlines.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt, future};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{
+    dispatcher::{Action, Dispatcher, reply_after},
+    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    quorum_fences::QuorumFences,
+    run_table::RunTable,
+    session::{SessionInput, SessionManager},
+};
+use crate::{
+    LOG,
+    id::{MemberId, RequestId},
+    membership::{Capabilities, Event, Presence},
+    node::{Input, MemberView, MembershipRequest, Node, Output, Request, StartChild},
+    runtime::{
+        calls::listener::Listener,
+        child::fence::Fence,
+        error::StartError,
+        messages::{command::Command, notice::Notice, problem::Topic},
+        primitives::{clock::SystemClock, fifo_watch},
+    },
+    time::{Clock, Now, Timestamp},
+};
+
+/// Maximum time spent on one input source before the others are polled.
+const BURST: Duration = Duration::from_millis(5);
+
+/// Timeout for fetching member addresses. After it, members are listed without addresses.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The driver of one supervisor.
+pub(super) struct Driver {
+    pub(super) node: Node,
+    pub(super) clock: Arc<SystemClock>,
+    pub(super) capabilities: Capabilities,
+    pub(super) me: MemberId,
+    pub(super) sessions: SessionManager,
+    pub(super) runs: RunTable,
+    pub(super) quorums: QuorumFences,
+    /// The listener for calls from other members, if the backend supports streams.
+    pub(super) listener: Option<Listener>,
+    /// Yields the node's leave request once incoming calls have been drained.
+    pub(super) leaving: JoinSet<RequestId>,
+    pub(super) notices: mpsc::UnboundedReceiver<Notice>,
+    pub(super) commands: mpsc::UnboundedReceiver<Command>,
+    pub(super) dispatcher: Dispatcher,
+    pub(super) problems: ProblemLog,
+    pub(super) waits: WaitLog,
+    pub(super) watchdog: Watchdog,
+    /// Whether the session cannot carry calls, and that has not been logged.
+    pub(super) lacks_listener: bool,
+}
+
+enum Trigger {
+    Session(SessionInput),
+    Notice(Notice),
+    Command(Command),
+    /// Incoming calls are drained, so the leave request can be sent.
+    Leave(RequestId),
+    Timer,
+}
+
+impl Driver {
+    /// Runs until the member has left. Dropping the returned sender notifies the handles that
+    /// shutdown is complete.
+    pub(super) async fn run(mut self) -> fifo_watch::Sender<bool> {
+        let mut stopped = self.joined();
+        while !stopped {
+            stopped = self.fire_timers(self.clock.now().mono)
+                || match self.wait().await {
+                    Trigger::Session(session_input) => {
+                        self.process_burst(session_input, Self::session_input, Self::on_session)
+                    }
+                    Trigger::Notice(notice) => {
+                        self.process_burst(notice, Self::notice, Self::on_notice)
+                    }
+                    Trigger::Command(command) => self.on_command(command),
+                    Trigger::Leave(id) => {
+                        self.sessions.request(id, MembershipRequest::Leave);
+                        false
+                    }
+                    Trigger::Timer => false,
+                };
+        }
+        self.dispatcher.observers.flush(self.node.inspect());
+        for id in self.node.inspect().interrupted() {
+            tracing::warn!(target: LOG, child = %id, "a busy child was interrupted in order to leave");
+        }
+        self.dispatcher.ready.send(false);
+        self.dispatcher.ready
+    }
+
+    async fn wait(&mut self) -> Trigger {
+        self.dispatcher.observers.flush(self.node.inspect());
+        let now = self.clock.now().mono;
+        self.problems.flush(now);
+        self.waits.log_if_due(now, self.node.inspect());
+        let timers = [
+            self.node.poll_timeout(),
+            self.runs.next_timer(),
+            self.problems.next_flush(),
+            self.waits.next_sample(),
+            self.watchdog.next_check(&self.runs),
+        ];
+        let due = timers.into_iter().flatten().min();
+        let timer = async {
+            match due {
+                Some(at) => sleep(at.since(now)).await,
+                None => future::pending().await,
+            }
+        };
+        tokio::select! {
+            session_input = self.sessions.next() => Trigger::Session(session_input),
+            Some(notice) = self.notices.recv() => Trigger::Notice(notice),
+            Some(command) = self.commands.recv() => Trigger::Command(command),
+            Some(Ok(id)) = self.leaving.join_next() => Trigger::Leave(id),
+            () = timer => Trigger::Timer,
+        }
+    }
+
+    /// Fires expired timers. Called between inputs, because under load a timer that is recreated
+    /// for every wait would never win the `select!`.
+    fn fire_timers(&mut self, now: Timestamp) -> bool {
+        let mut stopped = false;
+        for input in self.runs.fire_timers(now) {
+            stopped |= self.handle(input);
+        }
+        if let Some(input) = self.watchdog.check(now, &self.me.name, &self.runs) {
+            stopped |= self.handle(input);
+        }
+        if self.node.poll_timeout().is_some_and(|at| at <= now) {
+            stopped |= self.handle(Input::Timeout);
+        }
+        stopped
+    }
+
+    fn on_session(&mut self, session_input: SessionInput) -> bool {
+        match session_input {
+            SessionInput::Joined(me) => {
+                self.me = me;
+                self.joined()
+            }
+            SessionInput::NameTaken => self.handle(Input::NameTaken),
+            SessionInput::RejoinFailed(reason) => self.handle(Input::RejoinFailed(reason)),
+            SessionInput::Event(event) => self.handle(Input::Membership(event)),
+            SessionInput::Ended => self.handle(Input::Membership(Event::Evicted)),
+            SessionInput::Answer(request, answer) => {
+                let input = self.dispatcher.route(request, answer);
+                self.handle(input)
+            }
+        }
+    }
+
+    fn joined(&mut self) -> bool {
+        let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
+        self.lacks_listener = streams.is_none();
+        let runs = &self.runs;
+        self.listener =
+            streams.map(|streams| Listener::open(runs.local_runs(), streams, runs.runtime()));
+        let capabilities = self.capabilities.clone();
+        self.handle(Input::Joined { me: self.me.clone(), capabilities })
+    }
+
+    /// Processes an input and those queued behind it, then publishes their changes as one batch.
+    /// Publishing each change separately would wake every member each time.
+    fn process_burst<T>(
+        &mut self,
+        first: T,
+        try_next: fn(&mut Self) -> Option<T>,
+        take: fn(&mut Self, T) -> bool,
+    ) -> bool {
+        let until = self.clock.now().mono + BURST;
+        self.node.hold_reports(true);
+        let mut stopped = take(self, first);
+        while !stopped {
+            let now = self.clock.now().mono;
+            stopped = self.fire_timers(now);
+            let next = if stopped || now >= until { None } else { try_next(self) };
+            let Some(next) = next else { break };
+            stopped = take(self, next);
+        }
+        self.node.hold_reports(false);
+        stopped || self.handle(Input::Timeout)
+    }
+
+    fn session_input(&mut self) -> Option<SessionInput> {
+        self.sessions.next().now_or_never()
+    }
+
+    fn notice(&mut self) -> Option<Notice> {
+        self.notices.try_recv().ok()
+    }
+
+    fn on_notice(&mut self, notice: Notice) -> bool {
+        let now = self.clock.now().mono;
+        if let Notice::Problem(problem) = notice {
+            self.problems.record(now, *problem);
+            return false;
+        }
+        self.runs.notice(now, notice).is_some_and(|input| self.handle(input))
+    }
+
+    fn on_command(&mut self, command: Command) -> bool {
+        if matches!(
+            command,
+            Command::Connect(..)
+                | Command::WakeEntity(..)
+                | Command::Client(Request::Activate { .. }, _)
+        ) {
+            self.warn_if_calls_fail();
+        }
+        let now = self.clock.now().mono;
+        match self.dispatcher.dispatch(command, now, &self.node, || self.sessions.contact()) {
+            Some(Action::Input(input)) => return self.handle(input),
+            Some(Action::Backend(id, request)) => self.sessions.request(id, request),
+            Some(Action::Sleep(after, reply)) => drop(tokio::spawn(reply_after(after, reply))),
+            Some(Action::Members(members, reply)) => {
+                tokio::spawn(reply_with_members(members, self.sessions.presence(), reply));
+            }
+            // Send errors below are ignored: the caller is no longer waiting.
+            Some(Action::Connect(peer, reply)) => {
+                drop(reply.send(self.sessions.presence().map(|it| it.open_stream(&peer))));
+            }
+            Some(Action::Metrics(mut metrics, reply)) => {
+                metrics.backend_requests = self.sessions.times().clone();
+                metrics.storage = self.sessions.presence().and_then(|it| it.storage());
+                metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
+                metrics.dead_letters = self.problems.total(Topic::DeadLetter);
+                metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
+                drop(reply.send(*metrics));
+            }
+            None => {}
+        }
+        false
+    }
+
+    /// Logs once that this member, which makes calls, cannot reach the children on other members.
+    fn warn_if_calls_fail(&mut self) {
+        if self.lacks_listener && self.node.inspect().members().len() > 1 {
+            self.lacks_listener = false;
+            tracing::warn!(
+                target: LOG,
+                "calls to children on other members will fail; on etcd and Redis, set `calls=HOST:PORT` and \
+                 `calls_key=FILE` in each member's URL"
+            );
+        }
+    }
+
+    /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
+    fn start_child(&mut self, start: StartChild) {
+        let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
+        let clock = || Arc::<SystemClock>::clone(&self.clock);
+        let fence = ttl.map(|ttl| Fence::new(self.sessions.presence(), clock(), ttl));
+        let fence = fence.or_else(|| self.quorums.fence(&start.spec));
+        self.runs.start(self.me.name.clone(), start, fence);
+    }
+
+    /// Drains incoming calls and then leaves. Some backends close all connections with the session, which would leave
+    /// the outcome of calls in flight unknown.
+    fn leave(&mut self, id: RequestId) {
+        self.warn_if_children_are_lost();
+        let Some(listener) = self.listener.take() else {
+            return self.sessions.request(id, MembershipRequest::Leave);
+        };
+        self.leaving.spawn(async move {
+            listener.close().await;
+            id
+        });
+    }
+
+    /// Logs a warning if child specs will be lost when this member leaves.
+    fn warn_if_children_are_lost(&self) {
+        let children = self.node.inspect().forgotten_by_leaving();
+        if children > 0 {
+            tracing::warn!(
+                target: LOG,
+                children,
+                "the last member is leaving a cluster without persistent storage; its children will \
+                 be lost when the last process exits. To persist them, set `data=DIR` \
+                 in the gossip or libp2p URL"
+            );
+        }
+    }
+
+    /// Passes an input to the node and executes its outputs. Returns `true` once the member has
+    /// left.
+    fn handle(&mut self, input: Input) -> bool {
+        let now = self.clock.now();
+        self.node.handle(now, input);
+        self.quorums.renew(self.node.inspect(), |at| at, || self.runs.close_past_fences());
+        let mut stopped = false;
+        while let Some(output) = self.node.poll_output() {
+            stopped |= self.execute(now, output);
+        }
+        self.runs.launch();
+        self.dispatcher.publish_readiness(self.node.inspect());
+        stopped || self.leave_if_miscounted()
+    }
+
+    /// Shuts a non-voter down as soon as it sees a member that would count it towards a quorum (R17).
+    fn leave_if_miscounted(&mut self) -> bool {
+        let Some(member) = self.node.inspect().miscounting_member() else { return false };
+        if self.dispatcher.facts.miscounting_member.set(member.clone()).is_err() {
+            return false;
+        }
+        tracing::error!(target: LOG, "leaving the cluster: {}", StartError::OlderMember { member });
+        self.handle(Input::Shutdown)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`RunTable::execute` lists every output")]
+    fn execute(&mut self, now: Now, output: Output) -> bool {
+        match output {
+            Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
+            Output::Membership(id, request) => self.sessions.request(id, request),
+            Output::ReadContact => {
+                let contact = self.sessions.contact();
+                return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
+            }
+            Output::ProbeAll(on) => self.sessions.probe_all(on),
+            Output::SignalsChanged => self.dispatcher.signals.refresh(self.node.inspect()),
+            Output::Rejoin => self.sessions.rejoin(),
+            Output::StartChild(start) => self.start_child(start),
+            Output::Reply(id, reply) => self.dispatcher.reply(id, reply, self.node.inspect()),
+            Output::Event(event) => {
+                self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
+                self.waits.note(now.mono, &event);
+                if self.lacks_listener
+                    && matches!(event, crate::node::Event::Member(_))
+                    && !self.dispatcher.router.metrics().is_empty()
+                {
+                    self.warn_if_calls_fail();
+                }
+                self.dispatcher.observe(now.mono, event, self.node.inspect());
+            }
+            Output::Stopped => return true,
+            for_run => drop(self.runs.execute(now.mono, for_run)),
+        }
+        false
+    }
+}
+
+/// Fills in the members' addresses and sends the list to the caller.
+async fn reply_with_members(
+    mut members: Vec<MemberView>,
+    presence: Option<Arc<dyn Presence>>,
+    reply: oneshot::Sender<Vec<MemberView>>,
+) {
+    if let Some(presence) = presence {
+        let addresses = timeout(ADDRESS_TIMEOUT, presence.addresses()).await.unwrap_or_default();
+        let addresses: BTreeMap<_, _> = addresses.into_iter().collect();
+        for member in &mut members {
+            member.address = addresses.get(&member.id.boot).cloned();
+        }
+    }
+    // The caller may have stopped waiting.
+    drop(reply.send(members));
+}

@@ -1,0 +1,20 @@
+//! The driver, which owns the node, the backend session and all timers.
+//!
+//! This code runs on the thread `pogo-driver`, so a child cannot block it (R24). [`startup`] spawns that thread, and
+//! [`event_loop`] is its main loop. After the driver has exited, [`process_abort`] may continue on a thread of its own.
+//!
+//! [`simulation`](super::simulation) reuses [`dispatcher`], [`run_table`] and [`quorum_fences`] on its caller's thread.
+
+mod direct_requests;
+pub(super) mod dispatcher;
+mod event_loop;
+mod monitoring;
+mod observers;
+mod process_abort;
+pub(super) mod quorum_fences;
+pub(super) mod run_table;
+pub(super) mod session;
+mod signal_watchers;
+pub(super) mod startup;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,146 @@
+//! Computes a member's metrics from the node's events and its current state.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use rustc_hash::FxHashMap;
+
+use super::watchdog;
+use crate::{
+    id::{ChildId, MemberName},
+    membership::{DownReason, Health, MemberStatus, Role},
+    node::{Event, ExitReason, Inspect, Status, StopReason},
+    runtime::metrics::Metrics,
+    time::Timestamp,
+};
+
+/// How long a failed member counts as missing.
+const MISSING_FOR: Duration = Duration::from_secs(60 * 60);
+/// Maximum number of missing members tracked. The oldest are dropped first.
+const MAX_MISSING: usize = 256;
+
+/// Collects metrics from the node's events.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct MetricsCollector {
+    /// The counters and histograms. Gauges are computed on each read.
+    counted: Metrics,
+    /// The failure time of each member that has not returned.
+    missing: BTreeMap<MemberName, Timestamp>,
+    /// The live members that are not missed if they fail, because they do not vote.
+    non_voters: BTreeMap<crate::id::BootId, Role>,
+    /// The time at which each previously running child stopped running.
+    down_since: FxHashMap<ChildId, Timestamp>,
+    /// The time at which each superseded local instance began to overlap with another.
+    beside: BTreeMap<ChildId, Timestamp>,
+}
+
+impl MetricsCollector {
+    pub(in crate::runtime) fn note(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
+        self.note_times(now, event, node);
+        let counted = &mut self.counted;
+        if let Event::RunStarted { attempt, .. } = event {
+            counted.runs_started += 1;
+            counted.restarts += u64::from(*attempt > 1);
+        } else if let Event::RunStopping { reason: StopReason::Moving { .. }, .. } = event {
+            counted.moves_away += 1;
+        } else if let Event::RunExited { reason, completed, .. } = event {
+            let is_normal = *reason == ExitReason::Normal;
+            *(if is_normal { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
+            counted.jobs_failed += u64::from(*completed && !is_normal);
+        } else if let Event::Superseded { .. } = event {
+            counted.superseded += 1;
+        } else if let Event::Member(member) = event {
+            self.missing.remove(&member.id.name);
+            if member.role != Role::Voter {
+                self.non_voters.insert(member.id.boot, member.role);
+            }
+        } else if let Event::MemberGone { member, reason } = event {
+            let role = self.non_voters.remove(&member.boot).unwrap_or_default();
+            let has_failed = *reason == DownReason::Failed;
+            counted.members_failed += u64::from(has_failed && role != Role::Client);
+            if has_failed && role == Role::Voter {
+                self.miss(now, member.name.clone());
+            }
+        }
+    }
+
+    fn note_times(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
+        if let Event::Child(child) = event {
+            if matches!(child.status, Status::Idle | Status::Paused) {
+                self.down_since.remove(&child.id);
+            } else if child.status != Status::Running {
+                // The wait before a child's first run is not downtime.
+                if node.has_run(&child.id) {
+                    self.down_since.entry(child.id.clone()).or_insert(now);
+                }
+            } else if let Some(since) = self.down_since.remove(&child.id)
+                && child.member.as_ref() == node.me().map(|me| &me.name)
+            {
+                self.counted.gaps.take(now.since(since));
+            }
+        } else if let Event::ChildGone { id } = event {
+            self.down_since.remove(id);
+        } else if let Event::Superseded { id, .. } = event {
+            if let Some(since) = node.beside(id) {
+                self.beside.insert(id.clone(), since);
+            }
+        } else if let Event::RunExited { id, .. } = event
+            && let Some(since) = self.beside.remove(id)
+        {
+            self.counted.overlaps.take(now.since(since));
+        }
+    }
+
+    fn miss(&mut self, now: Timestamp, name: MemberName) {
+        self.missing.insert(name, now);
+        if self.missing.len() > MAX_MISSING {
+            let first = self.missing.iter().min_by_key(|(_, since)| **since);
+            if let Some(name) = first.map(|(name, _)| name.clone()) {
+                self.missing.remove(&name);
+            }
+        }
+    }
+
+    /// Returns the counters together with the node's current gauges.
+    pub(in crate::runtime) fn read(&self, now: Timestamp, node: Inspect<'_>) -> Metrics {
+        let seen = node.members();
+        // A new incarnation may have joined before the old one was declared failed.
+        let is_here = |name: &MemberName| seen.iter().any(|member| member.id.name == *name);
+        let is_missing = |(name, since): &(&MemberName, &Timestamp)| {
+            now.since(**since) <= MISSING_FOR && !is_here(name) && !node.is_forgotten(name)
+        };
+        let statuses = [MemberStatus::Joining, MemberStatus::Active, MemberStatus::Draining];
+        let mut members: BTreeMap<_, _> = statuses.map(|status| (of_member(status), 0)).into();
+        for member in &seen {
+            *members.entry(of_member(member.status)).or_default() += 1;
+        }
+        // Report every status, even if its count is zero.
+        let mut children: BTreeMap<_, _> = Status::ALL_NAMES.map(|status| (status, 0)).into();
+        let (mut local_children, mut children_unhealthy) = (0, 0);
+        for (child, is_here) in node.each() {
+            local_children += u64::from(is_here);
+            children_unhealthy += u64::from(child.unhealthy.is_some());
+            *children.entry(child.status.name()).or_default() += 1;
+        }
+        let missing_names: Vec<_> =
+            self.missing.iter().filter(is_missing).map(|(name, _)| name.clone()).collect();
+        Metrics {
+            members_missing: missing_names.len() as u64,
+            missing_names,
+            blocked_names: watchdog::blocked(seen.iter().map(|it| &it.id.name), node),
+            members,
+            children,
+            children_unhealthy,
+            local_children,
+            backend_healthy: *node.health() == Health::Healthy,
+            ..self.counted.clone()
+        }
+    }
+}
+
+const fn of_member(status: MemberStatus) -> &'static str {
+    match status {
+        MemberStatus::Joining => "joining",
+        MemberStatus::Active => "active",
+        MemberStatus::Draining => "draining",
+    }
+}

@@ -1,0 +1,6 @@
+//! Observes the node and the runs from the driver thread, to collect metrics and to log problems.
+
+pub(super) mod collector;
+pub(super) mod problem_log;
+pub(super) mod wait_log;
+pub(super) mod watchdog;

@@ -1,0 +1,59 @@
+//! Gives each quorum run a fence, and renews the fences from the node's probe results (R17).
+
+use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc};
+
+use crate::{
+    node::{Inspect, grace},
+    runtime::child::fence::{Fence, Lease, ManualLease},
+    spec::{ChildSpec, Exclusivity},
+    time::{Clock, Timestamp},
+};
+
+/// The time until which this member has each quorum. All runs with one quorum size share it.
+pub(in crate::runtime) struct QuorumFences {
+    clock: Arc<dyn Clock>,
+    default_mode: Exclusivity,
+    quorums: BTreeMap<NonZeroU32, Arc<ManualLease>>,
+}
+
+impl QuorumFences {
+    pub(in crate::runtime) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, default_mode: Exclusivity::Available, quorums: BTreeMap::new() }
+    }
+
+    /// Takes over the node's deadlines, which `convert` translates to the clock of the fences. Calls `on_regain` before it
+    /// renews a quorum that has expired.
+    pub(in crate::runtime) fn renew(
+        &mut self,
+        node: Inspect<'_>,
+        convert: impl Fn(Timestamp) -> Timestamp,
+        on_regain: impl Fn(),
+    ) {
+        self.default_mode = node.default_exclusivity();
+        for (size, until) in node.quorum_deadlines() {
+            let quorum = self.quorums.entry(size).or_default();
+            let until = convert(until);
+            if quorum.deadline() < Some(until) {
+                if quorum.deadline() <= Some(self.clock.now().mono) {
+                    on_regain();
+                }
+                quorum.renew(until);
+            }
+        }
+    }
+
+    /// Returns the fence for a run of `spec`, if it needs a quorum.
+    pub(in crate::runtime) fn fence(&self, spec: &ChildSpec) -> Option<Fence> {
+        let Exclusivity::Quorum { size } = spec.exclusivity.unwrap_or(self.default_mode) else {
+            return None;
+        };
+        let quorum = Arc::clone(self.quorums.get(&size)?);
+        Some(Fence::of_quorum(quorum, Arc::clone(&self.clock), grace(spec.shutdown)))
+    }
+}
+
+impl fmt::Debug for QuorumFences {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.quorums.fmt(f)
+    }
+}

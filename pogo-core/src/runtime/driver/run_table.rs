@@ -1,0 +1,513 @@
+//! The driver's table of runs, and the timers that limit how long they take to stop.
+//!
+//! Timers fire on the driver thread, so they work even if a child blocks every thread of its own
+//! runtime (R24).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
+
+use super::process_abort::{enforce, outlive_driver};
+use crate::{
+    id::{MemberName, RunId},
+    node::{Input, Output, StartChild, StopReason},
+    runtime::{
+        calls::local_runs::LocalRuns,
+        child::{
+            context::CheckpointError,
+            fence::{Fence, KILL},
+            kinds::Kinds,
+            poll_gate::Gate,
+            reason::{panic_text, shorten},
+            run::{Prepared, Run},
+        },
+        handle::supervisor::Supervisor,
+        messages::notice::Notice,
+    },
+    spec::{ChildSpec, Shutdown},
+    time::{Timestamp, WallTime},
+};
+
+/// How long an aborted run may take before it counts as stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(1);
+
+/// Maximum number of runs spawned in one batch.
+const SPAWN_BATCH: usize = 128;
+
+/// The runs that have not exited.
+#[derive(Debug)]
+pub(in crate::runtime) struct RunTable {
+    kinds: Kinds,
+    runtime: Handle,
+    notices: UnboundedSender<Notice>,
+    /// The local runs that can receive calls.
+    registry: Arc<LocalRuns>,
+    /// Suspends polling while a process pause is simulated.
+    gate: Arc<Gate>,
+    /// The handle that children get, or `None` for a `ChildRunner` without a supervisor.
+    supervisor: Option<Supervisor<()>>,
+    /// Whether to abort the process if a strict run outlives its lease deadline.
+    abort_past_deadline: bool,
+    live: BTreeMap<RunId, Live>,
+    prepared: Vec<Prepared>,
+    timers: BTreeSet<(Timestamp, RunId)>,
+    /// The latest run that starts without its state.
+    without_state: Option<RunId>,
+}
+
+#[derive(Debug)]
+struct Live {
+    run: Arc<Run>,
+    timer: Option<(Timestamp, StopTimer)>,
+    /// The end of the grace period, or `Timestamp::MAX` if none is running.
+    stops_until: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StopTimer {
+    Abort,
+    Stuck,
+    /// Checks whether a stuck run has passed its lease deadline (R16).
+    Deadline,
+}
+
+impl RunTable {
+    pub(in crate::runtime) fn new(
+        kinds: Kinds,
+        runtime: Handle,
+        notices: UnboundedSender<Notice>,
+    ) -> Self {
+        Self {
+            kinds,
+            runtime,
+            notices,
+            registry: Arc::default(),
+            gate: Arc::default(),
+            supervisor: None,
+            abort_past_deadline: false,
+            live: BTreeMap::new(),
+            prepared: Vec::new(),
+            timers: BTreeSet::new(),
+            without_state: None,
+        }
+    }
+
+    pub(super) const fn abort_past_deadline(mut self, abort: bool) -> Self {
+        self.abort_past_deadline = abort;
+        self
+    }
+
+    pub(in crate::runtime) fn with_supervisor(mut self, supervisor: Supervisor<()>) -> Self {
+        self.supervisor = Some(supervisor);
+        self
+    }
+
+    pub(in crate::runtime) const fn kinds(&self) -> &Kinds {
+        &self.kinds
+    }
+
+    /// Returns the gate that pauses and resumes all runs.
+    pub(in crate::runtime) fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    /// Returns the table of local runs that can receive calls.
+    pub(in crate::runtime) fn local_runs(&self) -> Arc<LocalRuns> {
+        Arc::clone(&self.registry)
+    }
+
+    /// Returns the runtime on which children are spawned.
+    pub(in crate::runtime) const fn runtime(&self) -> &Handle {
+        &self.runtime
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.live.is_empty()
+    }
+
+    /// Returns the runs whose code a thread is executing right now.
+    pub(super) fn being_polled(&self) -> impl Iterator<Item = &Arc<Run>> {
+        self.live.values().map(|it| &it.run).filter(|it| it.polls.any())
+    }
+
+    /// Adds a run. It is spawned no later than the next [`launch`](Self::launch).
+    pub(in crate::runtime) fn start(
+        &mut self,
+        member: MemberName,
+        start: StartChild,
+        fence: Option<Fence>,
+    ) {
+        let id = start.run;
+        let code = self.kinds.code(&start.spec.kind);
+        let line = (self.notices.clone(), self.supervisor.clone());
+        let guards = (fence, Arc::clone(&self.gate));
+        let run = Run::new(start, member, guards, self.runtime.clone(), line);
+        if self.without_state == Some(id) {
+            run.control().has_lost_state = true;
+        }
+        self.registry.begin(Arc::clone(&run));
+        self.prepared.push(run.prepare(code));
+        self.live.insert(id, Live { run, timer: None, stops_until: Timestamp::MAX });
+        if self.prepared.len() >= SPAWN_BATCH {
+            self.launch();
+        }
+    }
+
+    /// Keeps a quorum that this member regains from reviving the runs that other members may have replaced.
+    pub(in crate::runtime) fn close_past_fences(&self) {
+        let fences = self.live.values().filter_map(|it| it.run.fence.as_ref());
+        fences.filter(|it| !it.is_of_lease()).for_each(Fence::close_if_past);
+    }
+
+    /// Executes a check, or an output for a run that has started. Returns any other output.
+    pub(in crate::runtime) fn execute(&mut self, now: Timestamp, output: Output) -> Option<Output> {
+        match output {
+            Output::StopChild { run, reason, shutdown, .. } => {
+                self.stop(now, run, reason, shutdown);
+            }
+            Output::Absorb { run, state, .. } => self.absorb(run, state),
+            Output::Kept { run, number, refusal, .. } => {
+                self.checkpoint_answered(run, number, refusal);
+            }
+            Output::CheckpointUnknown { run, number, reason, .. } => {
+                self.checkpoint_unknown(run, number, reason);
+            }
+            Output::StateLost { run, .. } => self.state_lost(run),
+            Output::BusyGranted { run, number, .. } => self.grant_busy(run, number),
+            Output::AwaitRequests { run, number, .. } => self.await_requests(run, number),
+            Output::ResumeRequests { run, .. } => self.resume_requests(run),
+            Output::AlarmDue { run, number, at, .. } => self.alarm_due(run, number, at),
+            Output::AlarmStored { run, number, refusal, .. } => {
+                self.alarm_stored(run, number, refusal.as_deref());
+            }
+            Output::CheckChild(spec) => self.check(spec),
+            Output::Membership(..)
+            | Output::ReadContact
+            | Output::ProbeAll(_)
+            | Output::SignalsChanged
+            | Output::Rejoin
+            | Output::StartChild(_)
+            | Output::Reply(..)
+            | Output::Event(_)
+            | Output::Stopped => return Some(output),
+        }
+        None
+    }
+
+    /// Spawns the pending runs. A batch is spawned from inside the target runtime, because every
+    /// spawn from outside wakes a worker thread.
+    pub(in crate::runtime) fn launch(&mut self) {
+        let prepared = std::mem::take(&mut self.prepared).into_iter();
+        if prepared.len() > 1 {
+            self.runtime.spawn(async move { prepared.for_each(Prepared::spawn) });
+        } else {
+            prepared.for_each(Prepared::spawn);
+        }
+    }
+
+    /// Asks a run to stop. If called again, the earlier deadline applies. A strict run must also
+    /// stop before its lease expires (R16).
+    pub(in crate::runtime) fn stop(
+        &mut self,
+        now: Timestamp,
+        id: RunId,
+        reason: StopReason,
+        shutdown: Shutdown,
+    ) {
+        let Some(live) = self.live.get_mut(&id) else { return };
+        // Another instance may be running, so this one must not begin new work.
+        let is_replaced = matches!(reason, StopReason::OwnershipLost | StopReason::Superseded);
+        let grace = match shutdown {
+            Shutdown::Grace(grace) if !is_replaced => grace,
+            Shutdown::Unbounded if !is_replaced => Duration::MAX,
+            Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
+        };
+        let mut returned = None;
+        // Both change under one lock, so a child that sees the stop in one place also sees it in the other.
+        live.run.update(|control| {
+            // The mailbox measures time on the clock of the child's runtime, which a test may have paused.
+            let _runtime = self.runtime.enter();
+            returned = Some(live.run.mailbox.begin_stop(grace, &reason));
+            control.stop.get_or_insert(reason);
+        });
+        if let Some(calls) = returned {
+            calls.send_back();
+        }
+        match shutdown {
+            Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
+            Shutdown::Immediate => return self.abort(now, id),
+            Shutdown::Unbounded => {}
+        }
+        self.bound(now, id);
+    }
+
+    /// Aborts a stopping run if its deadline has passed, or sets a timer for that deadline.
+    fn bound(&mut self, now: Timestamp, id: RunId) {
+        let Some(live) = self.live.get(&id) else { return };
+        match live.bound() {
+            Timestamp::MAX => {}
+            bound if bound <= now => self.abort(now, id),
+            bound => self.set_timer(id, bound, StopTimer::Abort),
+        }
+    }
+
+    /// Delivers the state of a superseded instance to a run.
+    pub(in crate::runtime) fn absorb(&self, id: RunId, state: Bytes) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.absorb(state);
+        }
+    }
+
+    /// Delivers the result of a checkpoint request to a run.
+    pub(in crate::runtime) fn checkpoint_answered(
+        &self,
+        id: RunId,
+        number: u64,
+        refusal: Option<String>,
+    ) {
+        self.finish_checkpoint(
+            id,
+            number,
+            refusal.map_or(Ok(()), |reason| Err(CheckpointError::Refused { reason })),
+        );
+    }
+
+    /// Fails a checkpoint request that may nevertheless have been stored.
+    pub(in crate::runtime) fn checkpoint_unknown(&self, id: RunId, number: u64, reason: String) {
+        self.finish_checkpoint(id, number, Err(CheckpointError::Unknown { reason }));
+    }
+
+    fn finish_checkpoint(&self, id: RunId, number: u64, result: Result<(), CheckpointError>) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.update(|control| control.states().checkpoints.finish(number, result));
+        }
+    }
+
+    /// Notifies a run that its alarm is due.
+    pub(in crate::runtime) fn alarm_due(&self, id: RunId, number: u64, at: WallTime) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.alarm_due(number, at);
+        }
+    }
+
+    /// Delivers the result of a run's changes to its alarm.
+    pub(in crate::runtime) fn alarm_stored(&self, id: RunId, number: u64, refusal: Option<&str>) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.alarm_stored(number, refusal);
+        }
+    }
+
+    /// Records that the run `id`, which is started next, lacks its latest state.
+    pub(in crate::runtime) const fn state_lost(&mut self, id: RunId) {
+        self.without_state = Some(id);
+    }
+
+    /// Completes a run's request for a busy guard.
+    pub(in crate::runtime) fn grant_busy(&self, id: RunId, number: u64) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.update(|control| control.guards.get_or_insert_default().grant(number));
+        }
+    }
+
+    /// Makes a run finish the requests that it has read.
+    pub(in crate::runtime) fn await_requests(&self, id: RunId, number: u64) {
+        if let Some(live) = self.live.get(&id) {
+            let _runtime = self.runtime.enter();
+            live.run.mailbox.await_requests(&live.run, number);
+        }
+    }
+
+    /// Lets a run read requests again.
+    pub(in crate::runtime) fn resume_requests(&self, id: RunId) {
+        if let Some(live) = self.live.get(&id) {
+            // The update also wakes a child that waits for its alarm.
+            live.run.update(|_| live.run.mailbox.resume());
+        }
+    }
+
+    /// Checks whether this member can run `spec`. The check is application code, which may block or
+    /// panic, so it runs on the application's runtime (R24).
+    pub(in crate::runtime) fn check(&self, spec: Arc<ChildSpec>) {
+        let (code, notices) = (self.kinds.code(&spec.kind), self.notices.clone());
+        self.runtime.spawn(async move {
+            let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
+            let result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))
+                .unwrap_or_else(|panic| Err(format!("panicked: {}", panic_text(&*panic))));
+            // Sending fails only if the driver is gone.
+            drop(notices.send(Notice::Checked(spec, result.map_err(shorten))));
+        });
+    }
+
+    /// Handles a notice from a run and returns the resulting node input, if any.
+    #[expect(clippy::too_many_lines, reason = "it has one short arm for each notice")]
+    pub(in crate::runtime) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
+        let child_of = |run| Some(self.live.get(&run)?.run.start.child.clone());
+        Some(match notice {
+            Notice::Ready(run, endpoint) => {
+                Input::ChildReady { child: child_of(run)?, run, endpoint }
+            }
+            Notice::Status(run, finding) => {
+                Input::ChildFound { child: child_of(run)?, run, finding }
+            }
+            Notice::Health(run, unhealthy) => {
+                Input::ChildHealth { child: child_of(run)?, run, unhealthy }
+            }
+            Notice::Checkpoint(run, number, state, Some(change)) => {
+                Input::ChildKeepsWithAlarm { child: child_of(run)?, run, number, state, change }
+            }
+            Notice::Checkpoint(run, number, state, None) => {
+                Input::ChildKeeps { child: child_of(run)?, run, number, state }
+            }
+            Notice::UnrankedCheckpoint(run, number, state, change) => {
+                Input::ChildKeepsUnranked { child: child_of(run)?, run, number, state, change }
+            }
+            Notice::Confirm(run, number) => {
+                Input::ChildConfirms { child: child_of(run)?, run, number }
+            }
+            Notice::UsesState(run, usage) => {
+                Input::ChildUsesState { child: child_of(run)?, run, usage }
+            }
+            Notice::Busy(run, number) => Input::ChildBusy { child: child_of(run)?, run, number },
+            Notice::Idle(run) => Input::ChildIdle { child: child_of(run)?, run },
+            Notice::Requests { run, number, are_open } => {
+                Input::ChildRequests { child: child_of(run)?, number, are_open }
+            }
+            Notice::Suspends(run) => Input::ChildSuspends { child: child_of(run)?, run },
+            Notice::ExtendStart(run, by) => {
+                Input::ChildExtendsStart { child: child_of(run)?, run, by }
+            }
+            Notice::AlarmChange(run, number, change) => {
+                Input::ChildSetsAlarm { child: child_of(run)?, run, number, change }
+            }
+            Notice::AlarmHandled(run, number) => {
+                Input::ChildHandledAlarm { child: child_of(run)?, run, number }
+            }
+            Notice::AlarmFailed(run) => Input::ChildFailedAlarm { child: child_of(run)?, run },
+            Notice::Served(run) => Input::ChildServed { child: child_of(run)?, run },
+            Notice::Checked(spec, result) => Input::ChildChecked { spec, result },
+            // A driver handles these itself, with a rate limit.
+            Notice::Problem(problem) => {
+                problem.log();
+                return None;
+            }
+            Notice::Ending(run) => {
+                let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);
+                self.set_timer(run, now + stuck_timeout, StopTimer::Stuck);
+                return None;
+            }
+            Notice::Exited(run, end) => {
+                let live = self.live.remove(&run)?;
+                self.registry.end(&live.run);
+                if let Some((at, _)) = live.timer {
+                    self.timers.remove(&(at, run));
+                }
+                Input::ChildExited { child: live.run.start.child.clone(), run, end }
+            }
+        })
+    }
+
+    /// Returns the earliest timer deadline.
+    pub(in crate::runtime) fn next_timer(&self) -> Option<Timestamp> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    /// Fires expired timers and returns the resulting node inputs.
+    pub(in crate::runtime) fn fire_timers(&mut self, now: Timestamp) -> Vec<Input> {
+        let mut stuck = Vec::new();
+        while let Some(&(_, run)) = self.timers.first().filter(|(at, _)| *at <= now) {
+            self.timers.pop_first();
+            let Some(live) = self.live.get_mut(&run) else { continue };
+            match live.timer.take() {
+                Some((_, StopTimer::Abort)) => self.bound(now, run),
+                // The run has exited, but its notice has not been processed yet.
+                Some((_, StopTimer::Stuck)) if live.run.is_over() => {}
+                Some((_, StopTimer::Stuck)) => {
+                    let child = live.run.start.child.clone();
+                    self.watch_deadline(run);
+                    stuck.push(Input::ChildStuck { child, run });
+                }
+                Some((_, StopTimer::Deadline)) => self.watch_deadline(run),
+                None => {}
+            }
+        }
+        stuck
+    }
+
+    fn abort(&mut self, now: Timestamp, id: RunId) {
+        let Some(live) = self.live.get(&id) else { return };
+        if live.run.control().abort {
+            return;
+        }
+        live.run.update(|control| control.abort = true);
+        let stuck_timeout = live.stuck_timeout(now);
+        self.set_timer(id, now + stuck_timeout, StopTimer::Stuck);
+    }
+
+    /// Enforces `abort_past_deadline` for a stuck run. If the deadline is still ahead, sets a timer
+    /// to check again, because lease renewals keep extending it.
+    fn watch_deadline(&mut self, id: RunId) {
+        if !self.abort_past_deadline {
+            return;
+        }
+        if let Some(deadline) = self.live.get(&id).and_then(|live| enforce(&live.run)) {
+            self.set_timer(id, deadline, StopTimer::Deadline);
+        }
+    }
+
+    /// Sets a run's timer. Never replaces a `Stuck` or `Deadline` timer, and never postpones an
+    /// abort.
+    fn set_timer(&mut self, id: RunId, at: Timestamp, timer: StopTimer) {
+        let Some(live) = self.live.get_mut(&id) else { return };
+        let keep = match live.timer {
+            Some((_, StopTimer::Stuck | StopTimer::Deadline)) => true,
+            Some((set, StopTimer::Abort)) => timer == StopTimer::Abort && set <= at,
+            None => false,
+        };
+        if keep {
+            return;
+        }
+        if let Some((set, _)) = live.timer.replace((at, timer)) {
+            self.timers.remove(&(set, id));
+        }
+        self.timers.insert((at, id));
+    }
+}
+
+impl Live {
+    /// Returns when to abort a stopping run: at the end of its grace period, or just before its
+    /// current lease deadline if that is earlier.
+    fn bound(&self) -> Timestamp {
+        let fence = self.run.lease_fence();
+        let deadline = fence.map_or(Timestamp::MAX, |it| it.deadline().earlier_by(KILL));
+        self.stops_until.min(deadline)
+    }
+
+    /// Returns how long an aborted or ended run may take to exit before it counts as stuck.
+    fn stuck_timeout(&self, now: Timestamp) -> Duration {
+        let fence = self.run.lease_fence();
+        fence.map_or(STUCK_AFTER, |fence| fence.deadline().since(now).clamp(KILL, STUCK_AFTER))
+    }
+}
+
+impl Drop for RunTable {
+    /// Aborts all runs, so that none continues unsupervised.
+    fn drop(&mut self) {
+        for live in self.live.values() {
+            live.run.update(|control| control.abort = true);
+            // Callers share this table. A strict run left in it would keep the session's lease
+            // alive.
+            self.registry.end(&live.run);
+        }
+        let strict = |live: &Live| live.run.lease_fence().is_some().then(|| Arc::clone(&live.run));
+        let strict: Vec<_> = self.live.values().filter_map(strict).collect();
+        if self.abort_past_deadline && !strict.is_empty() {
+            outlive_driver(strict);
+        }
+    }
+}

@@ -1,0 +1,389 @@
+//! Manages the backend session: receives events, executes the node's requests and rejoins (R15).
+//!
+//! `Presence` requests are sent one at a time, in order, so that updates are never reordered and
+//! the leave comes last. Other requests run concurrently. Every request gets exactly one response,
+//! even if the session ends first.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{self, BoxFuture},
+    stream::FuturesUnordered,
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{
+    LOG,
+    id::{MemberId, RequestId},
+    membership::{Backoff, Event, Join, Membership, MembershipError, Presence, Session},
+    node::{Answer, Contact, MembershipRequest},
+    runtime::{error::StartError, metrics::histogram::Histogram},
+};
+
+/// How long a join may take beyond [`Join::within`].
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// The backend and parameters used to join and rejoin.
+#[derive(Debug, Clone)]
+pub(in crate::runtime) struct Joiner {
+    pub(in crate::runtime) membership: Arc<dyn Membership>,
+    pub(in crate::runtime) join: Join,
+    pub(in crate::runtime) seed: u64,
+}
+
+impl Joiner {
+    /// Joins for the first time, retrying transient errors until the join timeout.
+    pub(super) async fn first(&self) -> Result<Session, StartError> {
+        let mut last: Option<MembershipError> = None;
+        let tries = async {
+            let (mut backoff, began) = (Self::backoff(), Instant::now());
+            loop {
+                match self.membership.join(self.join.clone()).await {
+                    Err(error) if error.is_retryable() => {
+                        if last.is_none() {
+                            let timeout = self.join.within;
+                            tracing::info!(target: LOG, %error, ?timeout, "cannot join yet; retrying");
+                        }
+                        last = Some(error);
+                    }
+                    outcome => return outcome,
+                }
+                sleep(backoff.next_delay(self.seed)).await;
+                // Progress extends only the current attempt. Attempts that keep failing must time out.
+                if !self.membership.waits_for_others() && began.elapsed() > self.join.within {
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        let joined = self.with_join_timeout(self.join.within, tries).await;
+        let backend = self.membership.name();
+        match joined {
+            Ok(outcome) => outcome.map_err(|source| StartError::Join { backend, source }),
+            Err(waited) => Err(StartError::JoinTimeout { backend, waited, last }),
+        }
+    }
+
+    /// Applies the join timeout plus a margin, because a backend may form a new cluster just as the
+    /// timeout expires. There is no timeout if the backend is configured to wait for other members.
+    /// A join that is making progress gets more time. The error is the time that was allowed.
+    async fn with_join_timeout<T>(
+        &self,
+        within: Duration,
+        join: impl Future<Output = T>,
+    ) -> Result<T, Duration> {
+        if self.membership.waits_for_others() {
+            return Ok(join.await);
+        }
+        let mut join = pin!(join);
+        let (mut allowed, mut next) = (within, within.saturating_add(MARGIN));
+        loop {
+            match timeout(next, &mut join).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(_) if self.membership.is_join_progressing() => {
+                    (allowed, next) = (allowed.saturating_add(MARGIN), MARGIN);
+                }
+                Err(_) => return Err(allowed),
+            }
+        }
+    }
+
+    /// Rejoins, retrying indefinitely. Sends to `failures` once if another member now has this
+    /// name, and whenever a store is unavailable.
+    ///
+    /// `former` is kept until the join succeeds. A backend may forget its peers when its last
+    /// session is dropped, and could then miss a name conflict (R13).
+    async fn again(self, former: State, failures: mpsc::UnboundedSender<SessionInput>) -> Session {
+        let backend = self.membership.name();
+        // Detecting a name conflict can take a full lease period: the lease must be renewed or
+        // expire.
+        let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
+        let within = self.join.within.max(lease);
+        let report = |why: String| {
+            tracing::warn!(target: LOG, backend, %why, "cannot rejoin the cluster; retrying");
+            if !lease.is_zero() {
+                drop(failures.send(SessionInput::RejoinFailed(why)));
+            }
+        };
+        let mut is_reported = false;
+        let mut backoff = Self::backoff();
+        loop {
+            match self.with_join_timeout(within, self.membership.join(self.join.clone())).await {
+                Ok(Ok(session)) => {
+                    drop(former);
+                    return session;
+                }
+                Ok(Err(MembershipError::NameTaken { name })) => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        tracing::warn!(
+                            target: LOG,
+                            backend,
+                            %name,
+                            "another member has taken this member's name; stopping local children. Rename or stop \
+                             one of the two members; this member rejoins once the name is free"
+                        );
+                        drop(failures.send(SessionInput::NameTaken));
+                    }
+                }
+                Ok(Err(why)) => report(why.to_string()),
+                Err(within) => report(format!("joining timed out after {within:?}")),
+            }
+            sleep(backoff.next_delay(self.seed)).await;
+        }
+    }
+
+    const fn backoff() -> Backoff {
+        Backoff::new(Duration::from_millis(100), Duration::from_secs(5))
+    }
+}
+
+/// An event or response from the backend session.
+#[derive(Debug)]
+pub(super) enum SessionInput {
+    /// A new session began.
+    Joined(MemberId),
+    /// Rejoining is blocked because another member has this name.
+    NameTaken,
+    /// An attempt to rejoin through a store failed for this reason.
+    RejoinFailed(String),
+    /// The backend sent an event.
+    Event(Event),
+    /// A request completed.
+    Answer(RequestId, Answer),
+    /// The event stream closed unexpectedly.
+    Ended,
+}
+
+/// The current session or rejoin attempt, with its pending requests.
+pub(super) struct SessionManager {
+    joiner: Joiner,
+    state: State,
+    running: FuturesUnordered<BoxFuture<'static, (RequestId, Answer)>>,
+    /// The start time of each pending request.
+    open: BTreeMap<RequestId, Instant>,
+    /// Request latencies.
+    times: Histogram,
+    /// Queued `Presence` requests.
+    waiting: VecDeque<(RequestId, MembershipRequest)>,
+    /// The `Presence` request in flight.
+    ordered: Option<RequestId>,
+    failed: VecDeque<RequestId>,
+}
+
+enum State {
+    Joined(Session),
+    Rejoining {
+        join: BoxFuture<'static, Session>,
+        failures: mpsc::UnboundedReceiver<SessionInput>,
+    },
+    /// The event stream has closed and the node has not yet asked to rejoin.
+    Ended,
+}
+
+impl SessionManager {
+    pub(super) fn new(joiner: Joiner, session: Session) -> Self {
+        Self {
+            joiner,
+            state: State::Joined(session),
+            running: FuturesUnordered::new(),
+            open: BTreeMap::new(),
+            times: Histogram::default(),
+            waiting: VecDeque::new(),
+            ordered: None,
+            failed: VecDeque::new(),
+        }
+    }
+
+    /// Waits for the next event or response.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub(super) async fn next(&mut self) -> SessionInput {
+        if let Some(request) = self.failed.pop_front() {
+            return SessionInput::Answer(request, Answer::Failed(MembershipError::SessionEnded));
+        }
+        let session_input = tokio::select! {
+            Some((request, answer)) = self.running.next() => SessionInput::Answer(request, answer),
+            session_input = self.state.next() => session_input,
+        };
+        match session_input {
+            SessionInput::Answer(request, _) => self.answered(request),
+            SessionInput::Ended => self.end(),
+            SessionInput::Joined(_)
+            | SessionInput::NameTaken
+            | SessionInput::RejoinFailed(_)
+            | SessionInput::Event(_) => {}
+        }
+        session_input
+    }
+
+    /// Executes a request of the node.
+    pub(super) fn request(&mut self, id: RequestId, request: MembershipRequest) {
+        let State::Joined(session) = &self.state else {
+            self.failed.push_back(id);
+            return;
+        };
+        self.open.insert(id, Instant::now());
+        if !is_ordered(&request) {
+            self.running.push(execute(session, id, request));
+        } else if self.ordered.is_some() {
+            self.waiting.push_back((id, request));
+        } else {
+            self.ordered = Some(id);
+            self.running.push(execute(session, id, request));
+        }
+    }
+
+    /// Returns the histogram of request latencies.
+    pub(super) const fn times(&self) -> &Histogram {
+        &self.times
+    }
+
+    /// Returns the lease deadline and peer probe results, or `None` without a session.
+    pub(super) fn contact(&self) -> Option<Contact> {
+        let State::Joined(session) = &self.state else { return None };
+        let (lease, answered) = (session.presence.lease_deadline(), session.presence.contacts());
+        Some(Contact { lease, answered })
+    }
+
+    /// Returns the current session's `Presence`, if any.
+    pub(super) fn presence(&self) -> Option<Arc<dyn Presence>> {
+        let State::Joined(session) = &self.state else { return None };
+        Some(Arc::clone(&session.presence))
+    }
+
+    /// Enables or disables probing of all members, which quorum mode needs (R17).
+    pub(super) fn probe_all(&self, on: bool) {
+        if let State::Joined(session) = &self.state {
+            session.presence.probe_all(on);
+        }
+    }
+
+    /// Gives up the session, if there is one, and joins again.
+    pub(super) fn rejoin(&mut self) {
+        let former = std::mem::replace(&mut self.state, State::Ended);
+        self.end();
+        let (sender, failures) = mpsc::unbounded_channel();
+        let join = self.joiner.clone().again(former, sender).boxed();
+        self.state = State::Rejoining { join, failures };
+    }
+
+    fn answered(&mut self, request: RequestId) {
+        if let Some(since) = self.open.remove(&request) {
+            self.times.take(since.elapsed());
+        }
+        if self.ordered != Some(request) {
+            return;
+        }
+        self.ordered = None;
+        if let (State::Joined(session), Some((id, next))) = (&self.state, self.waiting.pop_front())
+        {
+            self.ordered = Some(id);
+            self.running.push(execute(session, id, next));
+        }
+    }
+
+    fn end(&mut self) {
+        self.state = State::Ended;
+        self.running.clear();
+        self.waiting.clear();
+        self.ordered = None;
+        self.failed.extend(std::mem::take(&mut self.open).into_keys());
+    }
+}
+
+impl State {
+    async fn next(&mut self) -> SessionInput {
+        let joined = match self {
+            Self::Joined(session) => {
+                return session
+                    .events
+                    .next()
+                    .await
+                    .map_or(SessionInput::Ended, SessionInput::Event);
+            }
+            Self::Rejoining { join, failures } => tokio::select! {
+                joined = join => joined,
+                Some(failure) = failures.recv() => return failure,
+            },
+            Self::Ended => future::pending().await,
+        };
+        let me = joined.me.clone();
+        *self = Self::Joined(joined);
+        SessionInput::Joined(me)
+    }
+}
+
+/// Returns whether this is a `Presence` request, which must be sent in order.
+const fn is_ordered(request: &MembershipRequest) -> bool {
+    match request {
+        MembershipRequest::SetStatus(_)
+        | MembershipRequest::Publish(_)
+        | MembershipRequest::Leave => true,
+        MembershipRequest::Put(_)
+        | MembershipRequest::Get(_)
+        | MembershipRequest::Stamps(_)
+        | MembershipRequest::PutToQuorum(..)
+        | MembershipRequest::GetFromQuorum(..)
+        | MembershipRequest::Collect(_)
+        | MembershipRequest::Epoch(_)
+        | MembershipRequest::Acquire(_)
+        | MembershipRequest::Release(_) => false,
+    }
+}
+
+fn execute(
+    session: &Session,
+    id: RequestId,
+    request: MembershipRequest,
+) -> BoxFuture<'static, (RequestId, Answer)> {
+    let presence = Arc::clone(&session.presence);
+    let records = Arc::clone(&session.records);
+    let claims = session.claims.clone();
+    let answer = async move {
+        let no_claims = MembershipError::Unsupported { backend: "this backend", what: "claims" };
+        match (request, claims) {
+            (MembershipRequest::SetStatus(status), _) => {
+                presence.set_status(status).await.map(|()| Answer::Done)
+            }
+            (MembershipRequest::Publish(batch), _) => {
+                presence.publish(batch).await.map(|()| Answer::Done)
+            }
+            (MembershipRequest::Leave, _) => presence.leave().await.map(|()| Answer::Done),
+            (MembershipRequest::Put(batch), _) => records.put(batch).await.map(Answer::Put),
+            (MembershipRequest::Get(keys), _) => records.get(&keys).await.map(Answer::Got),
+            (MembershipRequest::Stamps(keys), _) => records.stamps(&keys).await.map(Answer::Stamps),
+            (MembershipRequest::PutToQuorum(batch, size), _) => {
+                records.put_to_quorum(batch, size).await.map(Answer::Put)
+            }
+            (MembershipRequest::GetFromQuorum(keys, size), _) => {
+                records.get_from_quorum(&keys, size).await.map(Answer::Got)
+            }
+            (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
+            (MembershipRequest::Epoch(at_least), Some(claims)) => {
+                claims.epoch(at_least).await.map(Answer::Epoch)
+            }
+            (MembershipRequest::Acquire(keys), Some(claims)) => {
+                claims.acquire(&keys).await.map(Answer::Acquired)
+            }
+            (MembershipRequest::Release(keys), Some(claims)) => {
+                claims.release(&keys).await.map(|()| Answer::Done)
+            }
+            (
+                MembershipRequest::Acquire(_)
+                | MembershipRequest::Release(_)
+                | MembershipRequest::Epoch(_),
+                None,
+            ) => Err(no_claims),
+        }
+    };
+    answer.map(move |answer| (id, answer.unwrap_or_else(Answer::Failed))).boxed()
+}

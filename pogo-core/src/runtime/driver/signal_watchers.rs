@@ -1,0 +1,35 @@
+//! Publishes the raised signals of all members to the runs that watch them.
+
+use tokio::sync::watch;
+
+use crate::node::{Inspect, Signal};
+
+/// A driver's channels to the runs that watch signals. Each run has its own, so that they wake in a fixed order.
+#[derive(Default)]
+pub(in crate::runtime) struct SignalWatchers {
+    senders: Vec<watch::Sender<Vec<Signal>>>,
+}
+
+impl SignalWatchers {
+    /// Passes the current signals to the watchers, if they have changed.
+    pub(in crate::runtime) fn refresh(&self, node: Inspect<'_>) {
+        let Some(first) = self.senders.first() else { return };
+        let signals = node.signals();
+        if *first.borrow() != signals {
+            for sender in &self.senders {
+                sender.send_replace(signals.clone());
+            }
+        }
+    }
+
+    pub(super) fn subscribe(&mut self, node: Inspect<'_>) -> watch::Receiver<Vec<Signal>> {
+        self.refresh(node);
+        if self.senders.len() == self.senders.capacity() {
+            self.senders.retain(|it| !it.is_closed());
+            self.senders.reserve(self.senders.len());
+        }
+        let (sender, receiver) = watch::channel(node.signals());
+        self.senders.push(sender);
+        receiver
+    }
+}

@@ -1,0 +1,213 @@
+//! Starts the driver thread, which joins the cluster and runs until the member has left (R24).
+
+use std::{
+    io,
+    sync::{Arc, Once},
+    thread,
+    time::Duration,
+};
+
+use tokio::{
+    runtime::{self, Handle},
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{
+    dispatcher::Dispatcher,
+    event_loop::Driver,
+    monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
+    quorum_fences::QuorumFences,
+    run_table::RunTable,
+    session::{Joiner, SessionManager},
+};
+use crate::{
+    LOG,
+    membership::{Backoff, Session},
+    node::{Config, Node, Reply, Request, StartChildError, StartMode},
+    runtime::{
+        calls::{router::Router, timer::CallTimer},
+        child::kinds::Kinds,
+        error::StartError,
+        handle::{
+            declared::DeclaredSet,
+            directory::DriverDirectory,
+            supervisor::{Inner, Supervisor},
+        },
+        messages::command::Command,
+        operations::{declared, mode_changes},
+        primitives::{clock::SystemClock, fifo_watch},
+    },
+    spec::ChildSpec,
+    time::Clock,
+};
+
+/// Time allowed for the backend to send its last messages at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The validated settings for starting a supervisor.
+pub(in crate::runtime) struct Plan {
+    pub(in crate::runtime) joiner: Joiner,
+    pub(in crate::runtime) config: Config,
+    pub(in crate::runtime) kinds: Kinds,
+    pub(in crate::runtime) children: Vec<ChildSpec>,
+    pub(in crate::runtime) sets: Vec<Arc<DeclaredSet>>,
+    pub(in crate::runtime) clock: Arc<SystemClock>,
+    /// The runtime on which children are spawned.
+    pub(in crate::runtime) runtime: Handle,
+    pub(in crate::runtime) abort_past_deadline: bool,
+}
+
+/// The channel that returns the startup result to the builder.
+type Report = oneshot::Sender<Result<Inner, StartError>>;
+
+/// Starts the thread and waits for the join.
+pub(in crate::runtime) async fn launch(plan: Plan) -> Result<Inner, StartError> {
+    warn_where_panics_abort();
+    let (report, started) = oneshot::channel();
+    thread::Builder::new()
+        .name("pogo-driver".to_owned())
+        .spawn(move || drive(plan, report))
+        .map_err(|source| StartError::System { what: "a thread", source })?;
+    started.await.unwrap_or_else(|_| {
+        let source = io::Error::other("it panicked during the join");
+        Err(StartError::System { what: "the driver's thread", source })
+    })
+}
+
+fn drive(plan: Plan, report: Report) {
+    match runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let ended = runtime.block_on(serve(plan, report));
+            drop(runtime);
+            // Drop this last, because `shutdown` returns as soon as it is dropped.
+            drop(ended);
+        }
+        Err(source) => {
+            drop(report.send(Err(StartError::System { what: "a runtime", source })));
+        }
+    }
+}
+
+async fn serve(plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
+    let joined = tokio::select! {
+        joined = plan.joiner.first() => joined,
+        () = report.closed() => return None,
+    };
+    let membership = Arc::clone(&plan.joiner.membership);
+    let (driver, inner) = match joined {
+        Ok(session) => assemble(plan, session),
+        Err(error) => {
+            drop(report.send(Err(error)));
+            return None;
+        }
+    };
+    // If the caller stopped waiting, this drops the only handle and the driver leaves immediately.
+    drop(report.send(Ok(inner)));
+    let ended = driver.run().await;
+    let _flushed = timeout(FLUSH_TIMEOUT, membership.flush()).await;
+    Some(ended)
+}
+
+fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
+    let me = session.me.clone();
+    let (boot, seed) = (plan.joiner.join.boot, plan.joiner.seed);
+    let (command_sender, commands) = mpsc::unbounded_channel();
+    let (notice_sender, notices) = mpsc::unbounded_channel();
+    if !plan.children.is_empty() {
+        let commands = command_sender.downgrade();
+        tokio::spawn(put_initial(commands, plan.children, seed));
+    }
+    let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
+        .abort_past_deadline(plan.abort_past_deadline);
+    let directory = Box::new(DriverDirectory(command_sender.downgrade(), plan.sets.clone()));
+    let router =
+        Arc::new(Router::new(runs.local_runs(), directory, CallTimer::default(), plan.runtime));
+    let capabilities = plan.joiner.membership.capabilities();
+    let dispatcher = Dispatcher::new(Arc::clone(&router));
+    let mut inner = Inner {
+        commands: command_sender,
+        ready: dispatcher.ready.subscribe(),
+        kinds: plan.kinds,
+        router,
+        clock: None,
+        drain_timeout: capabilities.drain_timeout,
+        declared: plan.sets,
+        facts: Arc::clone(&dispatcher.facts),
+        detached: None,
+    };
+    let supervisor = Supervisor::new(Arc::new(inner.clone()));
+    inner.detached = Some(Arc::clone(&supervisor.inner));
+    for set in &inner.declared {
+        tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
+    }
+    if !plan.config.entities.is_empty() {
+        // The task calls `Entity::configure`, and application code must not run on this thread (R24).
+        runs.runtime().spawn(mode_changes::maintain(supervisor.clone()));
+    }
+    let runs = runs.with_supervisor(supervisor);
+    let driver = Driver {
+        node: Node::new(plan.config, boot, seed, plan.clock.now()),
+        quorums: QuorumFences::new(Arc::<SystemClock>::clone(&plan.clock)),
+        clock: plan.clock,
+        capabilities,
+        me,
+        sessions: SessionManager::new(plan.joiner, session),
+        runs,
+        listener: None,
+        leaving: JoinSet::new(),
+        notices,
+        commands,
+        dispatcher,
+        waits: WaitLog::default(),
+        watchdog: Watchdog::default(),
+        lacks_listener: false,
+        problems: ProblemLog::default(),
+    };
+    (driver, inner)
+}
+
+/// Submits the initial children (R20), retrying after transient backend errors.
+async fn put_initial(
+    commands: mpsc::WeakUnboundedSender<Command>,
+    mut specs: Vec<ChildSpec>,
+    seed: u64,
+) {
+    let mut backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
+    loop {
+        let request = Request::Start {
+            specs: specs.clone(),
+            mode: StartMode::Initial,
+            all_or_nothing: false,
+        };
+        let (reply, answer) = oneshot::channel();
+        let sent = commands.upgrade().map(|sender| sender.send(Command::Client(request, reply)));
+        let (Some(Ok(())), Ok(Reply::Started(results))) = (sent, answer.await) else { return };
+        let outcomes = specs.into_iter().zip(results);
+        specs =
+            outcomes.filter_map(|(spec, result)| try_again(spec, result.as_ref().err()?)).collect();
+        if specs.is_empty() {
+            return;
+        }
+        sleep(backoff.next_delay(seed)).await;
+    }
+}
+
+fn try_again(spec: ChildSpec, error: &StartChildError) -> Option<ChildSpec> {
+    tracing::warn!(target: LOG, child = %spec.id, %error, "initial child was not accepted");
+    matches!(error, StartChildError::Request(request) if request.is_retryable()).then_some(spec)
+}
+
+/// Warns once if built with `panic = "abort"`, because a child's panic cannot be caught then.
+fn warn_where_panics_abort() {
+    static WARNED: Once = Once::new();
+    if cfg!(panic = "abort") {
+        WARNED.call_once(|| {
+            tracing::warn!(
+                target: LOG,
+                "built with panic = \"abort\": a child's panic ends the process"
+            );
+        });
+    }
+}

@@ -1,0 +1,7 @@
+//! Unit tests for the driver's components. Integration tests cover the driver as a whole.
+
+mod deadlines;
+mod run_table;
+mod session;
+mod waits;
+mod watchdog;

@@ -1,0 +1,123 @@
+//! Decides whether a child that this member does not list really does not exist.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::{mpsc::UnboundedSender, oneshot};
+
+use super::{declared::DeclaredSet, supervisor::Supervisor};
+use crate::{
+    id::ChildId,
+    membership::{Answer, MembershipError, MembershipRequest},
+    node::{EntityMode, Inspect, SavedChild},
+    runtime::{
+        calls::directory::{Absence, UNCONFIRMED},
+        error::Stopped,
+        messages::command::{Command, ask},
+    },
+    spec::Exclusivity,
+};
+
+/// How long [`Supervisor::why_unlisted`] waits for the store, and then for the child's record.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) async fn check(
+    commands: UnboundedSender<Command>,
+    declared: Vec<Arc<DeclaredSet>>,
+    id: ChildId,
+    entity: Option<EntityMode>,
+) -> Result<Absence, Stopped> {
+    let child = id.clone();
+    let local = read(&commands, move |node| {
+        let doubt = node.isolation().map(|it| format!("it may exist, but {it}"));
+        let is_apart = entity.is_some() && node.has_never_reached_cluster();
+        let doubt = doubt.or_else(|| {
+            is_apart.then(|| "it may exist, but this member has not reached its seeds".to_owned())
+        });
+        let doubt = doubt.or_else(|| declared.iter().find_map(|it| it.wait_of(&child, node)));
+        let quorum =
+            entity.and_then(|it| node.quorum_of(it)).map(|size| Exclusivity::Quorum { size });
+        (doubt, node.has_store(), quorum.or_else(|| node.mode_of_unknown_children()))
+    });
+    let [state, spec] = SavedChild::keys(&id);
+    let send = |request| ask(&commands, |reply| Command::Backend(request, reply));
+    let answer = match local.await? {
+        (Some(doubt), ..) => return Ok(Absence::Unknown(doubt)),
+        // This member keeps its quorum for a while after a partition, in which the other side can create the child.
+        (_, _, Some(Exclusivity::Quorum { size })) => {
+            // A quorum acknowledges each state, but not the spec.
+            let keys = [spec].into_iter().chain(entity.map(|_| state)).collect();
+            send(MembershipRequest::GetFromQuorum(keys, size)).await?
+        }
+        (_, false, _) => return Ok(Absence::Presumed),
+        (_, true, mode) => {
+            // On `memory://`, only the side that has the claims can read the epoch.
+            if mode == Some(Exclusivity::Strict)
+                && let failed @ Answer::Failed(_) = send(MembershipRequest::Epoch(0)).await?
+            {
+                failed
+            } else {
+                send(MembershipRequest::Get(vec![spec])).await?
+            }
+        }
+    };
+    let Answer::Got(records) = answer else {
+        let error = answer.into_error();
+        return Ok(if matches!(error, MembershipError::Unsupported { .. }) {
+            Absence::Presumed
+        } else {
+            Absence::Unknown(format!("{UNCONFIRMED}: {error}"))
+        });
+    };
+    let mut records = records.into_iter();
+    let stored = records.next().flatten().map(|it| it.stamp);
+    let state = records.next().flatten();
+    read(&commands, move |node| {
+        let is_current = stored <= node.record(&id).map(|(stamp, _)| stamp)
+            && !state.is_some_and(|it| node.is_live_state(&id, &it));
+        if is_current && node.child(&id).is_none() { Absence::Confirmed } else { Absence::Arriving }
+    })
+    .await
+}
+
+fn read<T: Send + 'static>(
+    commands: &UnboundedSender<Command>,
+    look: impl FnOnce(Inspect<'_>) -> T + Send + 'static,
+) -> impl Future<Output = Result<T, Stopped>> {
+    ask(commands, |reply: oneshot::Sender<T>| {
+        Command::Read(Box::new(move |node| drop(reply.send(look(node)))))
+    })
+}
+
+impl<B> Supervisor<B> {
+    /// Returns why a child for which [`lookup`](Self::lookup) returns `None` may exist nevertheless. For example, this
+    /// member has lost its store, or the child's declared list waits for other members.
+    ///
+    /// Returns `None` if the child does not exist, or is listed by now. On etcd and Redis this reads the store, and waits
+    /// up to 2 s.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn why_unlisted(&self, id: &ChildId) -> Result<Option<String>, Stopped> {
+        let sleep = |time| self.inner.ask(move |reply| Command::Sleep(time, reply));
+        let confirm = async {
+            while self.lookup(id).await?.is_none() {
+                let (commands, declared) =
+                    (self.inner.commands.clone(), self.inner.declared.clone());
+                match check(commands, declared, id.clone(), None).await? {
+                    Absence::Confirmed | Absence::Presumed => break,
+                    Absence::Arriving => sleep(CONFIRMATION_TIMEOUT / 100).await?,
+                    Absence::Unknown(reason) => return Ok(Some(reason)),
+                }
+            }
+            Ok(None)
+        };
+        tokio::select! {
+            biased;
+            reason = confirm => reason,
+            slept = sleep(CONFIRMATION_TIMEOUT) => slept.map(|()| Some(UNCONFIRMED.to_owned())),
+        }
+    }
+}

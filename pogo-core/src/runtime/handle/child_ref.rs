@@ -1,0 +1,164 @@
+//! Typed references to children.
+
+use std::{fmt, marker::PhantomData, sync::Arc};
+
+use super::{
+    calls::{Calling, DEFAULT_TIMEOUT},
+    supervisor::Supervisor,
+};
+use crate::{
+    id::ChildId,
+    node::{Consistency, EntityMode, StartChildError},
+    runtime::{
+        calls::{directory::Target, error::CallError, request::Cast, router::Router},
+        child::definition::Callable,
+    },
+    spec::{ChildSpec, Exclusivity},
+};
+
+/// A typed reference to a child on any member. It is cheap to create and to clone.
+///
+/// A reference stays valid while its child moves, restarts or is idle. It does not keep the
+/// supervisor alive, so a child can hold references to other children.
+///
+/// # Examples
+/// ```
+/// # use pogo_core::runtime::{Callable, MemoryOnly, Supervisor};
+/// # async fn visit<Counter: Callable<Args = (), Request = u64, Reply = u64>>(
+/// #     supervisor: &Supervisor<MemoryOnly>) -> Result<(), Box<dyn std::error::Error>> {
+/// let visits = supervisor.on_demand::<Counter>("visits", &())?;
+/// let sum = visits.call(&1).await?; // Starts the child if necessary.
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias("ActorRef", "EntityRef", "grain"))]
+pub struct ChildRef<C> {
+    router: Arc<Router>,
+    id: ChildId,
+    spec: Option<Arc<ChildSpec>>,
+    entity: Option<EntityMode>,
+    kind: PhantomData<fn() -> C>,
+}
+
+impl<B> Supervisor<B> {
+    /// Returns a reference whose calls fail with [`CallError::NotFound`] if the child does not exist.
+    ///
+    /// For a single request, prefer [`call`](Self::call).
+    pub fn child_ref<C: Callable>(&self, id: ChildId) -> ChildRef<C> {
+        ChildRef {
+            router: Arc::clone(&self.inner.router),
+            id,
+            spec: None,
+            entity: None,
+            kind: PhantomData,
+        }
+    }
+
+    /// Returns a reference to the child `<kind>/<name>` whose calls create the child if it does not exist.
+    ///
+    /// That includes a child that was terminated or has finished. An existing child keeps its own
+    /// arguments. This method starts nothing and does not contact the backend. The name may be empty or contain
+    /// `/`. The whole id is limited to 256 bytes, without control characters.
+    ///
+    /// If such a child fails before it is ready, the error is logged and the child becomes idle a second later. Only a
+    /// call starts it again. A call that times out meanwhile returns [`CallError::Failing`] with the error.
+    ///
+    /// To call the child without creating it, pass the reference's [id](ChildRef::id) to [`call`](Self::call), which
+    /// returns [`CallError::NotFound`] for a missing child. A child deletes itself with
+    /// [`finished`](crate::runtime::ChildContext::finished).
+    ///
+    /// # Errors
+    /// Returns an error if the name or the arguments are invalid.
+    pub fn on_demand<C: Callable>(
+        &self,
+        name: impl fmt::Display,
+        args: &C::Args,
+    ) -> Result<ChildRef<C>, StartChildError> {
+        self.on_demand_with(ChildSpec::new::<C>(name, args)?)
+    }
+
+    /// Like [`on_demand`](Self::on_demand), but takes a whole spec, for example to set labels or exclusivity.
+    ///
+    /// Prefer [`on_demand`](Self::on_demand), unless the child needs labels, placement rules or exclusivity.
+    ///
+    /// # Errors
+    /// Returns an error if the spec is invalid or is not of the kind `C`.
+    pub fn on_demand_with<C: Callable>(
+        &self,
+        spec: ChildSpec,
+    ) -> Result<ChildRef<C>, StartChildError> {
+        if spec.kind.as_str() != C::KIND {
+            let reason = format!("this reference needs a spec of kind {:?}", C::KIND);
+            return Err(StartChildError::Args { kind: spec.kind, reason });
+        }
+        self.check(&spec)?;
+        let existing = self.child_ref(spec.id.clone());
+        Ok(ChildRef { spec: Some(Arc::new(spec)), ..existing })
+    }
+}
+
+impl<C: Callable> ChildRef<C> {
+    /// Returns the child's id.
+    pub const fn id(&self) -> &ChildId {
+        &self.id
+    }
+
+    /// Sends a request and waits for the reply, like [`Supervisor::call`]. The timeout includes the
+    /// time to create or wake the child.
+    ///
+    /// # Errors
+    /// Returns [`CallError`] if there is no reply. [`CallError::may_have_run`] tells whether the
+    /// child may have executed the request.
+    ///
+    /// # Cancel safety
+    /// Dropping the future withdraws the request if the child has not read it yet. The child may still start.
+    pub fn call<'a>(&'a self, request: &'a C::Request) -> Calling<'a, C> {
+        Calling::new(&self.router, self.target(), request)
+    }
+
+    /// Sends a request without waiting for a reply, like [`Supervisor::cast`].
+    ///
+    /// # Errors
+    /// Returns [`CallError`] if delivery is not confirmed. [`CallError::may_have_run`] tells
+    /// whether the child may still read the request.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not withdraw a request that was already delivered.
+    pub async fn cast(&self, request: &C::Request) -> Result<(), CallError> {
+        self.router
+            .send(self.target(), &Cast::<C>(request), DEFAULT_TIMEOUT)
+            .await
+            .map(|queued| queued.reply)
+    }
+
+    /// Marks the child as an entity whose code names the mode `exclusivity`. Unless it accepts forks, it is created in the
+    /// cluster's quorum mode, and only a store or a quorum can confirm its absence.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_entity(self, consistency: Consistency, exclusivity: Option<Exclusivity>) -> Self {
+        let is_gated = consistency != Consistency::Available;
+        Self { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..self }
+    }
+
+    const fn target(&self) -> Target<'_> {
+        Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity }
+    }
+}
+
+impl<C> Clone for ChildRef<C> {
+    fn clone(&self) -> Self {
+        Self {
+            router: Arc::clone(&self.router),
+            id: self.id.clone(),
+            spec: self.spec.clone(),
+            entity: self.entity,
+            kind: PhantomData,
+        }
+    }
+}
+
+impl<C> fmt::Debug for ChildRef<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ChildRef").field(&self.id).finish()
+    }
+}

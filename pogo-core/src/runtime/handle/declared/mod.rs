@@ -1,0 +1,138 @@
+//! The lists that a member declares at start-up, and how they differ from those of other members (R36).
+
+mod difference;
+
+use std::{collections::BTreeSet, fmt};
+
+use self::difference::first_difference;
+use super::supervisor::Supervisor;
+use crate::{
+    id::{ChildId, MemberName, SetName},
+    node::{
+        Declaration, Inspect, StartChildError,
+        sets::{Manifest, agreement::Agreement},
+    },
+    runtime::{
+        child::kinds::Kinds,
+        error::{StartError, Stopped},
+    },
+    spec::{ChildSpec, Exclusivity, limits},
+};
+
+/// A set for which live members have [declared](crate::runtime::Builder::declare) different lists. This is normal during a
+/// deploy. `Display` describes it in one sentence.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Disagreement {
+    /// The set's name.
+    pub set: SetName,
+    /// The members whose list differs from that of this member, sorted by name.
+    pub members: Vec<MemberName>,
+    /// The first child in which this member's list differs from the cluster's children. It is `None` if this member's
+    /// list is the one in effect.
+    pub child: Option<ChildId>,
+    /// The field that differs, such as `args.topics`. It is `None` if only one of the lists has the child.
+    pub field: Option<String>,
+    /// Whether the field has the same elements in another order, as a `HashSet` produces.
+    pub is_reordered: bool,
+}
+
+impl fmt::Display for Disagreement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let members: Vec<_> = self.members.iter().map(MemberName::as_str).collect();
+        write!(f, "set {} has another list on {}: ", self.set, members.join(", "))?;
+        match (&self.child, &self.field) {
+            (None, _) => f.write_str("the list of this member stays in effect")?,
+            (Some(child), None) => write!(f, "only one of the lists has {child}")?,
+            (Some(child), Some(field)) => write!(f, "{child} differs in `{field}`")?,
+        }
+        if self.is_reordered {
+            f.write_str(", but only in its order; use a BTreeSet or sort it")?;
+        }
+        Ok(())
+    }
+}
+
+/// One member's list for a set.
+#[derive(Debug)]
+pub(in crate::runtime) struct DeclaredSet {
+    pub(in crate::runtime) name: SetName,
+    pub(in crate::runtime) specs: Vec<ChildSpec>,
+    pub(in crate::runtime) digest: u64,
+    manifest: Manifest,
+}
+
+impl DeclaredSet {
+    /// Validates a list. `seen` has the ids of the lists before it.
+    pub(in crate::runtime) fn new(
+        name: &str,
+        specs: Vec<ChildSpec>,
+        (kinds, exclusivity): (&Kinds, Exclusivity),
+        seen: &mut BTreeSet<ChildId>,
+    ) -> Result<Self, StartError> {
+        if specs.len() > limits::SET_CHILDREN {
+            let reason = "has more children than one set allows: use several sets";
+            return Err(StartError::Setting { setting: "declare", reason });
+        }
+        for spec in &specs {
+            let checked = if seen.insert(spec.id.clone()) {
+                kinds.check(spec).and_then(|()| Ok(spec.fits(exclusivity)?))
+            } else {
+                Err(StartChildError::Duplicate { id: spec.id.clone() })
+            };
+            checked.map_err(|source| StartError::Child { id: spec.id.clone(), source })?;
+        }
+        let manifest = Manifest::new(0, &specs, &[]);
+        Ok(Self { name: name.parse()?, specs, digest: manifest.digest(), manifest })
+    }
+
+    pub(in crate::runtime) fn agreement(&self, node: Inspect<'_>) -> Option<Agreement> {
+        node.agreement(&self.name, self.digest, &self.manifest)
+    }
+
+    /// Returns why the child `id` of this list has not been created, if the list is not in effect yet.
+    pub(super) fn wait_of(&self, id: &ChildId, node: Inspect<'_>) -> Option<String> {
+        let agreement = self.specs.iter().any(|it| it.id == *id).then(|| self.agreement(node))?;
+        if agreement.and_then(|it| it.stored).is_some_and(|(_, is_ours)| is_ours) {
+            return None;
+        }
+        let detail = self.disagreement(node).map(|it| format!("; {it}")).unwrap_or_default();
+        Some(format!("its declared list waits for all members to agree{detail}"))
+    }
+
+    pub(in crate::runtime) fn disagreement(&self, node: Inspect<'_>) -> Option<Disagreement> {
+        let Agreement { dissenters: members, stored, .. } =
+            self.agreement(node).filter(|it| !it.dissenters.is_empty())?;
+        let changed = || {
+            self.specs.iter().find_map(|ours| match node.wanted(&ours.id) {
+                Some(theirs) => Some((ours.id.clone(), Some(first_difference(ours, &theirs)?))),
+                None => node.ending(&ours.id).is_none().then(|| (ours.id.clone(), None)),
+            })
+        };
+        let removed = || {
+            let listed = self.specs.iter().map(|it| it.id.clone()).collect();
+            let list = Declaration { set: Some(self.name.clone()), ..Declaration::default() };
+            Some((node.plan_removals(&listed, &list).into_iter().next()?.id, None))
+        };
+        let is_in_effect = stored.is_some_and(|(_, is_ours)| is_ours);
+        let (child, field) = if is_in_effect { None } else { changed().or_else(removed) }.unzip();
+        let (field, is_reordered) = field.flatten().map(|it| (it.path, it.is_reordered)).unzip();
+        let is_reordered = is_reordered.unwrap_or_default();
+        Some(Disagreement { set: self.name.clone(), members, child, field, is_reordered })
+    }
+}
+
+impl<B> Supervisor<B> {
+    /// Returns the sets that this member has [declared](crate::runtime::Builder::declare) and for which another live member has
+    /// a different list. The result is empty while members are joining.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn disagreements(&self) -> Result<Vec<Disagreement>, Stopped> {
+        let sets = self.inner.declared.clone();
+        self.read(move |node| sets.iter().filter_map(|it| it.disagreement(node)).collect()).await
+    }
+}

@@ -1,0 +1,75 @@
+//! Answers the router's questions with commands to the driver.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{absence, declared::DeclaredSet};
+use crate::{
+    id::{ChildId, MemberName},
+    node::{ChildInfo, Reply, Request},
+    runtime::{
+        calls::directory::{Absence, Directory, Target},
+        error::Stopped,
+        messages::command::{Command, PendingStream, ask},
+        primitives::fifo_watch,
+    },
+};
+
+/// A [`Directory`] that queries the supervisor's driver. It does not keep the supervisor alive.
+#[derive(Debug)]
+pub(in crate::runtime) struct DriverDirectory(
+    pub(in crate::runtime) mpsc::WeakUnboundedSender<Command>,
+    pub(in crate::runtime) Vec<Arc<DeclaredSet>>,
+);
+
+impl Directory for DriverDirectory {
+    fn watch(
+        &self,
+        child: &ChildId,
+    ) -> BoxFuture<'static, Result<fifo_watch::Receiver<Option<ChildInfo>>, Stopped>> {
+        let child = child.clone();
+        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Watch(child, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn wake(&self, target: Target<'_>) -> BoxFuture<'static, Result<Reply, Stopped>> {
+        let spec = target.spec.cloned();
+        let id = target.id.clone();
+        let entity = target.entity;
+        let command = move |reply| match (spec, entity) {
+            (Some(spec), Some(entity)) => Command::WakeEntity(spec, entity, reply),
+            (spec, _) => Command::Client(Request::Activate { id, spec }, reply),
+        };
+        let response = self.0.upgrade().map(|it| ask(&it, command));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn absence(&self, target: Target<'_>) -> BoxFuture<'static, Result<Absence, Stopped>> {
+        let check = |it| absence::check(it, self.1.clone(), target.id.clone(), target.entity);
+        let check = self.0.upgrade().map(check);
+        Box::pin(async { check.ok_or(Stopped)?.await })
+    }
+
+    fn has_owner(&self, child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {
+        let child = child.clone();
+        let read = |reply: oneshot::Sender<bool>| {
+            // The caller may have stopped waiting.
+            Command::Read(Box::new(move |node| {
+                let _sent = reply.send(node.owner(&child).is_some());
+            }))
+        };
+        let response = self.0.upgrade().map(|it| ask(&it, read));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn connect(
+        &self,
+        member: &MemberName,
+    ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>> {
+        let member = member.clone();
+        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Connect(member, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+}

@@ -1,0 +1,116 @@
+//! What `pogo-entity` needs of a supervisor, besides the API of any other child (R38).
+
+#![expect(clippy::disallowed_types, reason = "the public API returns times")]
+
+use std::{
+    any::{Any, TypeId},
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, SystemTime},
+};
+
+use super::supervisor::Supervisor;
+use crate::{
+    LOG,
+    id::BootId,
+    membership::Capabilities,
+    node::{Feature, Inspect, grace},
+    runtime::{child::alarm::system_time, error::Stopped},
+    spec::Shutdown,
+};
+
+/// The facts about a member that every request to an entity needs, so that it need not ask the driver.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct SharedFacts {
+    joined: OnceLock<(BootId, Capabilities)>,
+    /// One bit for each feature that no live member lacks.
+    features: AtomicU64,
+    /// The older member because of which this non-voter has left.
+    pub(in crate::runtime) miscounting_member: OnceLock<crate::id::MemberName>,
+    has_logged_forks: OnceLock<()>,
+    extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
+}
+
+impl SharedFacts {
+    /// Updates the facts after a member has changed.
+    pub(in crate::runtime) fn refresh(&self, node: Inspect<'_>) {
+        let Some((me, backend)) = node.me().zip(node.capabilities()) else { return };
+        self.joined.get_or_init(|| (me.boot, backend.clone()));
+        let common = node.common_features().map(Feature::bit).sum();
+        self.features.store(common, Ordering::Relaxed);
+        if self.has_logged_forks.get().is_none()
+            && let Some(notice) = node.fork_notice()
+        {
+            self.has_logged_forks.get_or_init(|| tracing::warn!(target: LOG, "{notice}"));
+        }
+    }
+
+    pub(in crate::runtime) fn backend(&self) -> Option<&Capabilities> {
+        self.joined.get().map(|(_, backend)| backend)
+    }
+}
+
+impl<B> Supervisor<B> {
+    /// Returns a notice for operators if a partition could fork entities whose code does not accept that.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    #[doc(hidden)]
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
+    pub async fn fork_notice(&self) -> Result<Option<String>, Stopped> {
+        self.read(move |node| node.fork_notice()).await
+    }
+
+    /// Returns whether no live member is known to lack `feature`. Returns `false` until this member has read the cluster's records.
+    #[doc(hidden)]
+    pub fn all_support(&self, feature: Feature) -> bool {
+        self.inner.facts.features.load(Ordering::Relaxed) & feature.bit() != 0
+    }
+
+    /// Returns the id of this process, or `None` before its first join.
+    #[doc(hidden)]
+    pub fn boot(&self) -> Option<BootId> {
+        self.inner.facts.joined.get().map(|(boot, _)| *boot)
+    }
+
+    /// Returns an upper bound on the time from a member's crash until its children can start elsewhere, in any mode and with
+    /// the default grace period. Returns zero before the first join.
+    #[doc(hidden)]
+    pub fn failover_time(&self) -> Duration {
+        let of = |it: &Capabilities| it.detection * 2 + grace(Shutdown::default()) + it.view_settle;
+        self.inner.facts.backend().map(of).unwrap_or_default()
+    }
+
+    /// Returns the member's wall clock time, which is virtual in a simulated cluster.
+    #[doc(hidden)]
+    #[expect(clippy::disallowed_methods, reason = "the driver is where time comes from")]
+    pub fn now(&self) -> SystemTime {
+        self.inner.clock.as_ref().map_or_else(SystemTime::now, |it| system_time(it.0.now().wall))
+    }
+
+    /// Returns a timer on the clock that calls use for their timeouts.
+    #[doc(hidden)]
+    pub fn sleep(&self, time: Duration) -> tokio::time::Sleep {
+        self.inner.router.timer.sleep(time)
+    }
+
+    /// Returns a handle that does not keep the member alive.
+    #[doc(hidden)]
+    pub fn detached(&self) -> Supervisor<()> {
+        Supervisor::new(Arc::clone(self.inner.detached.as_ref().unwrap_or(&self.inner)))
+    }
+
+    /// Returns this member's value of the type `T`, which all its handles share.
+    #[doc(hidden)]
+    pub fn extension<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut all = self.inner.facts.extensions.lock().unwrap_or_else(PoisonError::into_inner);
+        let value = all.entry(TypeId::of::<T>()).or_insert_with(|| Arc::new(T::default()));
+        Arc::clone(value).downcast().unwrap_or_default()
+    }
+}

@@ -1,0 +1,328 @@
+//! Read-only supervisor methods: listing, looking up, explaining and waiting for children.
+//!
+//! The node is read on the driver thread, between inputs. Filtering and waiting happen in the
+//! caller's task.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::oneshot;
+
+use super::{events::ChildWatch, supervisor::Supervisor};
+use crate::{
+    id::{ChildId, Kind, MemberId, MemberName},
+    membership::Health,
+    node::{
+        ChildInfo, CrashSuspects, DrainReport, Ending, Explanation, FailedChild, Inspect,
+        LeavePlan, Listing, MemberView, Status, StuckWrites,
+    },
+    runtime::{
+        error::{Stopped, WaitError},
+        messages::command::Command,
+    },
+    spec::{ChildSpec, Labels},
+};
+
+impl<B> Supervisor<B> {
+    /// Lists this member's children or all children in the cluster, sorted by id.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(alias = "list")]
+    pub async fn which_children(&self, listing: Listing) -> Result<Vec<ChildInfo>, Stopped> {
+        self.read(move |node| node.children(listing)).await
+    }
+
+    /// Lists the children in the cluster that have all of `labels` and, if given, the kind `kind`.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn children_where(
+        &self,
+        kind: Option<&Kind>,
+        labels: &Labels,
+    ) -> Result<Vec<ChildInfo>, Stopped> {
+        let mut children = self.which_children(Listing::Global).await?;
+        children.retain(|child| {
+            kind.is_none_or(|kind| child.kind == *kind)
+                && labels.iter().all(|(label, value)| child.labels.get(label) == Some(value))
+        });
+        Ok(children)
+    }
+
+    /// Returns the number of children in the cluster, as seen by this member.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn count_children(&self) -> Result<usize, Stopped> {
+        self.read(|node| node.count()).await
+    }
+
+    /// Returns the status of a child, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn lookup(&self, id: &ChildId) -> Result<Option<ChildInfo>, Stopped> {
+        let id = id.clone();
+        self.read(move |node| node.child(&id)).await
+    }
+
+    /// Returns the final outcome of a child that has ended. Returns `None` if the child still
+    /// exists or the cluster has no record of it.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(alias("outcome", "exit_status"))]
+    pub async fn ending(&self, id: &ChildId) -> Result<Option<Ending>, Stopped> {
+        let id = id.clone();
+        self.read(move |node| node.ending(&id)).await
+    }
+
+    /// Lists the children that have ended with a failure, such as temporary jobs, sorted by id.
+    ///
+    /// A child stays on this list until it is started again or [terminated](Self::terminate_child), or
+    /// until its record expires after the [retention period](crate::runtime::Builder::retention).
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn failed_children(&self) -> Result<Vec<FailedChild>, Stopped> {
+        self.read(|node| node.failed_children()).await
+    }
+
+    /// Returns a child's spec, or `None` if the child is unknown, terminated or complete.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn spec(&self, id: &ChildId) -> Result<Option<Arc<ChildSpec>>, Stopped> {
+        let id = id.clone();
+        self.read(move |node| node.wanted(&id)).await
+    }
+
+    /// Returns the specs of all children in the cluster, sorted by id.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn specs(&self) -> Result<Vec<Arc<ChildSpec>>, Stopped> {
+        self.read(|node| node.specs()).await
+    }
+
+    /// Watches the status of a child. The child does not have to exist yet.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn watch(&self, id: &ChildId) -> Result<ChildWatch, Stopped> {
+        let id = id.clone();
+        self.inner.ask(|reply| Command::Watch(id, reply)).await.map(ChildWatch::new)
+    }
+
+    /// Waits until a child is running and returns its status. The timeout `within` is real time,
+    /// even if tokio's clock is paused.
+    ///
+    /// # Errors
+    /// Returns [`WaitError`] on timeout or if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn wait_running(
+        &self,
+        id: &ChildId,
+        within: Duration,
+    ) -> Result<ChildInfo, WaitError> {
+        self.wait_until(id, within, |child| child.filter(|child| child.status == Status::Running))
+            .await
+    }
+
+    /// Waits until a child no longer exists. The timeout works as in
+    /// [`wait_running`](Self::wait_running).
+    ///
+    /// # Errors
+    /// Returns [`WaitError`] on timeout or if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn wait_gone(&self, id: &ChildId, within: Duration) -> Result<(), WaitError> {
+        self.wait_until(id, within, |child| child.is_none().then_some(())).await?;
+        if self.ending(id).await?.is_none() {
+            self.confirm_absence(id).await?;
+        }
+        Ok(())
+    }
+
+    async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {
+        let reason = self.why_unlisted(id).await?;
+        reason.map_or(Ok(()), |reason| Err(WaitError::Unlisted { id: id.clone(), reason }))
+    }
+
+    /// Explains a child's placement. Returns `None` if the child does not exist.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn explain(&self, id: &ChildId) -> Result<Option<Explanation>, Stopped> {
+        let id = id.clone();
+        self.read(move |node| node.explain(&id)).await
+    }
+
+    /// Previews where a member's children would move if it left. Returns `None` if no live member
+    /// has that name.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn plan_leave(&self, member: &MemberName) -> Result<Option<LeavePlan>, Stopped> {
+        let member = member.clone();
+        self.read(move |node| node.plan_leave(&member)).await
+    }
+
+    /// Lists the members known to this member, sorted by name.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn members(&self) -> Result<Vec<MemberView>, Stopped> {
+        self.inner.ask(Command::Members).await
+    }
+
+    /// Returns the health of this member's backend, for example why it cannot reach its store.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn health(&self) -> Result<Health, Stopped> {
+        self.read(|node| node.health().clone()).await
+    }
+
+    /// Returns the writes of this member that the backend has not acknowledged for 10 s, if there are any.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn stuck_writes(&self) -> Result<Option<StuckWrites>, Stopped> {
+        self.read(|node| node.stuck_writes()).await
+    }
+
+    /// Returns the children that were running at each of three or more successive member crashes, if there are any.
+    ///
+    /// A child that ends its process is among them. A suspect is cleared once it has run for long enough.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn crash_suspects(&self) -> Result<Option<CrashSuspects>, Stopped> {
+        self.read(move |node| node.crash_suspects()).await
+    }
+
+    /// Returns the result of the latest [drain](Self::drain) of another member with this name, and the process that was
+    /// drained. The result arrives just before that process leaves.
+    ///
+    /// Returns `None` if the drain was not requested through another member, the process failed first, or a member
+    /// runs release 0.2.0 or earlier. Each member keeps the 16 latest results in memory.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn last_drain(
+        &self,
+        member: &MemberName,
+    ) -> Result<Option<(MemberId, DrainReport)>, Stopped> {
+        let member = member.clone();
+        self.read(move |node| node.last_drain(&member)).await
+    }
+
+    async fn wait_until<T>(
+        &self,
+        id: &ChildId,
+        within: Duration,
+        found: impl Fn(Option<ChildInfo>) -> Option<T>,
+    ) -> Result<T, WaitError> {
+        let mut child = self.watch(id).await?;
+        let seen = async {
+            while child.changed().await {
+                if let Some(found) = found(child.latest()) {
+                    return Some(found);
+                }
+            }
+            None
+        };
+        let over = self.inner.ask(|reply| Command::Sleep(within, reply));
+        tokio::select! {
+            biased;
+            seen = seen => seen.ok_or_else(|| Stopped.into()),
+            over = over => {
+                over?;
+                let last = child.latest().map(Box::new);
+                if last.is_none() {
+                    self.confirm_absence(id).await?;
+                }
+                Err(WaitError::Timeout { id: id.clone(), within, last })
+            }
+        }
+    }
+
+    /// Runs a closure on the driver thread, to read data collected by a [`EventFilter`](crate::runtime::Sieve).
+    /// Locking that data from another thread could block the driver. The closure must not block or
+    /// panic.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped. The closure has not run.
+    ///
+    /// # Cancel safety
+    /// The closure may still run if the future is dropped.
+    #[doc(hidden)]
+    pub async fn beside_sieves<T: Send + 'static>(
+        &self,
+        look: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        self.read(|_| look()).await
+    }
+
+    pub(in crate::runtime) async fn read<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(Inspect<'_>) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let command = |reply: oneshot::Sender<T>| {
+            Command::Read(Box::new(move |node| drop(reply.send(look(node)))))
+        };
+        self.inner.ask(command).await
+    }
+}

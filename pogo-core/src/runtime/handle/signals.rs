@@ -1,0 +1,50 @@
+//! Raising and receiving [`Signal`]s. `pogo-schedule` uses them to trigger runs.
+
+use tokio::sync::{mpsc::WeakUnboundedSender, watch};
+
+use super::supervisor::Supervisor;
+use crate::{
+    node::Signal,
+    runtime::{error::Stopped, messages::command::Command},
+};
+
+/// Lowers its signal when it is dropped.
+struct Raised(Signal, WeakUnboundedSender<Command>);
+
+impl Raised {
+    fn set(&self, is_raised: bool) {
+        if let Some(commands) = self.1.upgrade() {
+            // The signals of a stopped supervisor have ended with its session.
+            drop(commands.send(Command::Signal(self.0.clone(), is_raised)));
+        }
+    }
+}
+
+impl Drop for Raised {
+    fn drop(&mut self) {
+        self.set(false);
+    }
+}
+
+impl<B> Supervisor<B> {
+    /// Shows `signal` to all members until the returned guard is dropped.
+    #[doc(hidden)]
+    #[must_use = "the signal is lowered when the guard is dropped"]
+    pub fn raise(&self, signal: Signal) -> impl Send + use<B> {
+        let raised = Raised(signal, self.inner.commands.downgrade());
+        raised.set(true);
+        raised
+    }
+
+    /// Subscribes to the raised signals of all members.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn signals(&self) -> Result<watch::Receiver<Vec<Signal>>, Stopped> {
+        self.inner.ask(Command::WatchSignals).await
+    }
+}

@@ -1,0 +1,57 @@
+//! The notices that runs send to the driver.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::problem::Problem;
+use crate::{
+    id::RunId,
+    node::{AlarmChange, RunEnd, StateUsage},
+    spec::{AppStatus, ChildSpec},
+};
+
+/// A message from a run to the driver.
+#[derive(Debug)]
+pub(in crate::runtime) enum Notice {
+    /// The child is ready, with an optional endpoint.
+    Ready(RunId, Option<String>),
+    /// The child published an application-defined status.
+    Status(RunId, AppStatus),
+    /// The child reported why it is unhealthy, or `None` if it is healthy.
+    Health(RunId, Option<String>),
+    /// The child requested a checkpoint, with a sequence number and perhaps a change to its alarm.
+    Checkpoint(RunId, u64, Bytes, Option<AlarmChange>),
+    /// Like `Checkpoint`, but no client has caused it.
+    UnrankedCheckpoint(RunId, u64, Bytes, AlarmChange),
+    /// The child asks whether its state is the latest, with a sequence number.
+    Confirm(RunId, u64),
+    /// How the child uses its state.
+    UsesState(RunId, StateUsage),
+    /// The child requested a busy guard, with a sequence number.
+    Busy(RunId, u64),
+    /// The child needs this much more time to become ready.
+    ExtendStart(RunId, std::time::Duration),
+    /// The child dropped its last busy guard.
+    Idle(RunId),
+    /// Whether a caller still waits for the child, which is about to be stopped.
+    Requests { run: RunId, number: u64, are_open: bool },
+    /// The child has closed its mailbox for lack of requests, and waits to be stopped.
+    Suspends(RunId),
+    /// The child sets or cancels its alarm, with a sequence number.
+    AlarmChange(RunId, u64, AlarmChange),
+    /// The child has handled the alarm with this number.
+    AlarmHandled(RunId, u64),
+    /// The run has failed while it handled its alarm.
+    AlarmFailed(RunId),
+    /// The run has failed, but had served requests.
+    Served(RunId),
+    /// The result of checking whether this member can run a spec. It belongs to no run.
+    Checked(Arc<ChildSpec>, Result<(), String>),
+    /// A problem that does not end the run.
+    Problem(Box<Problem>),
+    /// The child's future has ended, and the tasks that it spawned are being aborted.
+    Ending(RunId),
+    /// The child's future and all its tasks have been dropped.
+    Exited(RunId, RunEnd),
+}

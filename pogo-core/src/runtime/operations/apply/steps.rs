@@ -1,0 +1,242 @@
+//! Applies a list in order: read, plan, store the manifest, write the specs, prune (R33).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::future::join_all;
+
+use super::{ApplyError, ApplyOptions, ApplyReport};
+use crate::{
+    id::ChildId,
+    node::{
+        Declaration, Feature, ListRequest, Reply, Request, RequestError, Started, Terminated,
+        sets::{
+            Action, Manifest,
+            plan::{Removal, Step, set_key, spec_key},
+        },
+    },
+    record::{Key, Stamp},
+    runtime::{
+        error::Stopped,
+        handle::supervisor::Supervisor,
+        operations::snapshot::{SnapshotError, unavailable},
+    },
+    spec::ChildSpec,
+};
+
+/// The number of children per node request. The driver does other work between requests.
+const CHUNK_SIZE: usize = 1_000;
+/// The number of records per read. Each may have 64 KiB of arguments.
+const READ_SIZE: usize = 250;
+/// How often the manifest is read and written if other callers keep replacing it.
+const MANIFEST_ATTEMPTS: usize = 32;
+
+/// One call of [`Supervisor::apply`].
+struct Apply<'a> {
+    supervisor: Supervisor<()>,
+    options: &'a ApplyOptions,
+    list: Arc<Declaration>,
+    listed: Arc<BTreeSet<ChildId>>,
+    manifest: Option<Manifest>,
+    report: ApplyReport,
+}
+
+pub(super) async fn run(
+    supervisor: Supervisor<()>,
+    specs: Vec<ChildSpec>,
+    options: &ApplyOptions,
+) -> Result<ApplyReport, ApplyError> {
+    let list = Declaration { set: options.set.clone(), revision: options.revision, is_copy: false };
+    let mut apply = Apply {
+        supervisor,
+        options,
+        list: Arc::new(list),
+        listed: Arc::new(specs.iter().map(|it| &it.id).chain(&options.keep).cloned().collect()),
+        manifest: options.revision.map(|revision| Manifest::new(revision, &specs, &options.keep)),
+        report: ApplyReport::default(),
+    };
+    let steps = apply.plan(specs).await?;
+    // Members act on a manifest that prunes, so it must wait for the specs if that would stop a child.
+    let is_valid = steps.iter().all(|it| it.action.is_ok());
+    let prunes = options.prune && is_valid && apply.removals().await?.is_empty();
+    if !apply.store_manifest(prunes).await? {
+        return Ok(apply.report);
+    }
+    apply.write(steps).await;
+    if apply.report.failed.is_empty() && apply.store_manifest(options.prune).await? && options.prune
+    {
+        apply.prune().await?;
+    }
+    Ok(apply.report)
+}
+
+/// Converts the error of a direct backend request.
+fn backend_error(error: SnapshotError) -> ApplyError {
+    if let SnapshotError::Backend(error) = error {
+        ApplyError::Backend(error)
+    } else {
+        Stopped.into()
+    }
+}
+
+impl Apply<'_> {
+    /// Compares the specs with the cluster, and validates those that differ.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
+    async fn plan(&self, specs: Vec<ChildSpec>) -> Result<Vec<Step>, ApplyError> {
+        let supervisor = &self.supervisor;
+        let connected = supervisor.retrying(|| async {
+            let is_central = supervisor.read(|node| node.has_central_store()).await?;
+            Ok(is_central.ok_or_else(|| unavailable("this member is disconnected or joining"))?)
+        });
+        if connected.await.map_err(backend_error)? {
+            // The store is authoritative, and the local copy may lag.
+            for specs in specs.chunks(READ_SIZE) {
+                self.refresh(specs.iter().map(|it| spec_key(&it.id)).collect()).await?;
+            }
+        }
+        if self.list.set.is_some()
+            && let Some(member) = supervisor.read(|node| node.member_without_sets()).await?
+        {
+            return Err(RequestError::NeedsUpgrade { feature: Feature::Sets, member }.into());
+        }
+        let list = Arc::clone(&self.list);
+        let mut steps = supervisor.read(move |node| node.plan_list(specs, &list)).await?;
+        for step in &mut steps {
+            if matches!(step.action, Ok(Action::Create | Action::Replace))
+                && let Err(error) = supervisor.check(&step.spec)
+            {
+                step.action = Err(error);
+            }
+        }
+        Ok(steps)
+    }
+
+    /// Reads records from the backend into the node. Returns the stamps of those that exist.
+    async fn refresh(&self, keys: Vec<Key>) -> Result<Vec<Stamp>, ApplyError> {
+        let read = self.supervisor.retrying(|| self.supervisor.get_records(keys.clone()));
+        let records = read.await.map_err(backend_error)?;
+        let found: Vec<_> =
+            keys.into_iter().zip(records).filter_map(|(key, it)| Some((key, it?))).collect();
+        let stamps = found.iter().map(|(_, record)| record.stamp).collect();
+        let reply = self.request(ListRequest::Merge(found)).await;
+        if matches!(reply, Some(Reply::Member(Ok(())))) { Ok(stamps) } else { Err(Stopped.into()) }
+    }
+
+    async fn request(&self, request: ListRequest) -> Option<Reply> {
+        self.supervisor.inner.request(Request::List(request)).await.ok()
+    }
+
+    /// Stores the list's manifest, if it has one. Returns `false` if the set has a newer revision.
+    async fn store_manifest(&mut self, prunes: bool) -> Result<bool, ApplyError> {
+        let Some(set) = &self.options.set else { return Ok(true) };
+        let conflict = |current| Err(ApplyError::RevisionConflict { set: set.clone(), current });
+        for _ in 0..MANIFEST_ATTEMPTS {
+            let stamp = self.refresh(vec![set_key(set)]).await?.pop();
+            let name = set.clone();
+            let stored = self.supervisor.read(move |node| node.manifest(&name)).await?;
+            let Some(ours) = &mut self.manifest else {
+                return stored.map_or(Ok(true), |it| conflict(it.revision));
+            };
+            match stored {
+                Some(it) if it.revision > ours.revision => {
+                    self.report.superseded_by = Some(it.revision);
+                    // These include the specs that the node skipped.
+                    self.report.unchanged.clear();
+                    return Ok(false);
+                }
+                Some(it) if it.is_same_list(ours) && (it.prunes || !prunes) => return Ok(true),
+                Some(it) if it.revision == ours.revision && it.prunes => {
+                    return conflict(it.revision);
+                }
+                _ if self.options.dry_run => return Ok(true),
+                Some(_) | None => ours.prunes = prunes,
+            }
+            let puts = [ours.to_put(set, stamp)];
+            let lost = self.supervisor.retrying(|| self.supervisor.put_records(&puts)).await;
+            if lost.map_err(backend_error)?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Err(ApplyError::Backend(unavailable("other callers keep changing the set")))
+    }
+
+    /// Writes the valid specs. Unchanged ones are sent too, so that the node confirms them (R3).
+    async fn write(&mut self, mut steps: Vec<Step>) {
+        if !self.options.dry_run {
+            let mut valid: Vec<_> = steps.iter_mut().filter(|it| it.action.is_ok()).collect();
+            let mut chunks = Vec::new();
+            for chunk in valid.chunks_mut(CHUNK_SIZE) {
+                chunks.push(self.write_chunk(chunk));
+            }
+            join_all(chunks).await;
+        }
+        for Step { spec, action, previous, set, is_finished } in steps {
+            let id = spec.id.clone();
+            self.report.sets.extend(set.map(|set| (id.clone(), set)));
+            if is_finished && action.is_ok() {
+                self.report.finished.push(id.clone());
+            }
+            match action {
+                Ok(Action::Create) => self.report.created.push(id),
+                Ok(Action::Replace) => {
+                    self.report.changed.push(id);
+                    self.report.previous.extend(previous);
+                }
+                Ok(Action::Adopt | Action::Keep) => self.report.unchanged.push(id),
+                Err(error) => self.report.failed.push((id, error)),
+            }
+        }
+    }
+
+    /// Writes specs, and corrects each planned action that did not happen.
+    async fn write_chunk(&self, steps: &mut [&mut Step]) {
+        let specs = steps.iter().map(|it| Arc::clone(&it.spec)).collect();
+        let reply = self.request(ListRequest::Declare(Arc::clone(&self.list), specs)).await;
+        let results = if let Some(Reply::Started(results)) = reply {
+            results
+        } else {
+            vec![Err(RequestError::Stopping.into()); steps.len()]
+        };
+        for (step, result) in steps.iter_mut().zip(results) {
+            if !matches!(result, Ok(Started::Accepted)) {
+                step.action = result.map(|_| Action::Keep);
+            }
+        }
+    }
+
+    async fn removals(&self) -> Result<Vec<Removal>, Stopped> {
+        let (listed, list) = (Arc::clone(&self.listed), Arc::clone(&self.list));
+        self.supervisor.read(move |node| node.plan_removals(&listed, &list)).await
+    }
+
+    async fn prune(&mut self) -> Result<(), Stopped> {
+        let removals = self.removals().await?;
+        let mut chunks = Vec::new();
+        for chunk in removals.chunks(CHUNK_SIZE) {
+            chunks.push(self.prune_chunk(chunk));
+        }
+        let results = join_all(chunks).await.into_iter().flatten();
+        for (Removal { id, is_finished }, result) in removals.into_iter().zip(results) {
+            match result {
+                Ok(Terminated::Accepted) if !is_finished => self.report.stopped.push(id),
+                Ok(_) => {}
+                Err(error) => self.report.failed.push((id, error.into())),
+            }
+        }
+        Ok(())
+    }
+
+    async fn prune_chunk(&self, removals: &[Removal]) -> Vec<Result<Terminated, RequestError>> {
+        if self.options.dry_run {
+            return vec![Ok(Terminated::Accepted); removals.len()];
+        }
+        let ids = removals.iter().map(|it| it.id.clone()).collect();
+        let reply = self.request(ListRequest::Prune(Arc::clone(&self.list), ids)).await;
+        let Some(Reply::TerminatedMany(results)) = reply else {
+            return vec![Err(RequestError::Stopping); removals.len()];
+        };
+        results
+    }
+}

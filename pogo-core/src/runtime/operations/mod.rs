@@ -1,0 +1,10 @@
+//! Operations of several steps. They order reads and writes, retry them, and decide when to give up.
+//!
+//! They use a handle, so they can run on any thread. Most run in the caller's task. Two are background tasks of a member:
+//! [`declared`] runs on the driver thread, and [`mode_changes`] on the children's runtime, because it calls application code.
+
+pub(super) mod apply;
+pub(super) mod declared;
+mod deploy_records;
+pub(super) mod mode_changes;
+pub(super) mod snapshot;

@@ -1,0 +1,155 @@
+//! Gives existing entities the mode of their kind, once all members agree on it (R39).
+//!
+//! Each member changes the entities that it runs or owns, a batch at a time. Replacing a spec restarts a running entity
+//! in the new mode, and leaves an idle or paused one as it is.
+
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+
+use std::{error::Error, sync::Arc, time::Duration};
+
+use crate::{
+    LOG,
+    id::ChildId,
+    membership::{Answer, Expect, MembershipRequest, Put, PutOutcome},
+    node::{
+        SavedChild, StartMode,
+        mode_changes::{ModeChange, VARIES, signal},
+    },
+    runtime::{
+        error::Stopped,
+        handle::{
+            batch,
+            supervisor::{Batch, Supervisor},
+        },
+        messages::command::Command,
+    },
+    spec::ChildSpec,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a batch checks whether its old instances have stopped.
+const STOP_INTERVAL: Duration = Duration::from_millis(20);
+/// The most entities whose states are copied in one request.
+const BATCH: usize = 64;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+impl<B> Supervisor<B> {
+    /// Returns the kinds of entities that have not completed a change of mode, such as the one that `quorum=N` in the URL begins.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn mode_changes(&self) -> Result<Vec<ModeChange>, Stopped> {
+        self.read(move |node| node.mode_changes()).await
+    }
+}
+
+/// Changes this member's entities whenever that is needed. Returns at once if the member names no mode.
+pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), Stopped> {
+    let mut last_error = None;
+    while member.read(move |node| node.names_modes()).await? != Some(false) {
+        for change in member.mode_changes().await?.into_iter().filter(|it| it.waits_for.is_none()) {
+            let error = change_kind(&member, Arc::new(change)).await.err().map(|it| it.to_string());
+            if error.is_some() && error != last_error {
+                tracing::warn!(target: LOG, error, "cannot change the mode of entities; retrying");
+            }
+            last_error = error;
+        }
+        pause(&member, CHECK_INTERVAL).await?;
+    }
+    Ok(())
+}
+
+async fn pause(member: &Supervisor<()>, time: Duration) -> Result<(), Stopped> {
+    member.inner.ask(|reply| Command::Sleep(time, reply)).await
+}
+
+async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result<(), Failure> {
+    let kind = &change.kind;
+    let Some(settings) = member.inner.kinds.code(kind).and_then(|it| it.entity_settings()) else {
+        return Ok(());
+    };
+    let query = Arc::clone(&change);
+    let ids = member.read(move |node| node.entities_to_change(&query)).await?;
+    let named = settings.mode(kind).exclusivity;
+    for batch in ids.chunks(BATCH) {
+        let differs = |id: &&ChildId| {
+            settings.spec((*id).clone(), kind).and_then(|it| it.exclusivity) != named
+        };
+        if let Some((entity, varies)) = batch.iter().find(differs).zip(signal(kind, VARIES)) {
+            tracing::warn!(
+                target: LOG,
+                %entity,
+                "the mode from `configure` depends on the name, so the entities of this kind keep their modes"
+            );
+            return Ok(member
+                .inner
+                .commands
+                .send(Command::Signal(varies, true))
+                .or(Err(Stopped))?);
+        }
+        change_batch(member, &change, batch.into()).await?;
+    }
+    Ok(())
+}
+
+async fn change_batch(
+    member: &Supervisor<()>,
+    change: &Arc<ModeChange>,
+    ids: Arc<[ChildId]>,
+) -> Result<(), Failure> {
+    // The change is not complete until the last copy below, although the specs have the new mode before that.
+    let _in_progress = signal(&change.kind, ids.len() as u64).map(|it| member.raise(it));
+    copy_to_voters(member, &ids).await?;
+
+    let query = Arc::clone(change);
+    let batch = Arc::clone(&ids);
+    let specs = member.read(move |node| node.specs_to_change(&query, &batch)).await?;
+    let specs = specs.iter().map(|it| ChildSpec::clone(it).exclusivity(change.mode)).collect();
+    let results = batch::start(&member.inner, specs, StartMode::Replace, Batch::EachAlone).await;
+
+    // An old instance can write until it has stopped, and its quorum need not overlap with the new one.
+    loop {
+        let batch = Arc::clone(&ids);
+        let has_stopped =
+            member.read(move |node| !batch.iter().any(|id| node.runs_in_old_mode(id))).await?;
+        if has_stopped {
+            break;
+        }
+        pause(member, STOP_INTERVAL).await?;
+    }
+    while copy_to_voters(member, &ids).await.is_err() {
+        pause(member, CHECK_INTERVAL).await?;
+    }
+    let mut errors = results.into_iter().filter_map(Result::err);
+    errors
+        .find(|it| !matches!(it, crate::node::StartChildError::NotFound { .. }))
+        .map_or(Ok(()), |it| Err(it.into()))
+}
+
+/// Reads the states and specs from all members, and writes them to all voters. A store needs no copies.
+async fn copy_to_voters(member: &Supervisor<()>, ids: &[ChildId]) -> Result<(), Failure> {
+    let Some(voters) = member.read(move |node| node.replicating_voters()).await? else {
+        return Ok(());
+    };
+    let send = |request| member.inner.ask(|reply| Command::Backend(request, reply));
+    let keys: Vec<_> = ids.iter().flat_map(SavedChild::keys).collect();
+    let answer = send(MembershipRequest::Get(keys.clone())).await?;
+    let Answer::Got(records) = answer else { return Err(answer.into_error().into()) };
+    let puts = keys.into_iter().zip(records);
+    let puts =
+        puts.filter_map(|(key, record)| Some(Put { key, record: record?, expect: Expect::Newer }));
+    let answer = send(MembershipRequest::PutToQuorum(puts.collect(), voters)).await?;
+    let Answer::Put(outcomes) = answer else { return Err(answer.into_error().into()) };
+    if outcomes.contains(&PutOutcome::Ambiguous) {
+        Err("a voter's disk cannot store the states".into())
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! Saving and restoring snapshots, and the backend access that both need.
+
+mod codec;
+pub(in crate::runtime) mod file;
+pub(in crate::runtime) mod restore;
+mod revival;
+mod save;
+mod selection;
+pub(in crate::runtime) mod state;
+pub(in crate::runtime) mod stream;
+
+use std::time::Duration;
+
+use crate::{
+    id::ChildId,
+    membership::{
+        Answer, Capabilities, MembershipError, MembershipRequest, Put, PutOutcome, TokenEpoch,
+    },
+    node::snapshot::{SavedChild, Stored},
+    record::{Key, Record},
+    runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
+};
+
+/// How long one step is retried.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The maximum number of children per backend request.
+const BATCH: usize = 250;
+/// The maximum number of children with state per request. Each may have a megabyte.
+const STATEFUL_BATCH: usize = 16;
+
+/// An error from saving or restoring a snapshot.
+#[derive(Debug, Clone, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotError {
+    /// The target cannot run some of the snapshot's children. Nothing was changed.
+    #[error(
+        "nothing was restored, because this cluster cannot run {count} of the children; the first is {id:?}: {reason}"
+    )]
+    CannotRun {
+        /// The number of such children.
+        count: usize,
+        /// The first of them.
+        id: ChildId,
+        /// Why it cannot run.
+        reason: String,
+    },
+    /// A backend request failed. A restore may be incomplete; repeat it to finish it.
+    #[error(transparent)]
+    Backend(#[from] MembershipError),
+    /// The supervisor has stopped. A restore may be incomplete; repeat it on another member.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+    /// A [`SnapshotFile`](crate::runtime::SnapshotFile) cannot be read, or has changed since it was opened. The restore is incomplete.
+    #[error("cannot read the snapshot file: {reason}")]
+    #[non_exhaustive]
+    File {
+        /// The I/O error.
+        reason: String,
+    },
+}
+
+pub(super) fn unavailable(reason: &str) -> MembershipError {
+    MembershipError::Unavailable { backend: "the backend", reason: reason.to_owned() }
+}
+
+/// Splits children into the batches in which their records are read and written.
+fn batches<T>(children: &[T], has_state: impl Fn(&T) -> bool) -> Vec<&[T]> {
+    let (mut count, mut stateful) = (0, 0);
+    let ends_batch = |child: &T| {
+        count += 1;
+        stateful += usize::from(has_state(child));
+        let is_full = count == BATCH || stateful == STATEFUL_BATCH;
+        if is_full {
+            (count, stateful) = (0, 0);
+        }
+        is_full
+    };
+    children.split_inclusive(ends_batch).collect()
+}
+
+impl<B> Supervisor<B> {
+    /// Repeats an idempotent step while it fails with a transient error.
+    pub(super) async fn retrying<T, F>(&self, step: impl Fn() -> F) -> Result<T, SnapshotError>
+    where
+        F: Future<Output = Result<T, SnapshotError>>,
+    {
+        let clock = self.clock();
+        let deadline = clock.now().mono + STEP_TIMEOUT;
+        loop {
+            match step().await {
+                Err(SnapshotError::Backend(it))
+                    if it.is_retryable() && clock.now().mono < deadline => {}
+                result => return result,
+            }
+            self.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
+        }
+    }
+
+    /// Fails with a transient error unless the local copy of the cluster state is being updated.
+    async fn check_synced(&self) -> Result<Capabilities, SnapshotError> {
+        let unsynced = || unavailable("this member is disconnected or still joining");
+        Ok(self.read(move |node| node.capabilities_if_synced().ok_or_else(unsynced)).await??)
+    }
+
+    async fn ask_backend(&self, request: MembershipRequest) -> Result<Answer, Stopped> {
+        self.inner.ask(|reply| Command::Backend(request, reply)).await
+    }
+
+    async fn token_epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, SnapshotError> {
+        let answer = self.ask_backend(MembershipRequest::Epoch(at_least)).await?;
+        if let Answer::Epoch(epoch) = answer { Ok(epoch) } else { Err(answer.into_error().into()) }
+    }
+
+    pub(super) async fn get_records(
+        &self,
+        keys: Vec<Key>,
+    ) -> Result<Vec<Option<Record>>, SnapshotError> {
+        let answer = self.ask_backend(MembershipRequest::Get(keys)).await?;
+        if let Answer::Got(records) = answer {
+            Ok(records)
+        } else {
+            Err(answer.into_error().into())
+        }
+    }
+
+    async fn get_children(&self, ids: &[ChildId]) -> Result<Vec<Stored>, SnapshotError> {
+        let keys = ids.iter().flat_map(SavedChild::keys).collect();
+        let mut records = self.get_records(keys).await?.into_iter();
+        Ok(std::iter::from_fn(|| Some(Stored { state: records.next()?, spec: records.next()? }))
+            .collect())
+    }
+
+    /// Writes records, and returns the keys of those that lost to a stored record.
+    pub(super) async fn put_records(&self, puts: &[Put]) -> Result<Vec<Key>, SnapshotError> {
+        if puts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let answer = self.ask_backend(MembershipRequest::Put(puts.to_vec())).await?;
+        let Answer::Put(outcomes) = answer else { return Err(answer.into_error().into()) };
+        if outcomes.contains(&PutOutcome::Ambiguous) {
+            let reason = "a write was not acknowledged".to_owned();
+            return Err(MembershipError::Ambiguous { backend: "the backend", reason }.into());
+        }
+        let stale = puts.iter().zip(outcomes).filter(|(_, it)| *it != PutOutcome::Applied);
+        Ok(stale.map(|(put, _)| put.key.clone()).collect())
+    }
+}

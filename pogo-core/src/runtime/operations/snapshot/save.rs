@@ -1,0 +1,118 @@
+//! Reads a snapshot from the backend.
+
+use std::collections::BTreeMap;
+
+use super::{SnapshotError, batches};
+use crate::{
+    id::ChildId,
+    membership::{Guarantee, TokenEpoch},
+    node::snapshot::{ClusterSnapshot, SavedChild, cordon_key, epoch_key, state_json},
+    runtime::handle::supervisor::Supervisor,
+};
+
+impl<B> Supervisor<B> {
+    /// Reads the JSON of a child's latest checkpoint or handover. The child need not be running.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped or the read fails. It is not retried.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    #[doc(hidden)]
+    pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
+        let [state_key, _] = SavedChild::keys(id);
+        let record = self.get_records(vec![state_key]).await?.pop().flatten();
+        Ok(record.as_ref().and_then(state_json))
+    }
+
+    /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons and
+    /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
+    ///
+    /// Children keep running. The snapshot covers the children that this member knows when the call
+    /// begins, each with its latest checkpoint. Different children are read at different moments.
+    ///
+    /// To include the state that children hand over when they stop, shut down all other members
+    /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
+    ///
+    /// The result holds all states in memory. For a large cluster, use [`stream_snapshot`](Self::stream_snapshot).
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
+        let claims = self.retrying(|| self.check_synced()).await?.claims;
+        let (mut snapshot, listed) = self.read_outline().await?;
+        for batch in batches(&listed, |(_, has_state)| *has_state) {
+            let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
+            let stored = self.retrying(|| self.get_children(&ids)).await?;
+            let children = ids.into_iter().zip(stored);
+            snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
+        }
+        self.add_alarms(&mut snapshot).await?;
+        snapshot.epoch = self.read_epoch(claims).await?;
+        Ok(snapshot)
+    }
+
+    /// Returns a snapshot without children and epoch, and the sorted ids of the children. The flag is `true` if the
+    /// child has stored state.
+    pub(super) async fn read_outline(
+        &self,
+    ) -> Result<(ClusterSnapshot, Vec<(ChildId, bool)>), SnapshotError> {
+        #[expect(
+            clippy::redundant_closure_for_method_calls,
+            reason = "a path is not generic over the lifetime"
+        )]
+        let sets = self.read(|node| node.set_records()).await?;
+        let (mut listed, running, names) = self
+            .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))
+            .await?;
+        listed.sort_unstable();
+        let keys: Vec<_> = names.iter().map(cordon_key).collect();
+        let records = if keys.is_empty() {
+            Vec::new()
+        } else {
+            self.retrying(|| self.get_records(keys.clone())).await?
+        };
+        let cordons =
+            names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
+        let (children, alarms) = (Vec::new(), BTreeMap::new());
+        let mut outline = ClusterSnapshot { epoch: None, running, cordons, children, sets, alarms };
+        self.add_alarms(&mut outline).await?;
+        Ok((outline, listed))
+    }
+
+    /// Adds the current alarms. A save does this before and after it reads the states, so that no saved state lacks the
+    /// alarm that belongs to it.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
+    pub(super) async fn add_alarms(
+        &self,
+        snapshot: &mut ClusterSnapshot,
+    ) -> Result<(), SnapshotError> {
+        snapshot.alarms.extend(self.read(|node| node.alarm_records()).await?);
+        Ok(())
+    }
+
+    pub(super) async fn read_epoch(
+        &self,
+        claims: Guarantee,
+    ) -> Result<Option<TokenEpoch>, SnapshotError> {
+        if claims != Guarantee::None {
+            return self.retrying(|| self.token_epoch(0)).await;
+        }
+        let carried = self.retrying(|| self.get_records(vec![epoch_key()])).await?.pop().flatten();
+        Ok(carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None }))
+    }
+}
+
+impl ClusterSnapshot {
+    /// Returns the records of one child, so that the simulator can check a restore.
+    #[doc(hidden)]
+    pub fn saved_child(&self, id: &ChildId) -> Option<&SavedChild> {
+        self.children.iter().find(|it| it.id == *id)
+    }
+}
