@@ -55,7 +55,7 @@ pub use self::{
         busy::BusyGuard,
         context::{CheckpointError, ChildContext, HandOverError, StateError},
         definition::{Callable, Child, ChildError, Exit},
-        mailbox::ReplyTo,
+        mailbox::reply::ReplyTo,
     },
     error::{StartError, Stopped, WaitError},
     handle::{

@@ -25,7 +25,10 @@ use crate::{
     membership::Stream,
     runtime::{
         child::{
-            mailbox::{Envelope, Payload, RemoteCaller, Responder},
+            mailbox::{
+                envelope::{Envelope, Payload},
+                responder::{RemoteCaller, Responder},
+            },
             run::Run,
         },
         messages::response::{Outcome, Unread},

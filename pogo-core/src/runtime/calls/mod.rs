@@ -27,5 +27,4 @@ pub(super) mod router;
 #[cfg(test)]
 mod tests;
 pub(super) mod timer;
-mod wake;
 mod wire;

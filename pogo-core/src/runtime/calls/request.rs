@@ -9,7 +9,10 @@ use tokio::{sync::oneshot, time::Instant};
 use crate::runtime::{
     child::{
         definition::Callable,
-        mailbox::{Envelope, Payload, Responder, TypedRequest},
+        mailbox::{
+            envelope::{Envelope, Payload, TypedRequest},
+            responder::Responder,
+        },
         run::Run,
     },
     messages::response::{LocalResult, Outcome, Unread},

@@ -10,7 +10,7 @@ use super::{
     busy::BusyGuard,
     definition::{Callable, Exit},
     fence::{Fence, KILL},
-    mailbox::ReplyTo,
+    mailbox::reply::ReplyTo,
     run::Run,
     subtasks::OnFailure,
 };

@@ -1,4 +1,5 @@
-//! [`Supervisor`](supervisor::Supervisor), the application's handle, and its methods that make a single request.
+//! [`Supervisor`](supervisor::Supervisor), the application's handle. [`operations`](super::operations) adds the methods
+//! for lists, snapshots and other operations of several steps.
 //!
 //! This code runs in the caller's task, on any thread, and sends [commands](super::messages::command) to the driver. The
 //! closures that it passes to `read` run on the driver thread.

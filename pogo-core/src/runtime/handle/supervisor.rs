@@ -148,8 +148,8 @@ impl<B> Supervisor<B> {
 
     /// Starts a child on some member of the cluster.
     ///
-    /// For children that every member requests at start-up, prefer [`Builder::declare`](crate::runtime::Builder::declare), which survives a change of
-    /// their arguments.
+    /// For children that every member requests at start-up, prefer [`Builder::declare`](crate::runtime::Builder::declare),
+    /// which survives a change of their arguments.
     ///
     /// Returns once the backend has stored or replicated the spec. Use
     /// [`wait_running`](Self::wait_running) to wait until the child runs.
@@ -194,8 +194,8 @@ impl<B> Supervisor<B> {
 
     /// Starts a child, or replaces its spec if it exists.
     ///
-    /// Use it to change one child at run time. At start-up, prefer [`Builder::declare`]: otherwise an old member that
-    /// restarts during a deploy undoes the change.
+    /// Use it to change one child at run time. At start-up, prefer [`Builder::declare`](crate::runtime::Builder::declare):
+    /// otherwise an old member that restarts during a deploy undoes the change.
     ///
     /// This counts as an explicit start, so it also brings back a terminated child.
     ///

@@ -1,4 +1,4 @@
-//! Clocks and a channel that know nothing about supervisors.
+//! Clocks and a channel that do not depend on the rest of the runtime.
 //!
 //! Any thread may use them.
 

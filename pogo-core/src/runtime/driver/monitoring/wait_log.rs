@@ -33,7 +33,7 @@ pub(in crate::runtime) struct WaitLog {
 /// The children that share a reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::runtime) struct Warning {
-    pub(super) reason: String,
+    pub(in crate::runtime) reason: String,
     pub(super) first: ChildId,
     pub(super) children: usize,
 }
@@ -81,7 +81,7 @@ impl WaitLog {
         }
     }
 
-    pub(super) fn sample(
+    pub(in crate::runtime) fn sample(
         &mut self,
         now: Timestamp,
         pending: impl Iterator<Item = ChildId>,

@@ -7,7 +7,7 @@ use serde_json::{from_value, json};
 use crate::{
     node::{ChildInfo, Event, PendingReason, Status},
     runtime::{
-        calls::router::Progress,
+        calls::router::progress::Progress,
         driver::monitoring::wait_log::{SAMPLE_INTERVAL, WaitLog, Warning},
         error::WaitError,
     },

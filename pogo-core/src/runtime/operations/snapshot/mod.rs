@@ -51,7 +51,8 @@ pub enum SnapshotError {
     /// The supervisor has stopped. A restore may be incomplete; repeat it on another member.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// A [`SnapshotFile`](crate::runtime::SnapshotFile) cannot be read, or has changed since it was opened. The restore is incomplete.
+    /// A [`SnapshotFile`](crate::runtime::SnapshotFile) cannot be read, or has changed since it was opened. The restore
+    /// is incomplete.
     #[error("cannot read the snapshot file: {reason}")]
     #[non_exhaustive]
     File {

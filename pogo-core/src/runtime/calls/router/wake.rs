@@ -1,14 +1,39 @@
 //! Asks the node to wake or create the child that a call is addressed to (R32).
 
-use super::{directory::Target, error::CallError, router::Router};
+use super::{Router, progress::Progress};
 use crate::{
     node::{Reply, RequestError, StartChildError},
-    runtime::error::Stopped,
+    runtime::{
+        calls::{
+            directory::{ChildStatus, Target},
+            error::CallError,
+        },
+        error::Stopped,
+    },
 };
 
 impl Router {
+    /// Wakes or creates a child. Returns when its status has changed or the node has replied.
+    pub(super) async fn await_wake(
+        &self,
+        target: Target<'_>,
+        mut status: ChildStatus,
+        progress: &Progress,
+    ) -> Result<(), CallError> {
+        let result = tokio::select! {
+            biased;
+            changed = status.changed() => changed.map_err(|_closed| CallError::from(Stopped)),
+            result = self.wake(target) => result,
+        };
+        match result {
+            Err(error) if error.is_retryable() => progress.set_last_error(Some(error)),
+            result => result?,
+        }
+        Ok(())
+    }
+
     /// Requests that the child runs. Only its status shows whether it does.
-    pub(super) async fn wake(&self, target: Target<'_>) -> Result<(), CallError> {
+    async fn wake(&self, target: Target<'_>) -> Result<(), CallError> {
         match error_in(self.directory.wake(target).await?) {
             // After a conflict, the call goes to the child that another member has created.
             None | Some(StartChildError::Conflict { .. }) => Ok(()),

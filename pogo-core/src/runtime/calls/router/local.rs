@@ -1,0 +1,68 @@
+//! Delivers a request to a child that runs on this member.
+
+use std::sync::Arc;
+
+use tokio::{sync::oneshot, time::Instant};
+
+use super::{
+    Router,
+    attempt::{AttemptError, decode_response, rejection},
+    progress::Progress,
+};
+use crate::runtime::{
+    calls::request::{CallRequest, PendingReply},
+    child::run::Run,
+    messages::response::{Replied, Unread},
+};
+
+impl Router {
+    /// Makes one attempt to call a child that runs on this member.
+    pub(super) async fn call_local<E: CallRequest>(
+        &self,
+        run: &Arc<Run>,
+        call: &E,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<Replied<E::Reply>, AttemptError> {
+        let id = &run.start.child;
+        if E::KIND.is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
+            return Err(rejection::<E>(id, Unread::OtherKind));
+        }
+        let queued = call.put(run, deadline).map_err(|why| rejection::<E>(id, why))?;
+        progress.set_may_be_delivered(true);
+        let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
+        let response = match queued.answer {
+            PendingReply::Value(answer) => {
+                answer.await.map(|it| it.map_err(|why| rejection::<E>(id, why)))
+            }
+            PendingReply::Json(answer) => answer.await.map(|it| decode_response::<E>(id, it)),
+            PendingReply::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
+        };
+        open.is_over = true;
+        let Ok(replied) = response else {
+            let (sender, cause) = oneshot::channel();
+            run.explain_loss(move |it| drop(sender.send(it.unwrap_or_default().to_owned())));
+            return Err(AttemptError::unanswered(id, cause.await.unwrap_or_default()));
+        };
+        if matches!(replied, Err(AttemptError::Retry)) {
+            progress.set_may_be_delivered(false);
+        }
+        replied
+    }
+}
+
+/// A guard that withdraws a request from the mailbox if its call is cancelled.
+struct WithdrawGuard<'a> {
+    run: &'a Arc<Run>,
+    envelope: u64,
+    progress: &'a Progress,
+    is_over: bool,
+}
+
+impl Drop for WithdrawGuard<'_> {
+    fn drop(&mut self) {
+        if !self.is_over && self.run.mailbox.withdraw(self.run, self.envelope) {
+            self.progress.set_may_be_delivered(false);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Delivers a request to a child that runs on another member.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use tokio::time::Instant;
+
+use super::{
+    Router,
+    attempt::{AttemptError, decode_response, rejection},
+    pool::{ConnectError, Slot},
+    progress::Progress,
+};
+use crate::{
+    id::{ChildId, MemberName},
+    membership::MembershipError,
+    node::{ChildInfo, PendingReason, Status},
+    runtime::{
+        calls::{
+            directory::ChildStatus,
+            error::CallError,
+            outbound::{Outbound, SendError},
+            request::CallRequest,
+            wire::RequestHeader,
+        },
+        error::Stopped,
+        messages::response::{Outcome, Replied, Unread},
+    },
+    spec::limits,
+};
+
+impl Router {
+    /// Makes one attempt to call the child on the member that runs it according to the local view.
+    pub(super) async fn call_remote<E: CallRequest>(
+        &self,
+        id: &ChildId,
+        call: &E,
+        deadline: Instant,
+        progress: &Progress,
+    ) -> Result<Replied<E::Reply>, AttemptError> {
+        let status = self.status(id).await?;
+        let is_degraded = self.is_degraded.load(Ordering::Relaxed);
+        let member = holder::<E>(id, status.borrow().as_ref(), is_degraded)?;
+        let slot = self.pool.slot(&member);
+        let failure = slot.watch_failure();
+        let connection = tokio::select! {
+            biased;
+            connection = self.connection(id, &slot, &member, progress) => connection?.ok_or(AttemptError::Retry)?,
+            // Connecting to a member that has left can take longer than the caller waits.
+            () = runs_elsewhere(status.clone(), &member) => return Err(AttemptError::Retry),
+        };
+        let request = call.to_json().map_err(|error| invalid_request(id, &error))?;
+        if request.len() > limits::CALL_BYTES {
+            let (len, max) = (request.len(), limits::CALL_BYTES);
+            return Err(AttemptError::Fatal(CallError::TooLarge { len, max }));
+        }
+        let left = deadline.saturating_duration_since(Instant::now()).as_millis();
+        let header = |number| RequestHeader::Call {
+            number,
+            within_ms: u64::try_from(left).unwrap_or(u64::MAX),
+            child: id.clone(),
+            kind: E::KIND.unwrap_or_default().to_owned(),
+            replies: E::REPLIES,
+        };
+        progress.set_may_be_delivered(true);
+        // A move alone is no reason to give up. News of the move can overtake the response, and only the
+        // response says whether the old instance read the request.
+        let failed_over = async {
+            failure.wait().await;
+            runs_elsewhere(status.clone(), &member).await;
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = connection.send(header, &request) => answer,
+            () = failed_over => Err(SendError::ClosedAfterSend),
+        };
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(SendError::ClosedAfterSend) => return Err(AttemptError::lost(id)),
+            Err(before) => {
+                progress.set_may_be_delivered(false);
+                let busy = AttemptError::Fatal(CallError::Busy { id: id.clone() });
+                return Err(if before == SendError::Full { busy } else { AttemptError::Retry });
+            }
+        };
+        if matches!(answer.0, Outcome::Unread(_)) {
+            progress.set_may_be_delivered(false);
+        }
+        let replied = decode_response::<E>(id, answer)?;
+        // After a failover the successor may lack the state that this reply is based on.
+        let is_replaced = failure.has_occurred()
+            && (self.local_runs.run(id).is_some()
+                || is_elsewhere(status.borrow().as_ref(), &member));
+        if is_replaced { Err(AttemptError::lost(id)) } else { Ok(replied) }
+    }
+
+    /// Returns an established connection to `member`, opening one if necessary. Returns `None`
+    /// after a temporary failure.
+    async fn connection(
+        &self,
+        id: &ChildId,
+        slot: &Arc<Slot>,
+        member: &MemberName,
+        progress: &Progress,
+    ) -> Result<Option<Arc<Outbound>>, AttemptError> {
+        let error = match self.pool.connect(slot, member, &*self.directory).await {
+            Ok(connection) => return Ok(connection.established().await.then_some(connection)),
+            Err(ConnectError::UnknownMember) => return Ok(None),
+            Err(ConnectError::Stopped) => return Err(Stopped.into()),
+            Err(ConnectError::Error(error)) => error,
+        };
+        let (id, member, reason) = (id.clone(), member.clone(), error.to_string());
+        if matches!(error, MembershipError::Misconfigured { .. }) {
+            return Err(AttemptError::Fatal(CallError::Misconfigured { id, member, reason }));
+        }
+        let unreachable = CallError::NoWay { id, member, reason };
+        if !error.is_retryable() {
+            return Err(AttemptError::Fatal(unreachable));
+        }
+        progress.set_last_error(Some(unreachable));
+        Ok(None)
+    }
+}
+
+/// Returns the member to send a request to, given the child's status in the local view.
+fn holder<E: CallRequest>(
+    id: &ChildId,
+    child: Option<&ChildInfo>,
+    is_degraded: bool,
+) -> Result<MemberName, AttemptError> {
+    let child = child.ok_or_else(|| AttemptError::Fatal(CallError::NotFound { id: id.clone() }))?;
+    if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
+        return Err(rejection::<E>(id, Unread::OtherKind));
+    }
+    if matches!(child.status, Status::Idle) {
+        return Err(AttemptError::Idle);
+    }
+    if matches!(child.status, Status::Paused) {
+        return Err(AttemptError::Fatal(CallError::Paused { id: id.clone() }));
+    }
+    if is_degraded
+        && let Status::Pending { why: PendingReason::OwnerStarting { owner } } = &child.status
+    {
+        return Ok(owner.clone());
+    }
+    // A child that waits for a restart has no run that could read the request.
+    let awaits_restart =
+        matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. });
+    child.member.clone().filter(|_| !awaits_restart).ok_or(AttemptError::Retry)
+}
+
+/// Returns true if the child is listed on a member other than `member`.
+fn is_elsewhere(child: Option<&ChildInfo>, member: &MemberName) -> bool {
+    let owner = child.and_then(|child| child.member.as_ref());
+    owner.is_some_and(|owner| owner != member)
+}
+
+/// Waits until the child is listed on a member other than `member`.
+async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
+    if status.wait_for(|child| is_elsewhere(child.as_ref(), member)).await.is_err() {
+        // The supervisor has stopped, so the status will not change again.
+        std::future::pending::<()>().await;
+    }
+}
+
+fn invalid_request(id: &ChildId, error: &serde_json::Error) -> AttemptError {
+    AttemptError::Fatal(CallError::Illegible { id: id.clone(), reason: error.to_string() })
+}
