@@ -21,7 +21,7 @@ impl Branch {
     pub(super) const OF_MARKER: Self = Self(0);
 
     /// Derives a branch from its writer and numbers that the writer has not used together for this child.
-    pub(super) fn new(writer: BootId, numbers: &[u64]) -> Self {
+    pub(in crate::node) fn new(writer: BootId, numbers: &[u64]) -> Self {
         let writer = writer.bits().to_le_bytes();
         let hash = numbers.iter().fold(0, |hash, it| xxh3_64_with_seed(&writer, hash ^ it));
         Self(u32::try_from(hash >> 32).unwrap_or_default())

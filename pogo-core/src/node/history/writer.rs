@@ -89,6 +89,10 @@ pub(in crate::node) struct Writer {
 }
 
 impl Writer {
+    /// The writer of an instance that has inherited and issued nothing.
+    pub(in crate::node) const NONE: Self =
+        Self { tip: None, inherited: 0, acknowledged: None, term: 0, branch: None };
+
     /// Creates the writer of an instance that starts from the head of `replica`.
     pub(in crate::node) fn new(replica: &Replica, life: Life) -> Self {
         let tip = replica.head(life).map(|it| Entry { value: None, ..it.clone() });

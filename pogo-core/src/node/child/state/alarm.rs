@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use super::AlarmCopy;
+use super::legacy::alarm_copy::AlarmCopy;
 use crate::{
-    id::RunId,
+    id::{Kind, RunId},
     node::{
         Output,
         child::{Child, ChildView, Effect, Local},
@@ -54,7 +54,7 @@ impl AlarmChange {
 /// What a member knows about a child's alarm, besides the history.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::node) struct AlarmTracker {
-    pub(super) copy: Option<AlarmCopy>,
+    copy: Option<AlarmCopy>,
     /// The child's entry in the node's queue of alarms.
     queued: Option<WallTime>,
     due: Option<Box<Due>>,
@@ -72,6 +72,26 @@ struct Due {
 }
 
 impl Child {
+    pub(in crate::node) fn alarm_copy(&self) -> Option<&AlarmCopy> {
+        self.rare().alarm.as_ref()?.copy.as_ref()
+    }
+
+    pub(super) fn set_alarm_copy(&mut self, copy: Option<AlarmCopy>) {
+        self.track_alarm(|it| it.copy = copy);
+    }
+
+    pub(super) fn alarm_in_history(&self, kind: &Kind) -> Option<Alarm> {
+        let head = self.state_head()?;
+        head.alarm.map(|it| Alarm { at: it.at.filter(|_| head.kind == *kind), ..it })
+    }
+
+    /// Returns the stored alarm for a child of this kind.
+    pub(super) fn stored_alarm(&self, kind: &Kind) -> Alarm {
+        let in_history = self.alarm_in_history(kind);
+        let legacy = self.alarm_copy().and_then(|it| it.overrule(in_history, kind, self.life()));
+        legacy.or(in_history).unwrap_or_default()
+    }
+
     /// Returns the alarm, including a change that the local instance is storing.
     pub(in crate::node) fn latest_alarm(&self) -> Alarm {
         let alarm = self
@@ -81,7 +101,7 @@ impl Child {
     }
 
     pub(super) fn unacknowledged_alarm(&self) -> Option<Alarm> {
-        self.local()?.state.unacknowledged_alarm()
+        self.local()?.state.writing().unacknowledged_alarm()
     }
 
     pub(in crate::node) fn is_alarm_due(&self, now: WallTime) -> bool {
@@ -103,7 +123,7 @@ impl Child {
     }
 
     /// Modifies the tracker, which is allocated only while it has content.
-    pub(super) fn track_alarm<T>(&mut self, change: impl FnOnce(&mut AlarmTracker) -> T) -> T {
+    fn track_alarm<T>(&mut self, change: impl FnOnce(&mut AlarmTracker) -> T) -> T {
         self.change_rare(|rare| {
             let result = change(rare.alarm.get_or_insert_default());
             rare.alarm.take_if(|it| **it == AlarmTracker::default());
@@ -125,9 +145,9 @@ pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
     let (child, now) = (&mut *view.child, view.member.now.wall);
     let spec = child.live_spec().filter(|_| child.suspension() != Some(Suspension::Paused));
     let alarm = spec.map(|(spec, _)| child.stored_alarm(&spec.kind)).unwrap_or_default();
-    let local = child
-        .local()
-        .filter(|it| !child.has_outlived(it) && it.state.unacknowledged_alarm().is_none());
+    let local = child.local().filter(|it| {
+        !child.has_outlived(it) && it.state.writing().unacknowledged_alarm().is_none()
+    });
     let run = local.and_then(Local::active_run).filter(|_| child.suspension().is_none());
     let (was_overdue, overdue_at) =
         (child.is_alarm_overdue(), alarm.at.map(|at| later(at, ALARM_OVERDUE)));

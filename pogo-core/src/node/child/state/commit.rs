@@ -3,10 +3,9 @@
 use bytes::Bytes;
 
 use super::{
-    AlarmChange,
-    alarm::{changed_alarm, delay_alarm, withdraw_delivery},
+    alarm::{AlarmChange, changed_alarm, delay_alarm, withdraw_delivery},
     fence::{OUTDATED, has_ended_elsewhere, write_refusal},
-    instance::{Commit, Waiters, Write, WriteKind},
+    machines::{Commit, Waiters},
     write::send,
 };
 use crate::{
@@ -14,7 +13,6 @@ use crate::{
     node::{
         Feature, Output, RequestError,
         child::{ChildView, MemberFacts},
-        history::{Alarm, Content, Step},
     },
     spec::Exclusivity,
 };
@@ -27,32 +25,6 @@ pub(super) enum Outcome<'a> {
     Refused(&'a str),
     /// A later start may or may not inherit the commit.
     Unknown(&'a str),
-}
-
-impl Commit {
-    /// Returns a commit that repeats the stored state and alarm.
-    pub(super) const fn unchanged(waiters: Waiters) -> Self {
-        Self { state: None, alarm: None, waiters, is_ranked: false }
-    }
-
-    /// Combines this commit with a queued one, so that commits do not pile up during an outage.
-    fn after(mut self, mut earlier: Self) -> Self {
-        if earlier.waiters.run == self.waiters.run {
-            earlier.waiters.checkpoints.append(&mut self.waiters.checkpoints);
-            self.waiters =
-                Waiters { alarm: self.waiters.alarm.max(earlier.waiters.alarm), ..earlier.waiters };
-        }
-        self.is_ranked |= earlier.is_ranked;
-        Self { state: self.state.or(earlier.state), alarm: self.alarm.or(earlier.alarm), ..self }
-    }
-}
-
-impl Write {
-    /// Returns the write of a checkpoint, an alarm change or both. Each attempt of a mere alarm change adds the stored state.
-    pub(super) fn of_changes(kind: WriteKind, state: Option<Bytes>, alarm: Option<Alarm>) -> Self {
-        let step = if state.is_some() { Step::Checkpoint } else { Step::Alarm(Content::Empty) };
-        Self { alarm, ..Self::new(kind, state.unwrap_or_default(), step) }
-    }
 }
 
 /// Commits the checkpoint `number` of a run, together with a change to its alarm if there is one.
@@ -109,11 +81,9 @@ pub(super) fn submit(view: &mut ChildView<'_>, commit: Commit) {
     if let Some(error) = invalidity(view.member, &commit) {
         return respond(view, &commit.waiters, Outcome::Refused(&error));
     }
-    let progress = local.state.progress_mut();
-    if progress.write.is_none() || progress.is_outdated {
-        return begin_commit(view, commit);
+    if let Some(commit) = local.state.machines_mut().writing.submit(commit) {
+        begin_commit(view, commit);
     }
-    progress.queued = Some(progress.queued.take().into_iter().fold(commit, Commit::after));
 }
 
 /// Returns why no instance could store `commit`, if there is a reason.
@@ -126,34 +96,31 @@ fn invalidity(member: &MemberFacts<'_>, commit: &Commit) -> Option<String> {
 }
 
 fn begin_commit(view: &mut ChildView<'_>, commit: Commit) {
-    let Commit { state, alarm, waiters, is_ranked } = commit;
+    let waiters = &commit.waiters;
     let Some(local) = view.child.local() else { return };
     if has_ended_elsewhere(view, local) {
-        respond(view, &waiters, Outcome::Refused(OUTDATED));
+        respond(view, waiters, Outcome::Refused(OUTDATED));
     } else if view.child.has_outlived(local) {
         // The run has only received requests from before the stop, which deletes their effects anyway.
-        respond(view, &waiters, Outcome::Stored);
+        respond(view, waiters, Outcome::Stored);
     } else if let Some(reason) = write_refusal(view.member, local) {
-        respond(view, &waiters, Outcome::Refused(reason));
+        respond(view, waiters, Outcome::Refused(reason));
     } else {
-        send(
-            view,
-            Write { is_ranked, ..Write::of_changes(WriteKind::Commit(waiters), state, alarm) },
-        );
+        send(view, commit.into_write());
     }
 }
 
 /// Responds to the requests of a write, and begins the queued commit.
 pub(super) fn finish_commit(view: &mut ChildView<'_>, waiters: &Waiters, outcome: Outcome<'_>) {
     respond(view, waiters, outcome);
-    if let Some(commit) = view.child.progress().and_then(|it| it.queued.take()) {
+    if let Some(commit) = view.child.machines().and_then(|it| it.writing.take_queued()) {
         begin_commit(view, commit);
     }
 }
 
 /// Refuses the queued commit of an instance that has been fenced.
 pub(in crate::node::child) fn refuse_queued_commit(view: &mut ChildView<'_>) {
-    if let Some(commit) = view.child.progress().and_then(|it| it.queued.take()) {
+    if let Some(commit) = view.child.machines().and_then(|it| it.writing.take_queued()) {
         respond(view, &commit.waiters, Outcome::Refused(OUTDATED));
     }
 }

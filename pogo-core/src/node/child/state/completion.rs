@@ -13,9 +13,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    AlarmChange, Export,
-    alarm::changed_alarm,
-    instance::{Write, WriteKind},
+    alarm::{AlarmChange, changed_alarm},
+    export::Export,
+    machines::{Write, WriteKind},
+    record_write::merge_and_put,
     write::{append_unawaited, observe_own, send_over},
 };
 use crate::{
@@ -32,14 +33,6 @@ use crate::{
     record::Stamp,
 };
 
-impl Child {
-    /// Returns whether the history has the completion of the live spec version.
-    pub(super) fn is_completion_unpublished(&self) -> bool {
-        let head = self.state_head().filter(|it| it.history.is_completion);
-        head.is_some_and(|it| it.history.life.at == self.life().at) && self.live_spec().is_some()
-    }
-}
-
 /// Begins the completion of the local instance's spec version.
 pub(in crate::node::child) fn store_completion(view: &mut ChildView<'_>) -> Export {
     if !view.child.local().is_some_and(|it| needs_entry(view, it)) {
@@ -51,9 +44,8 @@ pub(in crate::node::child) fn store_completion(view: &mut ChildView<'_>) -> Expo
 /// Returns whether another instance may have stored something that the completion must not end.
 fn needs_entry(view: &ChildView<'_>, local: &Local) -> bool {
     let child = &*view.child;
-    let has_written = local.state.progress().is_some_and(|it| it.write.is_some());
-    let has_history = local.state.is_stateful
-        || has_written
+    let has_history = local.state.is_stateful()
+        || !local.state.writing().is_idle()
         || child.state_head().is_some()
         || child.latest_alarm().at.is_some();
     has_history
@@ -69,8 +61,9 @@ pub(super) fn write_completion(view: &mut ChildView<'_>, stored: Option<Stamp>) 
     if !has_seen_history(view.child) {
         return Export::Finished(None);
     }
-    if let Some(progress) = view.child.progress() {
-        (progress.queued, progress.retained) = (None, None);
+    if let Some(machines) = view.child.machines() {
+        machines.writing.take_queued();
+        machines.undoing.release();
     }
     let alarm = Some(changed_alarm(view, AlarmChange::Cancel));
     send_over(
@@ -83,7 +76,7 @@ pub(super) fn write_completion(view: &mut ChildView<'_>, stored: Option<Stamp>) 
 
 fn has_seen_history(child: &Child) -> bool {
     child.local().is_some_and(|local| {
-        let knows = |head| local.state.progress().is_some_and(|it| it.writer.knows(head));
+        let knows = |head| local.state.writing().writer().knows(head);
         !local.state.is_outdated()
             && !child.has_outlived(local)
             && child.state_head().is_none_or(knows)
@@ -98,7 +91,7 @@ pub(super) fn on_acknowledged(view: &mut ChildView<'_>, completion: History) -> 
         && view.child.local().is_some_and(|it| view.member.defers_to_store(it.spec()));
     let is_final = view.member.session.has_central_store()
         && !may_have_rival
-        && !view.child.progress().is_some_and(|it| it.is_behind);
+        && !view.child.local().is_some_and(|it| it.state.loading().is_behind());
     Export::Completed((!is_final).then(|| Arc::new(completion)))
 }
 
@@ -123,10 +116,10 @@ pub(in crate::node::child) fn inherit_completion(view: &mut ChildView<'_>) -> bo
     else {
         return false;
     };
-    let progress = local.state.progress_mut();
+    let machines = local.state.machines_mut();
+    machines.writing.continue_from(writer);
     // The instance cannot know whether the first writer had the latest state.
-    (progress.writer, progress.is_behind) = (writer, true);
-    (progress.is_outdated, progress.quorum_deadline) = (false, None);
+    machines.loading.assume_behind();
     true
 }
 
@@ -139,7 +132,7 @@ pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
         && let Some(record) = register::revived(desired)
     {
         view.note("completion undone: another instance has continued");
-        super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Background);
+        merge_and_put(view, spec_key(view.id), record, ChildWrite::Background);
     }
 }
 
@@ -148,6 +141,6 @@ pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
 pub(in crate::node) fn delete_completed(view: &mut ChildView<'_>) -> bool {
     let (life, replica) = (view.child.life().ended(), view.child.stored().replica());
     let Some(tombstone) = replica.and_then(|it| it.deletion(life, false)) else { return false };
-    super::merge_and_put(view, state_key(view.id), tombstone, ChildWrite::Background);
+    merge_and_put(view, state_key(view.id), tombstone, ChildWrite::Background);
     true
 }

@@ -6,7 +6,7 @@
 use super::{
     commit::{Outcome, respond, submit},
     fence::{has_ended_elsewhere, write_refusal},
-    instance::{Commit, Waiters},
+    machines::{Commit, Waiters},
 };
 use crate::{
     id::RunId,
@@ -60,9 +60,10 @@ fn is_replaced(view: &ChildView<'_>, local: &Local) -> bool {
 
 /// Returns whether the record that this member last saw has the state of `local`.
 fn is_at_stored(view: &ChildView<'_>, local: &Local) -> bool {
-    let progress = local.state.progress();
+    let writing = local.state.writing();
     let Some(head) = view.child.state_head() else { return !local.state.has_checkpoint() };
     // A run can inherit the write that its predecessor on this member has left in flight.
-    progress.is_some_and(|it| it.write.is_none() && it.writer.knows(head))
+    writing.is_idle()
+        && writing.writer().knows(head)
         && view.child.stored().stamp().is_some_and(|it| it.version == head.version)
 }

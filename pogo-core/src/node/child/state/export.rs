@@ -1,6 +1,6 @@
 //! Writes the final state of an instance, and reports state that its successor will not receive (R7).
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
@@ -8,40 +8,42 @@ use super::{
     fence::{NOT_OWNER, OUTDATED, allows_concurrent_writers},
     forks::{report_unmerged_forks, send_fork, store_fork},
     import::report_unused_announcement,
-    instance::{Write, WriteKind},
+    legacy::forks::{address_state, reads_no_forks},
+    machines::{Write, WriteKind},
     undo::{
-        Oversized, UNDO_AFTER, discard_retained_state, may_restart_with_state, may_undo_stop,
-        undo_stop,
+        Oversized, discard_retained_state, may_restart_with_state, may_undo_stop, retain_state,
     },
     write::{append_unawaited, send},
 };
 use crate::{
     id::{BootId, StateSequence},
     node::{
-        ExitReason, Feature, RunEnd, StateUsage,
+        ExitReason, RunEnd, StateUsage,
         child::{AfterExport, Child, ChildView, Effect, Local, StopCause},
         history::{Content, Delivery, History, Step},
     },
 };
 
+/// A failed write of a final state is retried for this long before the stop is undone. Callers wait meanwhile.
+const UNDO_AFTER: Duration = Duration::from_millis(500);
+
 impl Child {
     /// Returns the state that `local` has last checkpointed or inherited, unless it was consumed or replaced.
     fn latest_state(&self, local: &Local) -> Option<Bytes> {
-        let writer = &local.state.progress()?.writer;
-        let stored = || self.state_head().filter(|it| writer.knows(it))?.state();
-        local.state.unacknowledged().cloned().or_else(stored)
+        let writing = local.state.writing();
+        let stored = || self.state_head().filter(|it| writing.writer().knows(it))?.state();
+        writing.unacknowledged().cloned().or_else(stored)
     }
 
     /// Returns whether the backend has `state` as a checkpoint, and no write of `local` or lost entry follows that.
     fn has_stored(&self, local: &Local, state: &Bytes) -> bool {
-        let Some((progress, head)) = local.state.progress().zip(self.state_head()) else {
-            return false;
-        };
+        let Some(head) = self.state_head() else { return false };
+        let writing = local.state.writing();
         head.content == Content::Checkpoint
             && head.kind == local.spec().kind
-            && progress.writer.is_at(head)
-            && progress.write.is_none()
-            && !progress.is_behind
+            && writing.writer().is_at(head)
+            && writing.is_idle()
+            && !local.state.loading().is_behind()
             && self.stored().stamp().is_some_and(|it| it.version == head.version)
             && self.unused_state() == Some(head.history.sequence())
             && head.state().as_ref() == Some(state)
@@ -69,7 +71,7 @@ pub(in crate::node::child) fn store_final(
     state: Option<Bytes>,
     then: AfterExport,
 ) -> Option<Export> {
-    let retained = view.child.progress().and_then(|it| it.retained.take());
+    let retained = view.child.machines().and_then(|it| it.undoing.release());
     let mut state = state.or(retained);
     if let Some(error) = state.as_ref().and_then(|it| view.member.size_error(it))
         && let Some(state) = state.take()
@@ -95,16 +97,17 @@ fn export_storable(
     // A commit that is still in flight could otherwise arrive after the successor's read.
     let may_flush =
         recipient.is_none() && !local.state.is_outdated() && child.keeps_state_of(local);
-    let pending = local.state.unacknowledged().filter(|_| may_flush).cloned();
-    if state.is_none() && may_flush && local.state.unacknowledged_alarm().is_some() {
+    let writing = local.state.writing();
+    let pending = writing.unacknowledged().filter(|_| may_flush).cloned();
+    if state.is_none() && may_flush && writing.unacknowledged_alarm().is_some() {
         let kind = WriteKind::Flush { give_up_at: view.member.now.mono + UNDO_AFTER };
         return Some(begin_export(view, Write::of_changes(kind, pending, None)));
     }
     let state = state.or(pending);
     // A losing instance has nothing to lose if it hands over its last checkpoint.
-    let is_loser = local.state.is_outdated() || (recipient.is_some() && !local.state.merges());
-    let stored = local.state.progress().and_then(|it| it.checkpoint.as_ref());
-    let state = state.filter(|it| !is_loser || Some(it) != stored);
+    let is_loser =
+        local.state.is_outdated() || (recipient.is_some() && !local.state.merging().merges());
+    let state = state.filter(|it| !is_loser || Some(it) != writing.checkpoint());
     // A terminated child has no successor to inherit the state.
     let Some(state) = state.filter(|_| child.keeps_state_of(local)) else {
         // Announce the state that no attempt consumed, even if it is missing, so that the
@@ -132,16 +135,17 @@ fn export_storable(
 /// Returns whether the stored checkpoint comes from `local`, so that even a duplicate that survives `local` will
 /// continue from its state.
 fn has_winning_history(view: &ChildView<'_>, local: &Local) -> bool {
-    let writer = local.state.progress().map(|it| &it.writer).filter(|it| it.has_committed());
+    let writer = local.state.writing().writer();
     !allows_concurrent_writers(view.member, local)
-        && writer.zip(view.child.state_head()).is_some_and(|(writer, head)| writer.knows(head))
+        && writer.has_committed()
+        && view.child.state_head().is_some_and(|head| writer.knows(head))
 }
 
 /// Sends `write` in place of the unacknowledged commits, with their alarm change.
 fn begin_export(view: &mut ChildView<'_>, write: Write) -> Export {
     let write = Write { alarm: view.child.unacknowledged_alarm(), ..write };
-    if let Some(progress) = view.child.progress() {
-        progress.queued = None;
+    if let Some(machines) = view.child.machines() {
+        machines.writing.take_queued();
     }
     send(view, write);
     Export::Writing
@@ -163,18 +167,21 @@ fn export_superseded(
     content: Content,
     to: BootId,
 ) -> Export {
-    if view.member.members.get(to).is_some_and(|it| !it.supports(Feature::StateHistory)) {
-        // The recipient rewrites its own checkpoint, and this member's copy must not compete with that.
-        view.child.stored_mut().replica_mut().discard_copy();
-        return begin_export(
-            view,
-            Write::new(WriteKind::LegacyFork(to), state, Step::Final(content)),
-        );
+    if reads_no_forks(view, to) {
+        let write = address_state(view, state, content, to);
+        return begin_export(view, write);
     }
     if let Some(entry) = append_unawaited(view, state, Step::Fork(content)) {
         send_fork(view, &entry, to, Delivery::ADDRESSED);
     }
     Export::Finished(None)
+}
+
+/// Retains `state` for another attempt. The child is unhealthy until the backend stores its state (R30).
+pub(super) fn undo_stop(view: &mut ChildView<'_>, state: Bytes, error: &str) -> Export {
+    view.push(Effect::CancelStateWrites);
+    retain_state(view, state, error);
+    Export::Undone(error.to_owned())
 }
 
 /// Handles a final state that will never be acknowledged.
@@ -191,7 +198,7 @@ pub(super) fn fail_export(view: &mut ChildView<'_>, write: Write, reason: &str) 
 /// Drops the unsent writes of an instance that is about to be removed, and reports the state that is lost with it.
 pub(in crate::node::child) fn abandon(view: &mut ChildView<'_>) {
     report_unused_announcement(view);
-    if view.child.progress().is_some_and(|it| it.write.is_some()) {
+    if view.child.local().is_some_and(|it| !it.state.writing().is_idle()) {
         view.push(Effect::CancelStateWrites);
     }
     discard_retained_state(view);
@@ -230,7 +237,7 @@ pub(in crate::node::child) fn check_at_exit(
     {
         None
     } else {
-        match (state.usage(), &end.reason) {
+        match (state.loading().usage(), &end.reason) {
             (Some(StateUsage::Stateless | StateUsage::Undecodable), _) => None,
             (_, ExitReason::Failed(_) | ExitReason::Panicked(_)) => Some(end.reason.to_string()),
             (Some(StateUsage::Unsaved), ExitReason::Aborted) if state.is_volatile() => {

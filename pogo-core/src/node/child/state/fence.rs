@@ -4,7 +4,7 @@ use crate::{
     id::BootId,
     node::{
         child::{ChildView, Local, MemberFacts, StopCause},
-        history::{Replica, Writer},
+        history::Replica,
         register::Desired,
     },
     spec::{Exclusivity, Handover},
@@ -25,15 +25,14 @@ pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
     let child = &*view.child;
     let local = child.local().filter(|it| it.is_instance() && it.attempt() > 0)?;
     let (head, life) = (child.state_head()?, child.life_of(local));
-    let unused = Writer::default();
-    let writer = local.state.progress().map_or(&unused, |it| &it.writer);
+    let writer = local.state.writing().writer();
     let may_continue =
         allows_concurrent_writers(view.member, local) && !writer.is_overruled(head, life);
     if may_continue || local.state.is_outdated() || !writer.is_outdated_by(head, life) {
         return None;
     }
     let by = child.reports().find(|it| it.is_holder()).map_or(head.version.author, |it| it.by);
-    view.child.local_mut()?.state.progress_mut().is_outdated = true;
+    view.child.local_mut()?.state.machines_mut().writing.fence();
     Some(Fenced { by })
 }
 
@@ -43,8 +42,8 @@ pub(super) fn allows_concurrent_writers(member: &MemberFacts<'_>, local: &Local)
     let overlaps = local.spec().handover == Handover::StartFirst && member.session.is_live();
     let can_diverge = !member.session.has_compare_and_set()
         && member.config.exclusivity_of(local.spec()) == Exclusivity::Available;
-    let is_behind = local.state.progress().is_some_and(|it| it.is_behind);
-    !is_behind && (overlaps || (can_diverge && local.state.merges()))
+    let state = &local.state;
+    !state.loading().is_behind() && (overlaps || (can_diverge && state.merging().merges()))
 }
 
 /// Returns whether another instance has completed the child, or has outdated `local` before the child's life ended.
@@ -91,7 +90,7 @@ pub(super) fn precedes_successor(
     if !needs_quorum {
         return !has_lost_ownership(member, local);
     }
-    let deadline = local.state.progress().and_then(|it| it.quorum_deadline);
+    let deadline = local.state.writing().quorum_deadline();
     local.stop_cause() != Some(StopCause::NameTaken)
         && member.now.mono < deadline.unwrap_or_else(|| member.takeover_time(local.spec()))
 }
@@ -100,6 +99,7 @@ pub(super) fn precedes_successor(
 /// wait for a quorum that its member regains.
 pub(in crate::node::child) fn limit_checkpoints(member: &MemberFacts<'_>, local: &mut Local) {
     if member.state_quorum(local.spec()).is_some() {
-        local.state.progress_mut().quorum_deadline = Some(member.takeover_time(local.spec()));
+        let deadline = member.takeover_time(local.spec());
+        local.state.machines_mut().writing.set_quorum_deadline(deadline);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::fence::allows_concurrent_writers;
+use super::{fence::allows_concurrent_writers, machines::AfterUsage, record_write::put_if_newer};
 use crate::{
     id::BootId,
     node::{
@@ -149,7 +149,9 @@ pub(super) fn retain_fork(view: &mut ChildView<'_>, loser: &Entry) {
     }
     // A child that merges receives the final state of the other instance.
     let local = view.child.local().filter(|it| it.run().is_some() && !it.state.is_outdated());
-    if !local.is_some_and(|it| it.state.merges() && allows_concurrent_writers(view.member, it)) {
+    if !local
+        .is_some_and(|it| it.state.merging().merges() && allows_concurrent_writers(view.member, it))
+    {
         view.report_state_lost(FORKED);
     }
 }
@@ -163,7 +165,7 @@ pub(super) fn send_fork(view: &mut ChildView<'_>, entry: &Entry, to: BootId, del
 
 fn put_fork(view: &mut ChildView<'_>, branch: Branch, record: &Record, purpose: ChildWrite) {
     let key = fork_key(view.id, branch);
-    super::put_if_newer(view, key.clone(), record.clone(), purpose);
+    put_if_newer(view, key.clone(), record.clone(), purpose);
     view.push(Effect::KeepRecord(key));
     view.generators.observe_stamp(record.stamp);
     match view.forks.merge(branch, record, view.member.now.mono) {
@@ -185,7 +187,7 @@ fn deliver_fork(view: &mut ChildView<'_>, entry: &Entry, delivery: Delivery) {
     if let Some((local, state)) = view.child.local_mut().zip(entry.state())
         && let Phase::Running { run, .. } = *local.phase()
     {
-        local.state.progress_mut().unread.push_back(entry.history.branch);
+        local.state.machines_mut().merging.deliver(entry.history.branch);
         view.emit(Output::Absorb { child: view.id.clone(), run, state });
     } else if let Some((to, delivery)) = survivor.zip(delivery.forwarded()) {
         send_fork(view, entry, to, delivery);
@@ -199,21 +201,16 @@ fn deliver_fork(view: &mut ChildView<'_>, entry: &Entry, delivery: Delivery) {
 /// Handles what the local run has done with the oldest fork that it has not read.
 pub(super) fn on_fork_usage(view: &mut ChildView<'_>, usage: StateUsage) {
     let Some(local) = view.child.local_mut() else { return };
-    let progress = local.state.progress_mut();
-    if usage == StateUsage::DoesNotMerge {
-        return view.report_state_lost(NOT_MERGED);
-    }
-    progress.has_failed_to_merge |= usage == StateUsage::MergeFailed;
-    if let Some(branch) = progress.unread.pop_front().filter(|_| usage == StateUsage::Merged) {
-        delete_fork(view, branch);
+    match local.state.machines_mut().merging.on_usage(usage) {
+        AfterUsage::Nothing => {}
+        AfterUsage::Delete(branch) => delete_fork(view, branch),
+        AfterUsage::ReportLoss => view.report_state_lost(NOT_MERGED),
     }
 }
 
 /// Reports the forks that a run which merges has received but not merged.
 pub(super) fn report_unmerged_forks(view: &mut ChildView<'_>) {
-    let Some(progress) = view.child.progress() else { return };
-    let has_unread = !std::mem::take(&mut progress.unread).is_empty() && progress.merges;
-    if std::mem::take(&mut progress.has_failed_to_merge) || has_unread {
+    if view.child.machines().is_some_and(|it| it.merging.end_run()) {
         view.report_state_lost(NOT_MERGED);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     forks::on_fork_usage,
-    instance::Read,
+    machines::{Loss, Machines},
     merge::repair,
     undo::discard_retained_state,
     write::{append_unawaited, observe_own},
@@ -58,7 +58,7 @@ impl Child {
     ) -> bool {
         let was_paused = self.activation().toggled_at.is_some();
         let may_have_writer =
-            is_orphan && (self.has_run || was_paused || !member.members.have_agreed());
+            is_orphan && (self.has_run() || was_paused || !member.members.have_agreed());
         self.may_have_state(member.session)
             || (may_have_writer && member.session.has_compare_and_set())
             || self.live_spec().is_some_and(|(spec, _)| member.state_quorum(spec).is_some())
@@ -90,7 +90,7 @@ pub(in crate::node::child) fn read(view: &mut ChildView<'_>) {
     let bytes = stored.stored_bytes().max(if is_unseen { UNSEEN_BYTES } else { 0 });
     if let Some(local) = view.child.local_mut() {
         let read = view.generators.next_read();
-        local.state.progress_mut().read = Read::InFlight(read);
+        local.state.machines_mut().loading.begin_read(read);
         view.push(Effect::ReadState(Lookup::State { id: view.id.clone(), read, quorum, bytes }));
     }
 }
@@ -102,10 +102,8 @@ pub(in crate::node::child) fn on_read(
     found: Option<Record>,
 ) -> bool {
     view.push(Effect::Changed);
-    let progress = view.child.progress().filter(|it| it.read == Read::InFlight(read));
-    let Some(progress) = progress else { return false };
-    progress.read = Read::Finished;
-    if view.child.needs().is_none() {
+    let is_awaited = view.child.machines().is_some_and(|it| it.loading.finish_read(read));
+    if !is_awaited || view.child.needs().is_none() {
         return false;
     }
     let (life, released) = (view.child.life(), view.child.released_state());
@@ -125,7 +123,7 @@ pub(in crate::node::child) fn on_read(
 /// Publishes that the local instance waits for an operator, because its checkpoint is missing.
 pub(in crate::node) fn await_operator(view: &mut ChildView<'_>) {
     if let Some(local) = view.child.local_mut() {
-        local.state.progress_mut().awaits_operator = true;
+        local.state.machines_mut().loading.await_operator();
         view.publish();
     }
 }
@@ -137,48 +135,41 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
     }
     let now = view.generators.hlc.last().max(view.member.now.wall.as_millis());
     view.child.stored_mut().holder_known();
-    // A retry on an isolated member must not outrank that member's successor.
-    let state = &mut view.child.local_mut()?.state;
-    state.launched = if state.launched == 0 { now } else { state.launched };
+    view.child.local_mut()?.state.on_launch(now);
     let child = &*view.child;
     let local = child.local()?;
     let replica = child.stored().replica();
-    if replica.is_none() && local.state.progress().is_none() {
+    if replica.is_none() && !local.state.has_machines() {
         return None;
     }
-    let (inheritance, head) = (child.inheritance(local), child.state_head());
-    let known = local.state.progress().filter(|it| {
-        let is_continued = local.attempt() > 1 || it.writer != Writer::default();
-        is_continued && !it.is_outdated && head.is_none_or(|head| it.writer.knows(head))
-    });
-    // The previous attempt's last checkpoint may still be on its way to the backend.
-    let pending = local.state.unacknowledged().filter(|_| known.is_some()).cloned();
-    let retained = local.state.progress().and_then(|it| it.retained.clone());
-    // The write that failed may still be applied.
-    let has_failed_write = retained.as_ref().is_some_and(|it| view.member.size_error(it).is_none());
-    let pending = pending.or(retained);
-    let writer = known.is_none().then(|| replica.map(|it| Writer::new(it, child.life())));
+    let inheritance = child.inheritance(local);
+    let head = child.state_head();
     let content = head.map(|it| it.content);
+    let writing = local.state.writing();
+    let continues = local.state.has_machines() && writing.can_continue(local.attempt(), head);
+    let new_writer =
+        (!continues).then(|| replica.map_or(Writer::NONE, |it| Writer::new(it, child.life())));
+    let retained = local.state.undoing().retained();
+    // The write that failed may still be applied.
+    let has_failed_write = retained.is_some_and(|it| view.member.size_error(it).is_none());
+    // The previous attempt's last checkpoint may still be on its way to the backend.
+    let pending = writing.unacknowledged().filter(|_| continues).or(retained).cloned();
     let is_behind = inheritance.is_behind && pending.is_none();
-    let progress = view.child.local_mut()?.state.progress_mut();
-    if let Some(writer) = writer {
-        (progress.writer, progress.write, progress.queued) =
-            (writer.unwrap_or_default(), None, None);
-    }
-    progress.checkpoint =
-        inheritance.state.clone().filter(|_| content == Some(Content::Checkpoint));
+    let checkpoint = inheritance.state.clone().filter(|_| content == Some(Content::Checkpoint));
+
+    let Machines { loading, writing, .. } = view.child.local_mut()?.state.machines_mut();
+    writing.begin_attempt(new_writer, checkpoint);
     // A failed checkpoint may stay. An empty entry after it would have its rank, and could replace a successor's checkpoint.
-    let has_failed_handover = has_failed_write && !progress.writer.counts_unconfirmed_checkpoint();
-    progress.must_consume = is_behind || has_failed_handover || content == Some(Content::Handover);
-    (progress.is_outdated, progress.usage, progress.quorum_deadline) = (false, None, None);
-    let was_behind = std::mem::replace(&mut progress.is_behind, is_behind);
-    if std::mem::take(&mut progress.awaits_operator) {
+    let has_failed_handover = has_failed_write && !writing.writer().counts_unconfirmed_checkpoint();
+    let has_handover = has_failed_handover || content == Some(Content::Handover);
+    let start = loading.begin_attempt(is_behind, has_handover);
+    if start.ends_wait {
         view.push(Effect::ReportChanged);
     }
-    if is_behind {
+    if start.loss.is_some() {
         view.emit(Output::StateLost { child: view.id.clone(), run });
     }
-    if is_behind && !was_behind {
+    if start.loss == Some(Loss::New) {
         report_missing(view, inheritance.state.is_some());
     }
     pending.or(inheritance.state)
@@ -188,7 +179,7 @@ pub(in crate::node::child) fn inherit(view: &mut ChildView<'_>, run: RunId) -> O
 /// owner may not hear of the announcement.
 pub(super) fn report_unused_announcement(view: &mut ChildView<'_>) {
     let child = &*view.child;
-    let has_read = |it: &Local| it.state.progress().is_some_and(|it| it.read != Read::NotRequested);
+    let has_read = |it: &Local| it.state.loading().has_requested_read();
     let Some(local) = child.local().filter(|it| it.attempt() == 0 && has_read(it)) else {
         return;
     };
@@ -213,8 +204,8 @@ fn report_missing(view: &mut ChildView<'_>, has_older: bool) {
 pub(in crate::node) fn on_usage(view: &mut ChildView<'_>, run: RunId, usage: StateUsage) {
     let Some(local) = view.child.local_with(run) else { return };
     match usage {
-        StateUsage::Stateful => local.state.is_stateful = true,
-        StateUsage::Merges => local.state.progress_mut().merges = true,
+        StateUsage::Stateful => local.state.mark_stateful(),
+        StateUsage::Merges => local.state.machines_mut().merging.enable(),
         StateUsage::Merged | StateUsage::MergeFailed | StateUsage::DoesNotMerge => {
             on_fork_usage(view, usage);
         }
@@ -223,7 +214,7 @@ pub(in crate::node) fn on_usage(view: &mut ChildView<'_>, run: RunId, usage: Sta
         | StateUsage::Unsaved
         | StateUsage::Stateless
         | StateUsage::Undecodable => {
-            local.state.progress_mut().usage = Some(usage);
+            local.state.machines_mut().loading.on_usage(usage);
             if usage == StateUsage::Decoded && local.is_running() {
                 consume(view);
             }
@@ -235,18 +226,12 @@ pub(in crate::node) fn on_usage(view: &mut ChildView<'_>, run: RunId, usage: Sta
 pub(in crate::node::child) fn consume(view: &mut ChildView<'_>) {
     let child = &mut *view.child;
     let Some(local) = child.local_mut() else { return };
-    if local.state.usage() == Some(StateUsage::Unread) {
+    if !local.state.consume() {
         return;
     }
-    local.state.has_consumed = true;
     let is_volatile = local.state.is_volatile();
-    let Some(progress) = local.state.progress_if_any() else { return };
-    progress.retained = None;
-    if !std::mem::take(&mut progress.must_consume) {
-        return;
-    }
     child.stored_mut().replica_mut().waive();
-    let writer = child.local().and_then(|it| it.state.progress()).map(|it| &it.writer);
+    let writer = child.local().map(|it| it.state.writing().writer());
     let is_replaced = child.state_head().zip(writer).is_some_and(|(head, it)| !it.knows(head));
     if is_volatile
         && !is_replaced

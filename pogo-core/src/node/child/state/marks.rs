@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::record_write::{merge_and_put, put, put_if_newer};
 use crate::{
     id::{BootId, StateSequence},
     membership::{Expect, Put},
@@ -30,8 +31,7 @@ pub(in crate::node::child) fn reserve_single_start(view: &mut ChildView<'_>) {
     } else {
         Expect::Newer
     };
-    let put = Put { key: spec_key(view.id), record, expect };
-    super::put(view, put, ChildWrite::StartMarker);
+    put(view, Put { key: spec_key(view.id), record, expect }, ChildWrite::StartMarker);
 }
 
 /// Marks the desired spec version as complete (R4). Returns `false` if the child has no spec record.
@@ -40,7 +40,7 @@ pub(in crate::node::child) fn mark_complete(
     completion: Option<Arc<History>>,
 ) -> bool {
     let Some(record) = completion_record(view, completion) else { return false };
-    super::merge_and_put(view, spec_key(view.id), record, ChildWrite::Completion);
+    merge_and_put(view, spec_key(view.id), record, ChildWrite::Completion);
     true
 }
 
@@ -71,7 +71,7 @@ pub(in crate::node::child) fn copy_mark(
         && former != Stage::Done
         && let Some(record) = view.child.desired().and_then(Desired::to_record)
     {
-        return super::put_if_newer(view, key, record, ChildWrite::StartMarker);
+        return put_if_newer(view, key, record, ChildWrite::StartMarker);
     }
     let record = match former {
         Stage::Live => None,
@@ -79,7 +79,7 @@ pub(in crate::node::child) fn copy_mark(
         Stage::Done => completion_record(view, completion),
     };
     if let Some(record) = record {
-        super::merge_and_put(view, key, record, ChildWrite::Background);
+        merge_and_put(view, key, record, ChildWrite::Background);
     }
 }
 
@@ -106,12 +106,12 @@ fn update_spec(
     let stamp = known.map(Desired::stamp).filter(|_| view.member.session.has_compare_and_set());
     let (key, expect) = (spec_key(view.id), stamp.map_or(Expect::Newer, Expect::Exactly));
     view.push(Effect::Merge(key.clone(), record.clone()));
-    super::put(view, Put { key, record, expect }, ChildWrite::Background);
+    put(view, Put { key, record, expect }, ChildWrite::Background);
 }
 
 /// Writes the member crashes that are attributed to the child (R11).
 pub(in crate::node) fn store_crashes(view: &mut ChildView<'_>) {
     let value = view.child.detail().crashes.to_record().and_then(|it| to_json(&it).ok());
     let record = view.generators.new_record(view.member.now, view.member.boot, value);
-    super::put_if_newer(view, crashes_key(view.id), record, ChildWrite::Crashes);
+    put_if_newer(view, crashes_key(view.id), record, ChildWrite::Crashes);
 }

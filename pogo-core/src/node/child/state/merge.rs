@@ -1,9 +1,11 @@
 //! Applies received state records, and repairs the backend if it holds a losing entry or none (R9, R15).
 
 use super::{
-    Fenced, StoredState,
-    fence::fence_if_outdated,
-    forks::{delete_forks_before, retain_fork, send_fork},
+    fence::{Fenced, fence_if_outdated},
+    forks::{delete_forks_before, retain_fork},
+    legacy::forks::receive_state,
+    record_write::{put, put_if_newer},
+    stored::StoredState,
     undo::clear_store_error,
 };
 use crate::{
@@ -11,7 +13,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         child::{ChildView, Effect, Phase},
-        history::{Delivery, Entry, Replica, SpecPosition},
+        history::{Entry, Replica, SpecPosition},
         outbox::ChildWrite,
         wire::{RecordError, state_key},
     },
@@ -50,11 +52,8 @@ pub(in crate::node::child) fn merge(
     if !observe_stored(view, record.stamp, (entry, bytes), recipient.is_some()) {
         return None;
     }
-    // A member of an older release sends a superseded instance's state through this record.
-    if recipient == Some(view.member.boot)
-        && let Some(entry) = Entry::read_addressed(record)
-    {
-        send_fork(view, &entry, view.member.boot, Delivery::ADDRESSED);
+    if recipient == Some(view.member.boot) {
+        receive_state(view, record);
     }
     repair(view);
     fence_if_outdated(view)
@@ -93,8 +92,7 @@ pub(super) fn repair(view: &mut ChildView<'_>) {
         && let Some(replica) = view.child.stored().replica()
         && let Some((record, expect)) = replica.repair(view.child.life(), has_cas)
     {
-        let put = Put { key: state_key(view.id), record, expect };
-        super::put(view, put, ChildWrite::Repair);
+        put(view, Put { key: state_key(view.id), record, expect }, ChildWrite::Repair);
     }
 }
 
@@ -148,8 +146,10 @@ pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool)
 /// the records.
 pub(in crate::node) fn end_life(view: &mut ChildView<'_>, is_responsible: bool) {
     let life = view.child.life();
-    if let Some(local) = view.child.local_mut() {
-        local.state.has_life_ended |= life.has_outlived(SpecPosition::of(local.version()));
+    if let Some(local) = view.child.local_mut()
+        && life.has_outlived(SpecPosition::of(local.version()))
+    {
+        local.state.end_life();
     }
     if is_responsible || view.child.stored().replica().is_some_and(Replica::has_copy) {
         delete_if_ended(view);
@@ -174,6 +174,6 @@ pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
     let (life, replica) = (view.child.life(), view.child.stored().replica());
     let has_ended = view.child.live_spec().is_none() && life == life.ended();
     if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
-        super::put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);
+        put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);
     }
 }

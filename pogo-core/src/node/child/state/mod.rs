@@ -1,24 +1,33 @@
 //! The *state* machine: every read and write of a child's shared records on behalf of its runs (R9).
 //!
-//! Only this module can create a [`RecordWrite`]. The pure module `history` orders the entries of `state/<id>`, and
-//! `fence` decides whether an instance may still write.
+//! `machines` holds what changes: one type each for loading, writing, merging forks and undoing a stop. The other
+//! modules gather facts from the view, call those types and record the resulting effects. The pure module `history`
+//! orders the entries of `state/<id>`.
+//!
+//! No modules call each other in a cycle. In this table, each uses only those before it.
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `stored`, `instance` | What every member knows about the state record, and what only the local instance knows |
-//! | `fence` | Which writes are refused, and which are acknowledged |
-//! | `merge`, `summaries` | Apply received records, and repair the backend |
-//! | `import` | Reads the state before a start |
-//! | `commit`, `export`, `completion` | Append entries during a run, after a stop and at the child's end, all through `write` |
-//! | `confirm` | Proves that a run's state is the latest |
-//! | `undo` | Retains a final state that cannot be stored |
-//! | `forks` | Retains losing state, and delivers it to an instance that merges it |
-//! | `alarm` | Delivers a due alarm, retries it, and reports it when it is overdue |
-//! | `alarm_copy` | The record `alarm/<id>`, for members and data of 0.3.0 |
+//! | `machines`, `instance` | What only the local instance knows |
+//! | `stored` | What every member knows about the state record |
+//! | `record_write` | The effect that writes a record |
+//! | `fence` | Which writes are refused, and which may be acknowledged |
 //! | `marks` | The marks in the spec and crash records |
+//! | `alarm` | Delivers a due alarm, retries it, and reports it when it is overdue |
+//! | `forks` | Retains losing state, and delivers it to an instance that merges it |
+//! | `undo` | Decides whether a child stays with a final state that cannot be stored |
+//! | `merge` | Applies received records, and repairs the backend |
+//! | `write` | Appends an entry and sends it |
+//! | `import`, `summaries` | Read the state before a start, and when a summary is not enough |
+//! | `commit`, `export`, `completion` | Begin a write during a run, after a stop and at the child's end |
+//! | `confirm` | Proves that a run's state is the latest |
+//! | `acknowledge` | Handles the backend's response to a write |
+//! | `reconcile` | Acts on an alarm or completion |
+//!
+//! `legacy` has the code for members and data of older releases.
 
+mod acknowledge;
 mod alarm;
-mod alarm_copy;
 mod commit;
 mod completion;
 mod confirm;
@@ -27,99 +36,49 @@ mod fence;
 mod forks;
 mod import;
 mod instance;
+mod legacy;
+mod machines;
 mod marks;
 mod merge;
+mod reconcile;
+mod record_write;
 mod stored;
 mod summaries;
 mod undo;
 mod write;
 
 pub use self::alarm::AlarmChange;
-#[cfg(feature = "runtime")]
-pub(crate) use self::{alarm::ALARM_OVERDUE, stored::STATE_WAS_LOST};
 pub(super) use self::{
+    acknowledge::{Retry, on_conflict, on_failed, on_refused, on_written, was_inherited},
     alarm::{AlarmTracker, delay_alarm},
-    alarm_copy::{on_copy_conflict, on_copy_written},
     commit::refuse_queued_commit,
     completion::{inherit_completion, store_completion},
     export::{Export, abandon, check_at_exit, store_final},
     fence::{Fenced, limit_checkpoints},
     import::{consume, inherit, on_read, read},
     instance::InstanceState,
+    legacy::alarm_responses::{on_copy_conflict, on_copy_written},
     marks::{copy_mark, mark_complete, mark_idle, reserve_single_start},
     merge::{delete_if_ended, merge, on_repair_conflict, on_repaired},
+    record_write::RecordWrite,
     stored::StoredState,
     summaries::{AfterSummary, merge_summary},
     undo::{carry_over, stays_after_exit},
-    write::{Retry, on_conflict, on_failed, on_refused, on_written, was_inherited},
 };
+#[cfg(feature = "runtime")]
+pub(crate) use self::{alarm::ALARM_OVERDUE, stored::STATE_WAS_LOST};
 pub(in crate::node) use self::{
-    alarm_copy::{AlarmCopy, replace_alarm_copy, sweep_alarm_copy},
     commit::{on_alarm_change, on_alarm_handled, on_checkpoint, on_unranked_checkpoint},
     completion::delete_completed,
     confirm::{confirm_by_commit, on_confirm, on_stamp_read},
     forks::{FORKED, Forks, on_new_fork},
     import::{STATE_IS_MISSING, await_operator, on_usage},
+    legacy::{
+        alarm_copy::AlarmCopy,
+        alarm_writes::{replace_alarm_copy, sweep_alarm_copy},
+    },
     marks::store_crashes,
     merge::{Received, end_life, on_absent, on_repair_refused},
+    reconcile::reconcile,
     undo::allow_store_attempt,
 };
-
-use super::{Child, ChildView, Effect};
-use crate::{
-    id::ChildId,
-    membership::{Expect, Put},
-    node::{
-        history::Entry,
-        outbox::{ChildWrite, Purpose},
-        wire::Suspension,
-    },
-    record::{Key, Record},
-};
-
-/// A write of one of the child's shared records.
-#[derive(Debug, Clone)]
-pub(in crate::node) struct RecordWrite(Put, ChildWrite);
-
-impl RecordWrite {
-    pub(in crate::node) fn into_parts(self, id: &ChildId) -> (Put, Purpose) {
-        let is_awaited = self.1 != ChildWrite::Background;
-        (self.0, if is_awaited { Purpose::Child(id.clone(), self.1) } else { Purpose::Fact })
-    }
-}
-
-impl Child {
-    /// Returns whether [`reconcile`] may have something to do.
-    pub(in crate::node) fn has_alarm_or_completion(&self) -> bool {
-        self.rare().alarm.is_some()
-            || self.state_head().is_some_and(Entry::has_alarm_change)
-            || self.desired().is_some_and(|it| it.completion().is_some())
-    }
-}
-
-/// Acts on the alarm or completion in the child's history. `may_start` is whether this member can take over children now.
-pub(in crate::node) fn reconcile(view: &mut ChildView<'_>, may_start: bool) {
-    completion::revive_if_survived(view);
-    if view.is_owner() && view.member.session.is_live() {
-        alarm_copy::update_copy(view);
-    }
-    let needs_instance = alarm::serve_alarm(view) || view.child.is_completion_unpublished();
-    if needs_instance && view.is_owner() && view.child.suspension() == Some(Suspension::Idle) {
-        if may_start { marks::wake(view) } else { view.push(Effect::Blocked) }
-    }
-}
-
-fn put(view: &mut ChildView<'_>, put: Put, purpose: ChildWrite) {
-    view.push(Effect::Write(RecordWrite(put, purpose)));
-}
-
-/// Writes a record unless a newer one is stored.
-fn put_if_newer(view: &mut ChildView<'_>, key: Key, record: Record, purpose: ChildWrite) {
-    put(view, Put { key, record, expect: Expect::Newer }, purpose);
-}
-
-/// Like [`put_if_newer`], but the record takes effect on this member without waiting for the backend.
-fn merge_and_put(view: &mut ChildView<'_>, key: Key, record: Record, purpose: ChildWrite) {
-    view.push(Effect::Merge(key.clone(), record.clone()));
-    put_if_newer(view, key, record, purpose);
-}

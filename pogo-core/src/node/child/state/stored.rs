@@ -136,7 +136,7 @@ impl Child {
 
     /// Returns whether the child was stopped or has finished since `local` was created, even if it was started again.
     pub(in crate::node) fn has_outlived(&self, local: &Local) -> bool {
-        local.state.has_life_ended
+        local.state.has_life_ended()
             || self.desired().is_none()
             || self.life().has_outlived(SpecPosition::of(local.version()))
     }
@@ -157,6 +157,12 @@ impl Child {
     /// Returns the newest known entry of the child's current life.
     pub(in crate::node) fn state_head(&self) -> Option<&Entry> {
         self.stored().replica()?.head(self.life())
+    }
+
+    /// Returns whether the history has the completion of the live spec version.
+    pub(super) fn is_completion_unpublished(&self) -> bool {
+        let head = self.state_head().filter(|it| it.history.is_completion);
+        head.is_some_and(|it| it.history.life.at == self.life().at) && self.live_spec().is_some()
     }
 
     /// Returns the size of this member's copy of the state, if the child is suspended and the backend has that entry.

@@ -4,10 +4,9 @@
 //! and acts as if its feed lagged until the response arrives.
 
 use super::{
-    Fenced,
-    fence::fence_if_outdated,
+    fence::{Fenced, fence_if_outdated},
+    import::read,
     merge::{observe_stored, repair},
-    read,
 };
 use crate::{
     node::{
@@ -37,7 +36,7 @@ pub(in crate::node::child) fn merge_summary(
         return after;
     }
     // The feed can deliver this member's own write before the response.
-    let write = view.child.progress().and_then(|it| it.write.as_ref());
+    let write = view.child.local().and_then(|it| it.state.writing().write());
     if let Some(record) = write.and_then(|it| summary.complete(&it.state)) {
         view.push(Effect::Merge(state_key(view.id), record));
         return after;

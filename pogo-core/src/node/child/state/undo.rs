@@ -1,23 +1,16 @@
 //! Undoes a voluntary stop whose state cannot be stored: the child continues on this member with that state (R30).
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
-use super::{Export, instance::Unstored};
+use super::machines::StoreFailure;
 use crate::{
     node::{
-        child::{AfterExport, ChildView, Effect, Local},
+        child::{AfterExport, ChildView, Local},
         cluster::Leaving,
         history::Writer,
     },
     spec::Restart,
 };
-
-/// A failed write of a final state is retried for this long before the stop is undone. Callers wait meanwhile.
-pub(super) const UNDO_AFTER: Duration = Duration::from_millis(500);
-/// The delay before a child is stopped again. It doubles with each undone stop, up to the quarantine's retry interval.
-const FIRST_DELAY: Duration = Duration::from_secs(5);
 
 /// A state that is too large to store, on its way to the next instance on this member.
 #[derive(Debug)]
@@ -30,8 +23,9 @@ pub(in crate::node::child) struct Oversized {
 
 impl Oversized {
     pub(super) fn of(local: &Local, state: Bytes, error: String) -> Box<Self> {
-        let progress = local.state.progress().filter(|it| it.write.is_some());
-        Box::new(Self { state, error, writer: progress.map(|it| it.writer.clone()) })
+        let writing = local.state.writing();
+        let writer = (!writing.is_idle()).then(|| writing.writer().clone());
+        Box::new(Self { state, error, writer })
     }
 }
 
@@ -70,16 +64,9 @@ pub(super) fn may_restart_with_state(view: &ChildView<'_>, then: AfterExport) ->
 /// Gives a new local instance the state of its predecessor.
 pub(in crate::node::child) fn carry_over(view: &mut ChildView<'_>, oversized: Oversized) {
     retain_state(view, oversized.state, &oversized.error);
-    if let Some((writer, progress)) = oversized.writer.zip(view.child.progress()) {
-        progress.writer = writer;
+    if let Some((writer, machines)) = oversized.writer.zip(view.child.machines()) {
+        machines.writing.continue_from(writer);
     }
-}
-
-/// Retains `state` for another attempt. The child is unhealthy until the backend stores its state.
-pub(super) fn undo_stop(view: &mut ChildView<'_>, state: Bytes, error: &str) -> Export {
-    view.push(Effect::CancelStateWrites);
-    retain_state(view, state, error);
-    Export::Undone(error.to_owned())
 }
 
 /// Returns whether a run that exited by itself during a drain must restart with backoff. That is so after an undone
@@ -88,49 +75,40 @@ pub(in crate::node::child) fn stays_after_exit(
     view: &mut ChildView<'_>,
     state: Option<&Bytes>,
 ) -> bool {
-    let may_stay = may_undo_stop(view, AfterExport::Drop);
-    let progress = view.child.progress().filter(|it| may_stay && it.unstored.is_some());
-    let Some(progress) = progress else { return false };
-    progress.retained = state.cloned().or_else(|| progress.retained.take());
-    true
+    may_undo_stop(view, AfterExport::Drop)
+        && view.child.machines().is_some_and(|it| it.undoing.stays_after_exit(state))
 }
 
 /// Keeps state in memory for the next attempt of the local instance.
-fn retain_state(view: &mut ChildView<'_>, state: Bytes, error: &str) {
+pub(super) fn retain_state(view: &mut ChildView<'_>, state: Bytes, error: &str) {
     let Some(local) = view.child.local_mut() else { return };
-    let progress = local.state.progress_mut();
-    let delay = progress.unstored.as_ref().map_or(FIRST_DELAY, |it| it.delay * 2);
-    let delay = delay.min(view.member.config.restart.quarantine_retry.max(FIRST_DELAY));
-    progress.unstored = Some(Box::new(Unstored {
-        error: Some(format!("its state cannot be stored, so it stays on this member: {error}")),
-        is_too_large: view.member.size_error(&state).is_some(),
-        delay,
-        next_attempt: view.member.now.mono + delay,
-    }));
-    (progress.retained, progress.write, progress.queued) = (Some(state), None, None);
+    let member = view.member;
+    let failure = StoreFailure {
+        reason: format!("its state cannot be stored, so it stays on this member: {error}"),
+        is_too_large: member.size_error(&state).is_some(),
+    };
+    let machines = local.state.machines_mut();
+    machines.undoing.undo(state, failure, member.now.mono, member.config.restart.quarantine_retry);
+    machines.writing.cancel();
 }
 
-/// Ends the report of an undone stop after a successful write. A write without state shows only that the backend
-/// works again, and says nothing about a state that was too large.
+/// Ends the report of an undone stop after a successful write.
 pub(super) fn clear_store_error(view: &mut ChildView<'_>, has_state: bool) {
-    if let Some(unstored) = view.child.progress().and_then(|it| it.unstored.as_mut())
-        && (has_state || !unstored.is_too_large)
-        && unstored.error.take().is_some()
-    {
+    if view.child.machines().is_some_and(|it| it.undoing.on_written(has_state)) {
         view.publish();
     }
 }
 
 /// Lets a drain try again immediately to store the state of a child whose stop was undone.
 pub(in crate::node) fn allow_store_attempt(view: &mut ChildView<'_>) {
-    if let Some(unstored) = view.child.progress().and_then(|it| it.unstored.as_mut()) {
-        unstored.next_attempt = view.member.now.mono;
+    if let Some(machines) = view.child.machines() {
+        machines.undoing.allow_attempt(view.member.now.mono);
     }
 }
 
 /// Reports a loss if the local instance has retained state that no run will inherit.
 pub(super) fn discard_retained_state(view: &mut ChildView<'_>) {
-    let retained = view.child.progress().and_then(|it| it.retained.take());
+    let retained = view.child.machines().and_then(|it| it.undoing.release());
     if retained.is_some() && view.child.live_spec().is_some() {
         view.report_state_lost(
             "the state could not be stored, and this member no longer owns the child",
