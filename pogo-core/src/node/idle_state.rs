@@ -57,7 +57,7 @@ impl Node {
             if let Some(child) = self.children.get_mut(&oldest)
                 && child.spare_copy_bytes().is_some()
             {
-                child.stored_mut().discard_copy();
+                child.discard_state_copy();
                 self.idle_copies.has_discarded = true;
             }
         }

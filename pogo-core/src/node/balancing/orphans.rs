@@ -25,8 +25,8 @@ impl Node {
                 && child.report_by(by).is_some_and(|it| it.is_holder())
         });
         if may_be_idle && let Some(child) = self.children.get_mut(id) {
-            let until = Some(self.now.mono + IDLE_MARK_DELAY);
-            child.change_rare(|it| it.not_before = it.not_before.max(until));
+            let until = self.now.mono + IDLE_MARK_DELAY;
+            child.delay_start(until.max(child.rare().not_before.unwrap_or_default()));
         }
     }
 

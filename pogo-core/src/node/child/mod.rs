@@ -26,7 +26,7 @@ mod view;
 pub use self::state::AlarmChange;
 pub(super) use self::{
     effect::{DrainNote, Effect},
-    entry::{Child, RemoteReport},
+    entry::{Child, FormerSpec, RemoteReport},
     member_facts::MemberFacts,
     run::{
         AfterExport, Check, DropReason, Evidence, FailureHistory, Local, Needs, Phase, StopCause,

@@ -106,7 +106,7 @@ impl ChildView<'_> {
 
     /// Adds a transition to the history that `explain` shows.
     pub(super) fn note(&mut self, what: &'static str) {
-        self.child.detail_mut().note(self.member.now.wall, what);
+        self.child.note(self.member.now.wall, what);
     }
 
     /// Returns whether placement selects this member for the child.

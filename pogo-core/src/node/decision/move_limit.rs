@@ -112,7 +112,7 @@ impl Node {
             self.moves.fresh.insert(id.clone(), self.now.mono);
         }
         if let Some(child) = self.children.get_mut(id) {
-            child.detail_mut().wanted_here = want;
+            child.set_wanted_here(want);
         }
         self.publisher.want_changed(id);
     }

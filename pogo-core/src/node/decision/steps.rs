@@ -139,7 +139,7 @@ impl Node {
     /// Schedules a child for reconciliation when its timer fires.
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
-        child.detail_mut().due = None;
+        child.on_timer();
         if child.detail().claim.other_holder().is_none() && child.rare().not_before.is_none() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {

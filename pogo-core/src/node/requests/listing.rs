@@ -252,7 +252,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns whether any instance has become ready since the child was started.
     pub fn has_run(&self, id: &ChildId) -> bool {
-        self.0.children.get(id).is_some_and(|child| child.has_run)
+        self.0.children.get(id).is_some_and(Child::has_run)
     }
 
     /// Returns whether the local instance is being stopped because it did not become ready in time.

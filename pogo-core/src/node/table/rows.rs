@@ -40,7 +40,7 @@ impl Table {
         }
         let rows = || indexes.iter().filter_map(|row| self.rows.get(*row));
         for (id, child) in rows() {
-            black_box((id.as_str().len(), child.since, child.has_run));
+            black_box((id.as_str().len(), child.since, child.has_run()));
         }
         for spec in rows().filter_map(|(_, child)| child.desired()?.written_spec()) {
             black_box((spec.kind.as_str().len(), spec.labels.len(), spec.restart));

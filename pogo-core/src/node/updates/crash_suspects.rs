@@ -123,7 +123,7 @@ impl Node {
         }
         for (id, (version, suspicion)) in suspects {
             let Some(child) = self.children.edit(&id) else { continue };
-            let crashes = &mut child.detail_mut().crashes;
+            let crashes = child.crashes_mut();
             // The writer of the previous crash has failed, or runs an older release.
             let is_behind = crashes.suspicion(version) != crashes.recorded_suspicion(version);
             crashes.suspect(version, suspicion);

@@ -134,7 +134,7 @@ impl Node {
         if let Some(former) = FailureHistory::reported(report, &self.config.restart, self.now.mono)
             && let Some(child) = self.children.get_mut(id)
         {
-            child.change_rare(|it| it.former = Some(former));
+            child.inherit_failures(former);
         }
     }
 
@@ -151,7 +151,7 @@ impl Node {
                 && !is_mutated("death strikes nobody")
                 && let Some(child) = self.children.edit(&id)
             {
-                child.detail_mut().crashes.add(report.version, member);
+                child.crashes_mut().add(report.version, member);
             }
         }
         let is_view = |it: &&OwnedUpdate| it.key == OwnedKey::View.to_key();
@@ -179,21 +179,15 @@ impl Node {
                         report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
                     if starting && !is_mutated("death strikes nobody") {
                         is_behind = !child.detail().crashes.is_recorded();
-                        child.detail_mut().crashes.add(report.version, member);
+                        child.crashes_mut().add(report.version, member);
                         is_blamed = true;
                     }
                 }
                 _ => {}
             }
-            if report.as_ref().is_some_and(|seen| seen.report.released_to().is_some()) {
-                // The state is stored, even if the feed has not delivered it yet.
-                let released = child.released_state();
-                child.stored_mut().announce(released);
-            } else if let Some(stored) = child.stored_if_any().filter(|_| crashed) {
-                stored.holder_crashed();
-            }
+            child.on_reporter_down(boot, crashed);
             if crashed && !delay.is_zero() {
-                child.change_rare(|it| it.not_before = Some(now + delay));
+                child.delay_start(now + delay);
             }
         }
         if !crashed {

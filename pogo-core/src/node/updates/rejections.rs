@@ -32,7 +32,7 @@ impl Node {
         if child.rejection_by(self.boot) == Some(reason.as_str()) {
             return;
         }
-        child.detail_mut().note(self.now.wall, "rejected: this member cannot run the child");
+        child.note(self.now.wall, "rejected: this member cannot run the child");
         self.set_rejection(id, self.boot, Some(reason.clone()));
         self.publisher.rejection_changed(id);
         self.emit_event(Event::Rejected { id: id.clone(), reason });
@@ -59,10 +59,7 @@ impl Node {
         }
         let child = if reason.is_some() { self.children.entry(id) } else { self.children.edit(id) };
         let Some(child) = child else { return };
-        child.change_rare(|rare| {
-            rare.rejections.retain(|(other, _)| *other != by);
-            rare.rejections.extend(reason.map(|reason| (by, reason)));
-        });
+        child.set_rejection(by, reason);
         self.children.place(id);
         self.recheck_balance(id);
     }

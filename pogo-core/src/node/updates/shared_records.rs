@@ -9,8 +9,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Node,
-        child::{Child, run, state},
-        cluster::Crashes,
+        child::{Child, FormerSpec, run, state},
         register::{self, Desired},
         sets,
         wire::{
@@ -138,21 +137,13 @@ impl Node {
         let life = child.map(Child::life).unwrap_or_default();
         let was_idle =
             child.is_some_and(|it| it.suspension() == Some(Suspension::Idle) && !it.is_reported());
-        let former = child.filter(|child| ended && child.is_reported());
-        let former = former.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
+        let reported = child.filter(|child| ended && child.is_reported());
+        let terminated =
+            reported.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
         self.recheck_balance(id);
         if let Some(child) = self.children.get_mut(id) {
-            child.change_rare(|it| {
-                it.terminated = former.or_else(|| it.terminated.take().filter(|_| ended));
-            });
-            // The wait for a suspended child to start again is not downtime.
-            child.has_run &= !ended && child.suspension().is_none();
-            let is_woken_here =
-                was_idle && child.suspension().is_none() && child.owner() == Some(self.boot);
-            if let Some(stored) = child.stored_if_any() {
-                stored.set_woken_here(is_woken_here);
-            }
+            child.on_spec_replaced(FormerSpec { terminated, was_idle }, self.boot);
             if child.life().after > life.after {
                 self.with_child(id, |view| state::end_life(view, was_owner));
             }
@@ -177,10 +168,10 @@ impl Node {
         let value: Option<CrashesRecord> =
             record.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
         let Some(child) = self.children.entry(id) else { return Ok(()) };
-        child.detail_mut().crashes.merge(record.stamp, value);
+        child.crashes_mut().merge(record.stamp, value);
         // The record may count a crash of a member that has turned out to be alive.
         let members = &self.members;
-        let stale = child.detail_mut().crashes.retract_starts(|boot| members.is_live(boot));
+        let stale = child.crashes_mut().retract_starts(|boot| members.is_live(boot));
         if stale && child.owner() == Some(self.boot) {
             self.with_child(id, state::store_crashes);
         }
@@ -221,11 +212,11 @@ impl Node {
                 }
             }
             Ok(SharedKey::State(id)) => {
-                self.children.clear(&id, |child| child.stored_mut().forget());
+                self.children.clear(&id, Child::forget_state);
             }
             Ok(SharedKey::Fork(id, branch)) => self.forks.forget(&id, branch),
             Ok(SharedKey::Crashes(id)) => {
-                self.children.clear(&id, |child| child.detail_mut().crashes = Crashes::NONE);
+                self.children.clear(&id, Child::forget_crashes);
             }
             Ok(SharedKey::Alarm(id)) => {
                 self.with_child(&id, |view| state::replace_alarm_copy(view, None));

@@ -101,7 +101,7 @@ impl Detail {
             && rare.is_none()
     }
 
-    pub(in crate::node) fn note(&mut self, wall: WallTime, what: &'static str) {
+    pub(super) fn note(&mut self, wall: WallTime, what: &'static str) {
         if self.history.len() == HISTORY {
             self.history.remove(0);
         }

@@ -2,8 +2,9 @@
 
 mod detail;
 mod reports;
+mod transitions;
 
-pub(in crate::node) use self::reports::RemoteReport;
+pub(in crate::node) use self::{reports::RemoteReport, transitions::FormerSpec};
 
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub(in crate::node) struct Child {
     /// When the compact report entered its current phase.
     pub(in crate::node) since: Timestamp,
     /// Whether any instance has become ready since the child was created.
-    pub(in crate::node) has_run: bool,
+    has_run: bool,
     pub(in crate::node) queued: Queued,
     extension: Option<Box<Extension>>,
 }
@@ -62,6 +63,10 @@ impl Child {
         self.keeping_reports(|child| child.desired = desired);
     }
 
+    pub(in crate::node) const fn has_run(&self) -> bool {
+        self.has_run
+    }
+
     pub(in crate::node) fn owner(&self) -> Option<BootId> {
         self.owner.as_deref().copied()
     }
@@ -77,7 +82,7 @@ impl Child {
 
     /// Returns the details, allocating them if needed. [`Child::tidy`] frees them once they are
     /// empty.
-    pub(in crate::node) fn detail_mut(&mut self) -> &mut Detail {
+    pub(super) fn detail_mut(&mut self) -> &mut Detail {
         self.extension.get_or_insert_default().detail.get_or_insert_with(|| Box::new(Detail::new()))
     }
 
@@ -92,7 +97,7 @@ impl Child {
         self.extension.as_ref().map_or(&NONE, |it| &it.state)
     }
 
-    pub(in crate::node) fn stored_mut(&mut self) -> &mut StoredState {
+    pub(super) fn stored_mut(&mut self) -> &mut StoredState {
         &mut self.extension.get_or_insert_default().state
     }
 
@@ -146,7 +151,7 @@ impl Child {
     }
 
     /// Modifies the rarely used fields, which are allocated only while one of them is set.
-    pub(in crate::node) fn change_rare<T>(&mut self, change: impl FnOnce(&mut Rare) -> T) -> T {
+    pub(super) fn change_rare<T>(&mut self, change: impl FnOnce(&mut Rare) -> T) -> T {
         let mut first = Rare::NONE;
         let known = self.detail_if_any().and_then(|detail| detail.rare.as_deref_mut());
         let answer = change(known.unwrap_or(&mut first));

@@ -51,7 +51,7 @@ pub(super) fn delay(
 /// Stops blaming the child for the member `boot`, which was declared failed but is alive.
 pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
     view.push(Effect::Changed);
-    let was_recorded = view.child.detail_mut().crashes.retract_crash(boot);
+    let was_recorded = view.child.crashes_mut().retract_crash(boot);
     if let Some(local) = view.child.local_mut()
         && let Phase::Quarantined { until } = &mut local.phase
         && !local.failures.is_excessive(&view.member.config.restart)
@@ -67,7 +67,7 @@ pub(in crate::node) fn retract_crash(view: &mut ChildView<'_>, boot: BootId) {
 /// Clears a suspect. The holder updates the record, and so does this member if it `is_writer`.
 pub(in crate::node) fn clear_suspicion(view: &mut ChildView<'_>, is_writer: bool) {
     view.push(Effect::Changed);
-    view.child.detail_mut().crashes.clear_suspicion();
+    view.child.crashes_mut().clear_suspicion();
     end_wait_for_turn(view);
     if is_writer || view.child.local().is_some() {
         state::store_crashes(view);

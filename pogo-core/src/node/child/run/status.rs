@@ -88,7 +88,7 @@ pub(in crate::node) fn clear_failures(view: &mut ChildView<'_>) {
         local.failures.clear();
     }
     if view.child.detail().crashes.has_starts() {
-        view.child.detail_mut().crashes.clear_starts();
+        view.child.crashes_mut().clear_starts();
         state::store_crashes(view);
     }
     view.publish();
