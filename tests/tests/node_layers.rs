@@ -1,6 +1,6 @@
 //! Checks the imports between the modules of `pogo-core/src/node`, as `architecture.md` describes them.
 
-use std::fs;
+use std::{collections::BTreeSet, fs};
 
 use crate::imports::{imports, paths_in, root};
 
@@ -48,4 +48,31 @@ fn state_and_stop_call_no_other_machine() {
             assert!(!is_machine, "{module} imports {path}");
         }
     }
+}
+
+#[test]
+fn files_of_state_import_each_other_without_a_cycle() {
+    let all = imports("node", "child::state");
+    let modules: BTreeSet<&str> = all.iter().map(|(module, _)| module.as_str()).collect();
+    // An import of a re-exported item counts as one of the module that exports it.
+    let module_of = |path: &str| {
+        let contains = |it: &&&str| path.strip_prefix(**it).is_some_and(|it| it.starts_with("::"));
+        modules.iter().filter(contains).max_by_key(|it| it.len()).copied()
+    };
+    let mut edges: BTreeSet<(&str, &str)> = all
+        .iter()
+        .filter_map(|(module, path)| Some((module.as_str(), module_of(&format!("{path}::"))?)))
+        .filter(|(from, to)| from != to)
+        .collect();
+    assert!(edges.contains(&("child::state::acknowledge", "child::state::write")), "{edges:?}");
+    // Remove the imports of modules that import nothing, until only cycles remain.
+    loop {
+        let importers: BTreeSet<&str> = edges.iter().map(|(from, _)| *from).collect();
+        let before = edges.len();
+        edges.retain(|(_, to)| importers.contains(to));
+        if edges.len() == before {
+            break;
+        }
+    }
+    assert!(edges.is_empty(), "these imports are part of a cycle or lead to one: {edges:?}");
 }

@@ -1,6 +1,6 @@
 //! Finds the entities whose mode differs from that of their kind, and decides when they may change it (R39).
 //!
-//! `runtime::mode_changes` performs the change.
+//! `runtime::operations::mode_changes` performs the change.
 
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 

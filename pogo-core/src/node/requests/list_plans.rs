@@ -1,4 +1,4 @@
-//! What `runtime::apply` reads from the node to plan a list (R33).
+//! What `runtime::operations::apply` reads from the node to plan a list (R33).
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Declared sets: lists of specs that the cluster's children are made equal to (R33, R34).
 //!
-//! `runtime::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
+//! `runtime::operations::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
 //! only compares lists with the cluster state that it is given.
 
 #[cfg(feature = "runtime")]

@@ -1,6 +1,6 @@
 //! Snapshots of a scope's shared records: their content and file format.
 //!
-//! This module decides what to read and write. `runtime::snapshot` performs the I/O.
+//! This module decides what to read and write. `runtime::operations::snapshot` performs the I/O.
 
 mod format;
 mod state_choice;

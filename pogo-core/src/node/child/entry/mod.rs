@@ -40,7 +40,7 @@ pub(in crate::node) struct Child {
     /// When the compact report entered its current phase.
     pub(in crate::node) since: Timestamp,
     /// Whether any instance has become ready since the child was created.
-    has_run: bool,
+    pub(super) has_run: bool,
     pub(in crate::node) queued: Queued,
     extension: Option<Box<Extension>>,
 }
