@@ -27,6 +27,8 @@ pub(super) struct Process {
 pub(super) enum SimEvent {
     /// The plan's next operation.
     Op(Op),
+    /// The service manager restarts a member that a child has crashed.
+    Restart(MemberName),
     /// A process tries to join, for the first time or again.
     Join(Process),
     /// A process with a duplicate member name tries to join.
@@ -91,6 +93,7 @@ impl SimEvent {
             | Self::Fence(process)
             | Self::Late(process, _) => Some(process),
             Self::Op(_)
+            | Self::Restart(_)
             | Self::HubTimeout
             | Self::Noticed
             | Self::DrainDeadline(_)

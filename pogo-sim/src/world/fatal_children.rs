@@ -1,9 +1,6 @@
 //! Children that crash their member some time after they become ready (R11).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::id::{BootId, ChildId, MemberName, RunId};
 
@@ -15,13 +12,15 @@ use crate::plan::Op;
 
 /// The number of member crashes from which the start of a child may be delayed (R11).
 const DELAYING_CRASHES: usize = 4;
+/// A child that has run for longer than this is no suspect (R11).
+const LONGEST_RUN: Duration = Duration::from_secs(90);
 
 #[derive(Debug, Default)]
 pub(super) struct FatalChildren {
     /// How long each fatal child runs before it crashes its member.
     lifetimes: BTreeMap<ChildId, Duration>,
-    /// The processes that crashed while they ran each child.
-    crashes: BTreeMap<ChildId, BTreeSet<BootId>>,
+    /// The processes that crashed while they ran each child, with their names.
+    crashes: BTreeMap<ChildId, BTreeMap<BootId, MemberName>>,
 }
 
 impl World {
@@ -46,17 +45,29 @@ impl World {
         self.crash(name, false);
         let millis = 1_000 + self.draws.below("restart", name.as_str(), self.now.as_nanos(), 1_000);
         let at = self.now + Duration::from_millis(millis);
-        self.queue.add(at, SimEvent::Op(Op::Boot(name.clone())));
+        self.queue.add(at, SimEvent::Restart(name.clone()));
+    }
+
+    /// Restarts a member that a child has crashed. After the plan, healing decides which members run.
+    pub(super) fn restart_crashed(&mut self, name: MemberName) {
+        if !self.is_healing {
+            self.operate(Op::Boot(name));
+        }
     }
 
     /// Counts the crash of a member against the children that it runs, once they may be delayed for it.
     pub(super) fn suspect_children(&mut self, name: &MemberName) {
         for (child, instances) in &self.picture.instances {
             let Some(instance) = instances.iter().find(|it| it.host == *name) else { continue };
+            // A member measures the run from the report that it has seen last, which may have been delayed.
+            let seen_by = instance.ready.unwrap_or(self.now).max(self.picture.disturbed);
+            if self.now > seen_by + LONGEST_RUN + self.options.detection {
+                continue;
+            }
             let crashes = self.fatal.crashes.entry(child.clone()).or_default();
-            crashes.insert(instance.boot);
-            if crashes.len() >= DELAYING_CRASHES {
-                self.picture.strikes.entry(child.clone()).or_default().extend(crashes.iter());
+            crashes.insert(instance.boot, name.clone());
+            if crashes.len() >= DELAYING_CRASHES && crashes.values().any(|it| it != name) {
+                self.picture.strikes.entry(child.clone()).or_default().extend(crashes.keys());
             }
         }
     }

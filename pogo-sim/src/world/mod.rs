@@ -314,6 +314,7 @@ impl World {
     fn run_event(&mut self, event: SimEvent) {
         match event {
             SimEvent::Op(op) => self.operate(op),
+            SimEvent::Restart(name) => self.restart_crashed(name),
             SimEvent::Join(process) => self.join(&process),
             SimEvent::TwinJoins(process) => self.twin_joins(&process),
             SimEvent::Wake(process) => self.wake(&process),
