@@ -84,14 +84,6 @@ impl NoHarm {
             "terminated" => asked.is_some_and(|it| it.may_end),
             "idle" => has_gone_idle || has_fault,
             "paused" => asked.is_some_and(|it| it.may_pause) && (asked_since || has_fault),
-            // Waking up raises the version, and a duplicate yields to the higher one (R8).
-            "replaced"
-                if has_fault
-                    && self.doubled.contains_key(child)
-                    && self.suspended.iter().any(|(id, _)| id == child) =>
-            {
-                true
-            }
             "replaced" => asked.is_some_and(|it| it.changed) && (asked_since || has_fault),
             "restarted" => {
                 // Allow for clock drift.

@@ -6,6 +6,10 @@ use super::{
     lease_validity::Validity,
     lost_members::{LostMembers, Wait},
 };
+
+/// The shortest wait for the report of a member that may have taken a child. A `view_settle` of zero only disables the
+/// wait for equal views (R7).
+const SHORTEST_REPORT_WAIT: Duration = Duration::from_millis(250);
 use crate::{
     id::BootId,
     membership::MemberStatus,
@@ -117,9 +121,8 @@ impl PlanContext<'_> {
 
     /// Returns how long to wait for the receiver's report after a release has been withdrawn.
     pub(super) fn wait_for_taker(&self, spec: &ChildSpec) -> Duration {
-        self.validity
-            .liveness
-            .outlasting_a_report(self.config.exclusivity_of(spec), self.view_settle)
+        let wait = self.view_settle.max(SHORTEST_REPORT_WAIT);
+        self.validity.liveness.outlasting_a_report(self.config.exclusivity_of(spec), wait)
     }
 
     /// Returns why the lease or quorum does not allow a run of `spec` to start, if there is a

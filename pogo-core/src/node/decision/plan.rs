@@ -302,9 +302,11 @@ fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &RemoteRep
     if local.run().is_none() {
         return Step::Drop(DropReason::Superseded);
     }
-    let newer = better.report.version > local.version();
+    // Waking up raises the version too, but replaces nothing (R32).
+    let version = better.report.version;
+    let is_replaced = version > local.version() && !version.is_same_change(local.version());
     let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
-    match (newer, is_move) {
+    match (is_replaced, is_move) {
         (true, _) => Step::Stop(StopCause::Replaced),
         (false, true) => Step::Move(Move::Succeeded(better.by)),
         (false, false) => Step::Stop(StopCause::Superseded { by: better.by }),
@@ -509,8 +511,14 @@ fn plan_non_owned(
     if let Some(gate) = gate(spec, context) {
         return Step::Blocked(gate);
     }
+    // The duplicate to which this member has yielded may have been a late report, followed by a late release. The owner
+    // has then found an orphan, and its report is on its way.
+    let owner_reports_by = child.rare().yielded_at.map(|at| at + context.wait_for_taker(spec));
     match remote_status(child, spec, version, context) {
-        RemoteStatus::ReleasedToMe => plan_claim(child),
+        RemoteStatus::ReleasedToMe => match owner_reports_by {
+            Some(at) if at > context.now => Step::WaitUntil(at),
+            Some(_) | None => plan_claim(child),
+        },
         RemoteStatus::Orphan => {
             let settling = context.settling_gate(spec).map(Step::Blocked);
             settling

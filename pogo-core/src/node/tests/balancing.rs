@@ -74,6 +74,39 @@ fn forwarded_child_starts_on_its_hash_owner_if_it_is_not_taken() {
 }
 
 #[test]
+fn owner_waits_for_the_report_of_a_recipient_despite_zero_view_settle() {
+    let mut solo = TestNode::new();
+    solo.join("b");
+    solo.join("c");
+    solo.agree("b");
+    solo.agree("c");
+    solo.node.config.view_settle = Some(Duration::ZERO);
+    let child = TestNode::child_of_then_a("a");
+    let released = ReportPhase::Released { to: boot("c"), lineage: None };
+    solo.report_of("b", &child, Version::of(1, boot("b"), None), released);
+    solo.start(spec(&child)).unwrap();
+    solo.owned("b", &OwnedKey::Report(id(&child)), None);
+    solo.advance(Duration::from_millis(200));
+    assert_eq!(solo.published(&child), None);
+    solo.advance(Duration::from_millis(50));
+    assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
+}
+
+#[test]
+fn member_that_has_just_yielded_waits_before_it_takes_a_release() {
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
+    solo.running(&child);
+    solo.join("b");
+    solo.report("b", &child, ReportPhase::Running);
+    solo.exit(&child, ExitReason::Normal);
+    solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    assert_eq!(solo.published(&child), None, "the owner may have found an orphan");
+    solo.advance(capabilities().view_settle);
+    assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
+}
+
+#[test]
 fn replacement_starts_where_the_child_ran() {
     let mut solo = bounded();
     let child = TestNode::child_of("b");

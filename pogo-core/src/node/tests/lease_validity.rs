@@ -97,7 +97,7 @@ impl TestNode {
     }
 
     /// Returns a child id that `first` owns among five members, and `a` owns without `e`.
-    fn child_of_then_a(first: &str) -> String {
+    pub(super) fn child_of_then_a(first: &str) -> String {
         use crate::placement::{Candidate, ChildKey, owner};
         let owner_of = |id: &str, names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| MemberName::new(*name).unwrap()).collect();

@@ -168,6 +168,21 @@ fn only_the_lower_ranked_duplicate_stops() {
 }
 
 #[test]
+fn duplicate_that_was_woken_later_supersedes_and_only_a_clients_change_replaces() {
+    let woken: fn(Version) -> Version = |it| Version { hash: it.hash + 1, ..it };
+    let replaced: fn(Version) -> Version = |it| Version { hlc: it.hlc + 1, ..it };
+    for (newer, expected) in [(woken, StopReason::Superseded), (replaced, StopReason::Replaced)] {
+        let mut solo = TestNode::new();
+        let child = TestNode::child_of("a");
+        solo.running(&child);
+        solo.join("b");
+        let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;
+        solo.report_of("b", &child, newer(version), ReportPhase::Running);
+        assert_eq!(solo.stopped.last().unwrap().2, expected);
+    }
+}
+
+#[test]
 fn start_first_move_stops_the_old_one_when_the_new_one_runs() {
     let mut solo = TestNode::new();
     let child = TestNode::child_of("b");

@@ -121,6 +121,8 @@ pub(in crate::node) struct Rare {
     /// The receiver of the last withdrawn release, or the author of a release that this member has used, and since when
     /// that member may have the child (R7).
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
+    /// When this member last gave up an available child in favour of a duplicate (R8).
+    pub(in crate::node) yielded_at: Option<Timestamp>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,
     pub(in crate::node::child) alarm: Option<Box<AlarmTracker>>,
@@ -132,6 +134,7 @@ impl Rare {
         former: None,
         not_before: None,
         passed_on: None,
+        yielded_at: None,
         rejections: Vec::new(),
         alarm: None,
     };
@@ -144,8 +147,8 @@ impl Rare {
                 former: None,
                 not_before: None,
                 passed_on: None,
+                yielded_at: None,
                 alarm: None,
-
                 ..
             }
         ) && self.rejections.is_empty()

@@ -123,7 +123,11 @@ impl Child {
                 (detail.history, detail.has_moved_away) = (Vec::new(), false);
             }
             self.stored_mut().holder_known();
-            self.change_rare(|it| (it.terminated, it.former) = (None, None));
+            self.change_rare(|it| {
+                it.terminated = None;
+                it.former = None;
+                it.yielded_at = None;
+            });
         }
         self.extension.take_if(|it| {
             it.detail.take_if(|detail| detail.is_empty());

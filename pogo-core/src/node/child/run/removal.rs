@@ -121,7 +121,11 @@ fn guard_release(view: &mut ChildView<'_>) {
             // The author of a release that this member has used may have withdrawn it, and may start the child.
             let is_used = |it: &Report| local.attempt > 0 && it.released_to() == Some(member.boot);
             let author = || Some(child.reports().find(|it| is_used(&it.report))?.by);
-            if let Some(awaited) = child.local_release().filter(is_unseen).or_else(author) {
+            let awaited = child.local_release().filter(is_unseen).or_else(author);
+            if local.is_instance() && child.is_held_elsewhere() {
+                view.child.change_rare(|it| it.yielded_at = Some(member.now.mono));
+            }
+            if let Some(awaited) = awaited {
                 view.child.change_rare(|it| it.passed_on = Some((awaited, member.now.mono)));
             }
         }

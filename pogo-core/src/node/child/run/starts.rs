@@ -56,7 +56,10 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
         waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
     }
     let waits = crashes::delay(view, &mut local, waits);
-    view.child.change_rare(|it| it.not_before = None);
+    view.child.change_rare(|it| {
+        it.not_before = None;
+        it.yielded_at = None;
+    });
     view.child.forget_claim_denial();
     if !view.child.is_rejected_by(member.boot) {
         view.child.detail_mut().check = Check::Needed;
