@@ -92,6 +92,11 @@ impl Signal {
 
 /// The first request id that encodes [`Message::in_memory`]. Reads never use these ids.
 pub(crate) const IN_MEMORY: u64 = 1 << 62;
+/// The id of an empty read whose response marks the end of an anti-entropy round. Ordinary reads
+/// and signals never use it.
+pub(crate) const END_OF_ROUND: u64 = 1 << 63;
+/// The id of the empty read that serves as a credit probe. Ordinary reads never use it.
+pub(crate) const CREDIT: u64 = END_OF_ROUND + 1;
 
 impl<A> Message<A> {
     /// Returns the notice that precedes a [`Message::PutAck`] if the sender's disk is failing. It is encoded like a

@@ -14,10 +14,11 @@ use std::{
 use pogo_core::{
     membership::MembershipError,
     node::MembershipRequest,
+    random::Rng,
     time::{Now, Timestamp, WallTime},
 };
 
-use super::{CallId, Engine, LinkId, Output, SessionId, Target, timers::Timer};
+use super::{CallId, SessionId, Target, env::Env, timers::Timer};
 use crate::peer::{Address, PeerId};
 
 /// Maximum tolerated lead over the peers' clocks.
@@ -92,6 +93,71 @@ impl<A: Address> Skew<A> {
         Ok(())
     }
 
+    /// Returns whether peer clocks must be sampled before accepting a write.
+    pub(super) fn needs_sample(&self, now: Now) -> bool {
+        self.is_sampling() || (self.has_jumped(now) && !self.has_fresh_sample(now))
+    }
+
+    pub(super) fn is_sampling(&self) -> bool {
+        !self.missing.is_empty()
+    }
+
+    /// Holds a write until [`finish_sample`](Self::finish_sample).
+    pub(super) fn defer(&mut self, session: SessionId, call: CallId, write: MembershipRequest) {
+        self.waiting.push((session, call, write));
+    }
+
+    pub(super) fn has_deferred(&self, call: CallId) -> bool {
+        self.waiting.iter().any(|(_, it, _)| *it == call)
+    }
+
+    /// Returns the few of `peers` whose clocks to read again.
+    pub(super) fn choose_sample(&mut self, mut peers: Vec<PeerId>, rng: &mut Rng) -> Vec<PeerId> {
+        let first = rng.below(peers.len().max(1));
+        peers.rotate_left(first);
+        peers.truncate(SAMPLE_SIZE);
+        // Drop the other readings, which are stale and would dominate the median.
+        self.offsets.retain(|peer, _| peers.contains(peer));
+        peers
+    }
+
+    /// Waits for the readings of `peers`, for a fraction of the `detection` window.
+    pub(super) fn await_sample(
+        &mut self,
+        peers: Vec<PeerId>,
+        detection: Duration,
+        env: &mut Env<A>,
+    ) {
+        self.missing = peers.into_iter().collect();
+        env.arm_after(Timer::Clocks, (detection / 5).max(Duration::from_secs(1)));
+    }
+
+    /// Records that `target` is dialled to read its clock.
+    pub(super) fn begin_dial(&mut self, target: Target<A>) {
+        self.dialled.insert(target);
+    }
+
+    /// Records the end of a dial. Returns whether it was made to read a clock.
+    pub(super) fn end_dial(&mut self, target: &Target<A>) -> bool {
+        self.dialled.remove(target)
+    }
+
+    /// Stops waiting for the reading of `peer`. Returns whether that completes the sample.
+    pub(super) fn mark_sampled(&mut self, peer: PeerId) -> bool {
+        self.missing.remove(&peer) && self.missing.is_empty()
+    }
+
+    /// Finishes sampling and returns the deferred writes.
+    pub(super) fn finish_sample(
+        &mut self,
+        env: &mut Env<A>,
+    ) -> Vec<(SessionId, CallId, MembershipRequest)> {
+        env.timers.disarm(Timer::Clocks);
+        self.missing.clear();
+        self.last_sample = Some((env.now.mono, offset(env.now.mono, env.now.wall)));
+        mem::take(&mut self.waiting)
+    }
+
     fn has_jumped(&self, now: Now) -> bool {
         is_beyond(offset(now.mono, now.wall), self.mine)
     }
@@ -101,100 +167,6 @@ impl<A: Address> Skew<A> {
         self.last_sample.is_some_and(|(at, then)| {
             now.mono.since(at) < SAMPLE_VALIDITY && !is_beyond(offset(now.mono, now.wall), then)
         })
-    }
-}
-
-impl<A: Address> Engine<A> {
-    /// Returns whether peer clocks must be sampled before accepting a write.
-    pub(super) fn needs_clock_sample(&self) -> bool {
-        let skew = &self.skew;
-        !skew.missing.is_empty() || (skew.has_jumped(self.now) && !skew.has_fresh_sample(self.now))
-    }
-
-    /// Defers a write until peer clocks have been sampled or the sampling times out.
-    pub(super) fn defer_for_clock_sample(
-        &mut self,
-        session: SessionId,
-        call: CallId,
-        write: MembershipRequest,
-    ) {
-        self.skew.waiting.push((session, call, write));
-        if !self.skew.missing.is_empty() {
-            return;
-        }
-        let peers = self.expected_responders().into_iter().collect();
-        self.skew.missing = self.sample_clocks(peers);
-        if self.skew.missing.is_empty() {
-            return self.on_clocks();
-        }
-        let timeout = (self.config.timing.detection / 5).max(Duration::from_secs(1));
-        self.timers.arm(Timer::Clocks, self.now.mono + timeout);
-    }
-
-    /// Returns whether the write `call` is deferred until peer clocks have been sampled.
-    pub fn has_put_off(&self, call: CallId) -> bool {
-        self.skew.waiting.iter().any(|(_, it, _)| *it == call)
-    }
-
-    /// Resamples peer clocks after a join failed on skew, since they may be corrected before a
-    /// retry.
-    pub(super) fn resample_clocks(&mut self) {
-        let peers = self.alive().collect();
-        self.sample_clocks(peers);
-    }
-
-    /// Requests clock readings from a few of `peers` and returns the chosen ones.
-    fn sample_clocks(&mut self, mut peers: Vec<PeerId>) -> BTreeSet<PeerId> {
-        let first = self.rng.below(peers.len().max(1));
-        peers.rotate_left(first);
-        peers.truncate(SAMPLE_SIZE);
-        // Drop the other readings, which are stale and would dominate the median.
-        self.skew.offsets.retain(|peer, _| peers.contains(peer));
-        for peer in &peers {
-            self.dial_for_clock(*peer);
-        }
-        peers.into_iter().collect()
-    }
-
-    /// Forgets a clock-sampling dial that failed.
-    pub(super) fn no_clock_at(&mut self, target: &Target<A>) {
-        self.skew.dialled.remove(target);
-    }
-
-    /// Opens an extra link to `peer`, whose `Hello` carries a fresh clock reading.
-    fn dial_for_clock(&mut self, peer: PeerId) {
-        let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) else { return };
-        let target = Target::Peer(addr);
-        self.skew.dialled.insert(target.clone());
-        if self.dials.dialling.insert(target.clone()) {
-            self.emit(Output::Dial(target));
-        }
-    }
-
-    /// Handles a clock reading from a new link. Closes the link if it was opened only for that.
-    pub(super) fn on_clock_reading(
-        &mut self,
-        link: LinkId,
-        dialled: Option<&Target<A>>,
-        peer: PeerId,
-    ) {
-        let is_done = dialled.is_some_and(|target| self.skew.dialled.remove(target));
-        if is_done && self.links.to(peer) != Some(link) {
-            self.close(link);
-        }
-        if self.skew.missing.remove(&peer) && self.skew.missing.is_empty() {
-            self.on_clocks();
-        }
-    }
-
-    /// Finishes sampling and retries the deferred writes against the available readings.
-    pub(super) fn on_clocks(&mut self) {
-        self.timers.disarm(Timer::Clocks);
-        self.skew.missing.clear();
-        self.skew.last_sample = Some((self.now.mono, offset(self.now.mono, self.now.wall)));
-        for (session, call, write) in mem::take(&mut self.skew.waiting) {
-            self.on_request(session, call, write);
-        }
     }
 }
 
@@ -244,5 +216,18 @@ mod tests {
             panic!("a clock 99 s ahead should be rejected");
         };
         assert_eq!(ahead_ms, 98_500);
+    }
+
+    #[test]
+    fn write_after_a_jump_is_deferred_until_the_sample_is_complete() {
+        let mut skew = Skew::<SocketAddr>::new(now(0, 0));
+        let mut env = Env::new(now(0, 100_000), 0);
+        assert!(skew.needs_sample(env.now));
+        skew.defer(SessionId(1), CallId(1), MembershipRequest::Put(Vec::new()));
+        skew.await_sample(vec![peer(1), peer(2)], Duration::from_secs(1), &mut env);
+        assert!(!skew.mark_sampled(peer(1)));
+        assert!(skew.mark_sampled(peer(2)));
+        assert_eq!(skew.finish_sample(&mut env).len(), 1);
+        assert!(!skew.needs_sample(env.now));
     }
 }

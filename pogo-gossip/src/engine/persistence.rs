@@ -1,4 +1,4 @@
-//! The engine's interface for saving and restoring shared records.
+//! The engine's interface for saving and restoring shared records and the addresses of peers.
 //!
 //! Records are restored before any peer connects. Outdated ones are then corrected by
 //! last-writer-wins merging (R2) and by the markers left from collected tombstones (R19).
@@ -12,7 +12,7 @@ use crate::{
 impl<A: Address> Engine<A> {
     /// Restores records loaded from disk. Must be called before the first input.
     pub fn bring_back(&mut self, records: SharedStore) {
-        self.is_restored = !records.is_empty();
+        self.bootstrap.set_restored(!records.is_empty());
         self.shared = records;
     }
 
@@ -24,7 +24,7 @@ impl<A: Address> Engine<A> {
     /// Records whether the disk is failing. This peer then does not count as a durable replica of a checkpoint.
     #[cfg(any(test, feature = "runtime"))]
     pub(crate) const fn set_disk_failing(&mut self, is_failing: bool) {
-        self.is_disk_failing = is_failing;
+        self.writes.set_disk_failing(is_failing);
     }
 
     /// Returns the changes since the last call. They cover every write acknowledged by outputs so
@@ -41,5 +41,24 @@ impl<A: Address> Engine<A> {
     /// Returns the snapshot page that follows the key `after`, in key order.
     pub fn page(&self, after: Option<&ScopedKey>) -> Page {
         self.shared.page(after)
+    }
+}
+
+#[cfg(any(test, feature = "runtime"))]
+impl<A: Address> Engine<A> {
+    /// Enables the search for former peers, with the `addresses` that the previous process saved.
+    /// Must be called before the first input.
+    pub(crate) fn look_for_former_peers(&mut self, addresses: Vec<String>, has_fixed_port: bool) {
+        self.dialler.look_for_former_peers(addresses, has_fixed_port);
+    }
+
+    /// Returns the saved address that the index `seed` refers to, unless it is a configured seed.
+    pub(crate) fn former_peer(&self, seed: usize) -> Option<&str> {
+        self.dialler.seeds().former_peer(seed)
+    }
+
+    /// Returns the peers to dial after a restart.
+    pub(crate) fn peers_to_save(&self) -> Vec<&A> {
+        super::dialling::peers_to_save(&self.swim)
     }
 }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, num::NonZeroU32};
 
 use pogo_core::id::Scope;
 
-use super::Engine;
+use super::{topology::Topology, view::View};
 use crate::peer::{Address, PeerId};
 
 /// A number of voters of one scope.
@@ -14,31 +14,29 @@ pub(super) struct Quorum {
     size: usize,
 }
 
-impl<A: Address> Engine<A> {
-    pub(super) fn quorum(&self, scope: &Scope, size: NonZeroU32) -> Quorum {
+impl Quorum {
+    pub(super) fn new<A: Address>(
+        scope: &Scope,
+        size: NonZeroU32,
+        topology: &Topology<'_, A>,
+    ) -> Self {
         let mut size = size.get() as usize;
-        if !self.is_mesh() && self.view.chosen_voters(self.config.mesh).is_none() {
+        if !topology.swim.is_mesh() && topology.chosen_voters().is_none() {
             // Only linked peers respond, and there are fewer of them than a majority of so large a cluster.
-            size = size.min(self.members_on(scope, &self.expected_responders()));
+            let peers = topology.expected_responders();
+            let responds = |it: &PeerId| *it == topology.view.me() || peers.contains(it);
+            size = size.min(topology.view.voter_hosts(scope).filter(responds).count());
         }
-        Quorum { scope: scope.clone(), size }
+        Self { scope: scope.clone(), size }
     }
 
-    /// Returns whether this peer and `peers` together host a quorum, or none is needed.
-    pub(super) fn has_quorum(&self, quorum: Option<&Quorum>, peers: &BTreeSet<PeerId>) -> bool {
-        let counts = |peer| peer == self.config.me || peers.contains(&peer);
-        quorum.is_none_or(|it| self.is_quorum(it, counts))
+    /// Returns whether the peers that `counts` selects host this quorum.
+    pub(super) fn is_hosted_by(&self, view: &View, counts: impl Fn(PeerId) -> bool) -> bool {
+        view.voter_hosts(&self.scope).filter(|it| counts(*it)).count() >= self.size
     }
+}
 
-    /// Returns whether the peers that `counts` selects host a quorum.
-    pub(super) fn is_quorum(&self, quorum: &Quorum, counts: impl Fn(PeerId) -> bool) -> bool {
-        self.view.voter_hosts(&quorum.scope).filter(|it| counts(*it)).count() >= quorum.size
-    }
-
-    fn members_on(&self, scope: &Scope, peers: &BTreeSet<PeerId>) -> usize {
-        self.view
-            .voter_hosts(scope)
-            .filter(|it| *it == self.config.me || peers.contains(it))
-            .count()
-    }
+/// Returns whether this peer and `peers` together host a quorum, or none is needed.
+pub(super) fn has_quorum(quorum: Option<&Quorum>, peers: &BTreeSet<PeerId>, view: &View) -> bool {
+    quorum.is_none_or(|it| it.is_hosted_by(view, |peer| peer == view.me() || peers.contains(&peer)))
 }

@@ -3,18 +3,18 @@
 //! Every peer is probed over its link four times per detection window. A peer replies only if the
 //! sender is in its membership view, so a reply proves that it has not declared the sender failed.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use pogo_core::{
-    id::{BootId, Scope},
-    time::Timestamp,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
-use super::{Engine, LinkId, Output, SessionId, timers::Timer};
-use crate::{
-    message::Message,
-    peer::{Address, PeerId},
+use pogo_core::time::Timestamp;
+
+use super::{
+    LinkId, Output, SessionId, env::Env, sessions::Sessions, timers::Timer, topology::Topology,
+    view::View,
 };
+use crate::peer::{Address, PeerId};
 
 /// The sessions that need quorum probes, and the send times of recent rounds.
 #[derive(Debug, Default)]
@@ -27,83 +27,90 @@ pub(super) struct QuorumProbes {
 }
 
 impl QuorumProbes {
-    /// Starts a round and returns its number. Forgets rounds sent before `keep`.
-    fn begin(&mut self, now: Timestamp, keep: Timestamp) -> u64 {
+    /// Enables probes for `session`. Returns whether they were disabled, so that a round is due.
+    pub(super) fn enable(&mut self, session: SessionId) -> bool {
+        self.wanted_by.insert(session)
+    }
+
+    pub(super) fn disable(&mut self, session: SessionId) {
+        self.wanted_by.remove(&session);
+    }
+
+    /// Starts a round and schedules the next, if a session needs them. Returns its number and the
+    /// links to probe. Forgets rounds that are older than the detection `window`.
+    pub(super) fn begin_round<A: Address>(
+        &mut self,
+        window: Duration,
+        topology: &Topology<'_, A>,
+        env: &mut Env<A>,
+    ) -> Option<(u64, Vec<LinkId>)> {
+        if self.wanted_by.is_empty() {
+            return None;
+        }
+        let Topology { swim, links, view } = topology;
+        let now = env.now.mono;
         self.last += 1;
-        self.rounds.retain(|_, asked| *asked >= keep);
+        self.rounds.retain(|_, asked| *asked >= now.earlier_by(window));
         self.rounds.insert(self.last, now);
-        self.last
+        let is_probed = |it: &PeerId| links.to(*it).is_some() && view.has_peer(*it);
+        self.probed = swim.live_peers().filter(is_probed).collect();
+        env.arm_after(Timer::QuorumProbes, window / 4);
+        let voters = swim.live_peers().filter(|peer| !view.is_non_voter(*peer));
+        Some((self.last, voters.filter_map(|peer| links.to(peer)).collect()))
+    }
+
+    /// Adds a visible peer to the last round, and returns that round if it had missed the peer. A
+    /// new member must count before the next round, because a rolling restart may remove another
+    /// one by then.
+    pub(super) fn add_to_last_round(&mut self, peer: PeerId) -> Option<u64> {
+        (!self.wanted_by.is_empty() && self.probed.insert(peer)).then_some(self.last)
+    }
+
+    /// Reports the members on `peer`, which has answered `round`, to the sessions that need probes.
+    pub(super) fn on_reply<A: Address>(
+        &self,
+        peer: PeerId,
+        round: u64,
+        sessions: &Sessions,
+        view: &View,
+        env: &mut Env<A>,
+    ) {
+        let Some(&asked) = self.rounds.get(&round) else { return };
+        for &id in &self.wanted_by {
+            let Some(session) = sessions.get(id) else { continue };
+            let there = view.members(session.scope()).filter(|it| it.peer == peer);
+            for member in there.map(|it| it.info.id.boot).filter(|it| *it != session.boot()) {
+                env.emit(Output::Contact { session: id, member, asked });
+            }
+        }
     }
 }
 
-impl<A: Address> Engine<A> {
-    pub(super) fn on_probe_all(&mut self, session: SessionId, on: bool) {
-        if !on {
-            self.contacts.wanted_by.remove(&session);
-        } else if self.contacts.wanted_by.insert(session) {
-            self.send_quorum_probes();
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{DETECTION, Peers, advance, boot, env, link, open, outputs, peer};
 
-    pub(super) fn stop_quorum_probes(&mut self, session: SessionId) {
-        self.contacts.wanted_by.remove(&session);
-    }
+    #[test]
+    fn reply_counts_from_the_start_of_its_round_until_that_is_forgotten() {
+        let peers = Peers::linked(&[2]);
+        let mut env = env();
+        let mut sessions = Sessions::default();
+        let mut probes = QuorumProbes::default();
+        assert_eq!(probes.begin_round(DETECTION, &peers.topology(), &mut env), None);
+        assert!(probes.enable(open(&mut sessions, 1)));
+        let sent = env.now.mono;
+        let round = probes.begin_round(DETECTION, &peers.topology(), &mut env);
+        assert_eq!(round, Some((1, vec![link(2)])));
 
-    /// Probes every peer and schedules the next round.
-    pub(super) fn send_quorum_probes(&mut self) {
-        if self.contacts.wanted_by.is_empty() {
-            return;
-        }
-        let (now, window) = (self.now.mono, self.config.timing.detection);
-        let round = self.contacts.begin(now, now.earlier_by(window));
-        let voters = self.alive().filter(|peer| !self.view.is_non_voter(*peer));
-        let links: Vec<LinkId> = voters.filter_map(|peer| self.links.to(peer)).collect();
-        self.contacts.probed = self
-            .alive()
-            .filter(|it| self.links.to(*it).is_some() && self.view.has_peer(*it))
-            .collect();
-        for link in links {
-            self.send(link, Message::Ask(round));
-        }
-        self.note_contact(self.config.me, now);
-        self.timers.arm(Timer::QuorumProbes, now + window / 4);
-    }
-
-    /// Answers a quorum probe if its sender is in the local view.
-    pub(super) fn on_ask(&mut self, peer: PeerId, link: LinkId, round: u64) {
-        if self.view.has_peer(peer) {
-            self.send(link, Message::Counted(round));
-            // A new member must count before the next round, because a rolling restart may remove another one by then.
-            if !self.contacts.wanted_by.is_empty() && self.contacts.probed.insert(peer) {
-                self.send(link, Message::Ask(self.contacts.last));
-            }
-        }
-    }
-
-    /// Handles a reply to a quorum probe.
-    pub(super) fn on_counted(&mut self, peer: PeerId, round: u64) {
-        if let Some(asked) = self.contacts.rounds.get(&round) {
-            self.note_contact(peer, *asked);
-        }
-    }
-
-    fn note_contact(&mut self, peer: PeerId, asked: Timestamp) {
-        let sessions: Vec<(SessionId, Scope, BootId)> = self
-            .contacts
-            .wanted_by
-            .iter()
-            .filter_map(|id| {
-                let session = self.sessions.get(*id)?;
-                Some((*id, session.scope.clone(), session.boot))
-            })
-            .collect();
-        for (session, scope, me) in sessions {
-            let there = self.view.members(&scope).filter(|it| it.peer == peer);
-            let boots: Vec<BootId> =
-                there.map(|it| it.info.id.boot).filter(|boot| *boot != me).collect();
-            for member in boots {
-                self.emit(Output::Contact { session, member, asked });
-            }
-        }
+        advance(&mut env, DETECTION * 2);
+        probes.on_reply(peer(2), 1, &sessions, &peers.view, &mut env);
+        assert!(matches!(
+            outputs(&mut env)[..],
+            [Output::Contact { member, asked, .. }] if member == boot(2) && asked == sent
+        ));
+        probes.begin_round(DETECTION, &peers.topology(), &mut env);
+        probes.on_reply(peer(2), 1, &sessions, &peers.view, &mut env);
+        assert!(outputs(&mut env).is_empty());
     }
 }

@@ -6,22 +6,38 @@
 //! target is declared failed one round trip after its links closed, without a timeout. Otherwise
 //! the SWIM failure detector decides.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Engine, LinkId, Target};
+use super::{LinkId, Target, links::Links, topology::Topology};
 use crate::{
     LOG,
-    message::Message,
     peer::{Address, Life, PeerId},
-    swim::{Body, Packet},
+    swim::{Body, Swim},
 };
 
 /// First probe number for witness requests, chosen not to collide with SWIM probe numbers.
 const FIRST_WITNESS_PROBE: u64 = 1 << 63;
 
-/// Tracks peers that refuse connections.
+/// One effect of [`Refusals`].
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RefusalOutput {
+    /// Send a witness request or reply.
+    Send(LinkId, Body),
+    /// The peer may have lost the writes that it acknowledged.
+    ForgetAcks(PeerId),
+    /// No witness can reach the peer.
+    DeclareFailed(PeerId),
+}
+
+/// Tracks peers that refuse connections. The caller drains [`Refusals::poll_output`] after each
+/// call that takes the links or the topology.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
+    /// Whether a refusal can prove a failure at all.
+    is_enabled: bool,
+    /// Peers whose link closed and has not been restored. A refused dial may prove that they
+    /// failed.
+    disconnected: BTreeSet<PeerId>,
     /// Peers that refused the last dial and have not connected since.
     refused: BTreeSet<PeerId>,
     /// Peers whose datagram source differs from their advertised address. They are probably behind
@@ -32,6 +48,7 @@ pub(super) struct Refusals {
     /// Witness requests waiting for the result of our own dial, by target.
     requesters: BTreeMap<PeerId, Vec<(LinkId, u64)>>,
     last: u64,
+    outputs: VecDeque<RefusalOutput>,
 }
 
 #[derive(Debug)]
@@ -41,110 +58,91 @@ struct WitnessCheck {
     missing: BTreeSet<PeerId>,
 }
 
-impl<A: Address> Engine<A> {
+impl Refusals {
+    pub(super) fn new(is_enabled: bool) -> Self {
+        Self { is_enabled, ..Self::default() }
+    }
+
+    pub(super) fn poll_output(&mut self) -> Option<RefusalOutput> {
+        self.outputs.pop_front()
+    }
+
     /// Checks the source address of a peer's datagram to detect a proxy.
-    pub(super) fn note_source(&mut self, peer: PeerId, from: &A) {
-        match self.swim.peer(peer) {
+    pub(super) fn note_source<A: Address>(&mut self, peer: PeerId, from: &A, swim: &Swim<A>) {
+        match swim.peer(peer) {
             Some(_) if pogo_core::mutant::is_mutated("proxy refuses for its peer") => false,
-            Some(held) if held.life < Life::Dead && held.addr != *from => {
-                self.refusals.proxied.insert(peer)
-            }
-            Some(_) | None => self.refusals.proxied.remove(&peer),
+            Some(held) if held.life < Life::Dead && held.addr != *from => self.proxied.insert(peer),
+            Some(_) | None => self.proxied.remove(&peer),
         };
     }
 
-    /// Returns whether a refused connection to `addr` can prove that a peer failed.
-    pub fn heeds_refusal_at(&self, addr: &A) -> bool {
-        self.unlinked_at(addr).any(|peer| self.refusal_proves_failure(peer))
+    /// Records that the last link to `peer` has closed.
+    pub(super) fn on_disconnected(&mut self, peer: PeerId) {
+        self.disconnected.insert(peer);
     }
 
-    /// Returns the live peers at `addr` that have no link.
-    fn unlinked_at(&self, addr: &A) -> impl Iterator<Item = PeerId> {
-        let living = self.swim.peers().filter(move |it| it.addr == *addr && it.life < Life::Dead);
-        living.map(|it| it.peer).filter(|peer| self.links.to(*peer).is_none())
+    /// Forgets the closed link of a peer that is no longer dialled.
+    pub(super) fn forget_disconnection(&mut self, peer: PeerId) {
+        self.disconnected.remove(&peer);
     }
 
-    fn refusal_proves_failure(&self, peer: PeerId) -> bool {
-        self.config.timing.refusal_is_death && !self.refusals.proxied.contains(&peer)
+    /// Marks a newly connected peer as alive and resends any witness requests to it.
+    pub(super) fn on_connected<A: Address>(&mut self, peer: PeerId, links: &Links<A>) {
+        self.disconnected.remove(&peer);
+        self.clear_refusal(peer);
+        let Some(link) = links.to(peer) else { return };
+        let checks = self.checks.iter().filter(|(_, it)| it.missing.contains(&peer));
+        self.outputs.extend(checks.map(|(target, it)| request(link, *target, it.number)));
     }
 
-    /// Handles a failed dial of `addr`.
-    pub(super) fn on_missed(&mut self, addr: &A, refused: bool) {
-        let living: Vec<PeerId> = self.unlinked_at(addr).collect();
-        for peer in living {
-            if refused && self.refusal_proves_failure(peer) {
-                self.on_refused(peer);
-            } else {
-                self.refusals.refused.remove(&peer);
-                self.refusals.checks.remove(&peer);
-                self.answer_requesters(peer, true);
-            }
+    /// Handles a failed dial of a live peer that has no link.
+    pub(super) fn on_dial_failed<A: Address>(
+        &mut self,
+        peer: PeerId,
+        is_refused: bool,
+        topology: &Topology<'_, A>,
+    ) {
+        if is_refused && self.can_prove_failure(peer) {
+            self.on_refused(peer, topology);
+        } else {
+            self.clear_refusal(peer);
         }
     }
 
-    /// Handles a refused dial by asking witnesses, at most once per closed link.
-    fn on_refused(&mut self, peer: PeerId) {
-        self.refusals.refused.insert(peer);
-        // Peers that asked us were refused too, so there is no need to ask them.
-        let requesters = self.answer_requesters(peer, false);
-        if self.dials.disconnected.remove(&peer) {
-            // The peer may have lost the writes that it acknowledged.
-            self.forget_writes_of(peer);
-            let is_mesh = self.is_mesh();
-            let may_know = |it: &PeerId| {
-                *it != peer
-                    && !pogo_core::mutant::is_mutated("nobody is asked about a refusal")
-                    && !requesters.contains(it)
-                    && !self.refusals.refused.contains(it)
-                    && (is_mesh || self.links.to(*it).is_some())
-            };
-            let missing: BTreeSet<PeerId> = self.alive().filter(may_know).collect();
-            let number = FIRST_WITNESS_PROBE | self.refusals.last;
-            self.refusals.last += 1;
-            for witness in &missing {
-                self.ask_about(*witness, peer, number);
-            }
-            self.refusals.checks.insert(peer, WitnessCheck { number, missing });
-        }
-        self.remove_witness(peer);
-    }
-
-    fn ask_about(&mut self, witness: PeerId, target: PeerId, probe: u64) {
-        if let Some(link) = self.links.to(witness) {
-            self.send_witness_packet(link, Body::PingReq { target, probe });
-        }
-    }
-
-    fn send_witness_packet(&mut self, link: LinkId, body: Body) {
-        let packet = Packet { from: self.config.me, body, updates: Vec::new() };
-        self.send(link, Message::Swim(packet));
-    }
-
-    /// Handles witness requests and replies. Returns `true` if the message was consumed. SWIM sends
+    /// Handles witness requests and replies. Returns `true` if the packet was consumed. SWIM sends
     /// `PingReq` only by datagram, but it must still see replies for their piggybacked updates.
-    pub(super) fn handle_witness_packet(&mut self, link: LinkId, message: &Message<A>) -> bool {
-        let (Message::Swim(packet), Some(from)) = (message, self.links.peer(link)) else {
-            return false;
-        };
-        match packet.body {
-            Body::PingReq { target, probe } if target != self.config.me => {
-                self.on_asked_about(from, link, target, probe);
+    ///
+    /// `dial` tries to reach the target of a request, and returns whether a dial is pending.
+    pub(super) fn on_packet<A: Address>(
+        &mut self,
+        link: LinkId,
+        body: Body,
+        topology: &Topology<'_, A>,
+        dial: impl FnOnce(Target<A>) -> bool,
+    ) -> bool {
+        let Some(from) = topology.links.peer(link) else { return false };
+        match body {
+            Body::PingReq { target, probe } if target != topology.view.me() => {
+                // The requester was refused too.
+                if let Some(check) = self.checks.get_mut(&target) {
+                    check.missing.remove(&from);
+                }
+                self.on_request(link, target, probe, topology, dial);
                 return true;
             }
             Body::Ack { of, probe } if probe >= FIRST_WITNESS_PROBE => {
-                if self.refusals.checks.get(&of).is_some_and(|check| check.number == probe) {
+                if self.checks.get(&of).is_some_and(|check| check.number == probe) {
                     tracing::debug!(
                         target: LOG,
                         peer = ?of,
                         heard_by = ?from,
                         "a peer refuses our connections, but another peer can reach it"
                     );
-                    self.refusals.checks.remove(&of);
+                    self.checks.remove(&of);
                 }
             }
             Body::Nack { probe } if probe >= FIRST_WITNESS_PROBE => {
-                let mut checks = self.refusals.checks.values_mut();
-                if let Some(check) = checks.find(|check| check.number == probe) {
+                if let Some(check) = self.checks.values_mut().find(|check| check.number == probe) {
                     check.missing.remove(&from);
                 }
                 self.conclude();
@@ -158,67 +156,90 @@ impl<A: Address> Engine<A> {
         false
     }
 
-    /// Answers a witness request. Dials `target` first if there is no link to it.
-    fn on_asked_about(&mut self, from: PeerId, link: LinkId, target: PeerId, probe: u64) {
-        if let Some(check) = self.refusals.checks.get_mut(&target) {
-            check.missing.remove(&from);
+    /// Clears the refusal state of a peer that failed or left.
+    pub(super) fn forget(&mut self, peer: PeerId) {
+        self.refused.remove(&peer);
+        self.proxied.remove(&peer);
+        self.checks.remove(&peer);
+        self.answer_requesters(peer, false);
+        self.remove_witness(peer);
+    }
+
+    /// Returns whether a refused connection to `peer` can prove that it failed.
+    pub(super) fn can_prove_failure(&self, peer: PeerId) -> bool {
+        self.is_enabled && !self.proxied.contains(&peer)
+    }
+
+    /// Records that `peer` has not refused the last dial, so that it may be alive.
+    fn clear_refusal(&mut self, peer: PeerId) {
+        self.refused.remove(&peer);
+        self.checks.remove(&peer);
+        self.answer_requesters(peer, true);
+    }
+
+    /// Handles a refused dial by asking witnesses, at most once per closed link.
+    fn on_refused<A: Address>(&mut self, peer: PeerId, topology: &Topology<'_, A>) {
+        let Topology { swim, links, .. } = topology;
+        self.refused.insert(peer);
+        // Peers that asked us were refused too, so there is no need to ask them.
+        let requesters = self.answer_requesters(peer, false).into_iter();
+        let requesters: BTreeSet<PeerId> =
+            requesters.filter_map(|(it, _)| links.peer(it)).collect();
+        if self.disconnected.remove(&peer) {
+            self.outputs.push_back(RefusalOutput::ForgetAcks(peer));
+            let is_mesh = swim.is_mesh();
+            let may_know = |it: &PeerId| {
+                *it != peer
+                    && !pogo_core::mutant::is_mutated("nobody is asked about a refusal")
+                    && !requesters.contains(it)
+                    && !self.refused.contains(it)
+                    && (is_mesh || links.to(*it).is_some())
+            };
+            let missing: BTreeSet<PeerId> = swim.live_peers().filter(may_know).collect();
+            let number = FIRST_WITNESS_PROBE | self.last;
+            self.last += 1;
+            let witnesses = missing.iter().filter_map(|witness| links.to(*witness));
+            self.outputs.extend(witnesses.map(|link| request(link, peer, number)));
+            self.checks.insert(peer, WitnessCheck { number, missing });
         }
-        let living =
-            self.swim.peer(target).filter(|it| it.life < Life::Dead).map(|it| it.addr.clone());
-        let reachable = match living {
-            Some(_) if self.links.to(target).is_some() => true,
-            Some(addr) if !self.refusals.refused.contains(&target) => {
-                let there = Target::Peer(addr);
-                self.dial(there.clone());
-                if self.dials.dialling.contains(&there) {
-                    return self.refusals.requesters.entry(target).or_default().push((link, probe));
+        self.remove_witness(peer);
+    }
+
+    /// Answers a witness request. Dials `target` first if there is no link to it.
+    fn on_request<A: Address>(
+        &mut self,
+        link: LinkId,
+        target: PeerId,
+        probe: u64,
+        topology: &Topology<'_, A>,
+        dial: impl FnOnce(Target<A>) -> bool,
+    ) {
+        let is_reachable = match topology.swim.peer(target).filter(|it| it.life < Life::Dead) {
+            Some(_) if topology.links.to(target).is_some() => true,
+            Some(living) if !self.refused.contains(&target) => {
+                if dial(Target::Peer(living.addr.clone())) {
+                    return self.requesters.entry(target).or_default().push((link, probe));
                 }
                 true
             }
             Some(_) | None => false,
         };
-        self.answer_about(link, target, probe, reachable);
+        self.outputs.push_back(reply(link, target, probe, is_reachable));
         self.conclude();
     }
 
-    fn answer_about(&mut self, link: LinkId, target: PeerId, probe: u64, reachable: bool) {
-        let body = if reachable { Body::Ack { of: target, probe } } else { Body::Nack { probe } };
-        self.send_witness_packet(link, body);
-    }
-
-    /// Answers the pending witness requests about `peer` and returns the requesters.
-    fn answer_requesters(&mut self, peer: PeerId, reachable: bool) -> BTreeSet<PeerId> {
-        let requesters = self.refusals.requesters.remove(&peer).unwrap_or_default();
-        for (link, probe) in &requesters {
-            self.answer_about(*link, peer, *probe, reachable);
+    /// Answers the pending witness requests about `peer` and returns them.
+    fn answer_requesters(&mut self, peer: PeerId, is_reachable: bool) -> Vec<(LinkId, u64)> {
+        let requests = self.requesters.remove(&peer).unwrap_or_default();
+        for (link, probe) in &requests {
+            self.outputs.push_back(reply(*link, peer, *probe, is_reachable));
         }
-        requesters.into_iter().filter_map(|(link, _)| self.links.peer(link)).collect()
-    }
-
-    /// Marks a newly connected peer as alive and resends any witness requests to it.
-    pub(super) fn on_heard(&mut self, peer: PeerId) {
-        self.refusals.refused.remove(&peer);
-        self.refusals.checks.remove(&peer);
-        self.answer_requesters(peer, true);
-        let checks = self.refusals.checks.iter().filter(|(_, it)| it.missing.contains(&peer));
-        let checks: Vec<_> = checks.map(|(target, it)| (*target, it.number)).collect();
-        for (target, number) in checks {
-            self.ask_about(peer, target, number);
-        }
-    }
-
-    /// Clears the refusal state of a peer that failed or left.
-    pub(super) fn forget_refusals_of(&mut self, peer: PeerId) {
-        self.refusals.refused.remove(&peer);
-        self.refusals.proxied.remove(&peer);
-        self.refusals.checks.remove(&peer);
-        self.answer_requesters(peer, false);
-        self.remove_witness(peer);
+        requests
     }
 
     /// Stops waiting for `peer` as a witness.
     fn remove_witness(&mut self, peer: PeerId) {
-        for check in self.refusals.checks.values_mut() {
+        for check in self.checks.values_mut() {
             check.missing.remove(&peer);
         }
         self.conclude();
@@ -226,12 +247,83 @@ impl<A: Address> Engine<A> {
 
     /// Declares failed every peer that no witness can reach.
     fn conclude(&mut self) {
-        let checks = self.refusals.checks.iter();
-        let proven = checks.filter(|(_, check)| check.missing.is_empty());
-        let proven: Vec<PeerId> = proven.map(|(peer, _)| *peer).collect();
-        for peer in proven {
-            self.refusals.checks.remove(&peer);
-            self.swim.proof_of_death(self.now.mono, peer);
+        self.checks.retain(|peer, check| {
+            let is_proven = check.missing.is_empty();
+            self.outputs.extend(is_proven.then_some(RefusalOutput::DeclareFailed(*peer)));
+            !is_proven
+        });
+    }
+}
+
+const fn request(link: LinkId, target: PeerId, probe: u64) -> RefusalOutput {
+    RefusalOutput::Send(link, Body::PingReq { target, probe })
+}
+
+const fn reply(link: LinkId, target: PeerId, probe: u64, is_reachable: bool) -> RefusalOutput {
+    let body = if is_reachable { Body::Ack { of: target, probe } } else { Body::Nack { probe } };
+    RefusalOutput::Send(link, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{Peers, addr, link, peer};
+
+    const PROBE: u64 = FIRST_WITNESS_PROBE;
+
+    fn outputs(refusals: &mut Refusals) -> Vec<RefusalOutput> {
+        std::iter::from_fn(|| refusals.poll_output()).collect()
+    }
+
+    /// Returns the state after the link to peer 2 has closed. Peer 3 is a witness.
+    fn disconnected() -> (Refusals, Peers) {
+        let mut peers = Peers::linked(&[2, 3]);
+        peers.unlink(2);
+        let mut refusals = Refusals::new(true);
+        refusals.on_disconnected(peer(2));
+        (refusals, peers)
+    }
+
+    #[test]
+    fn refusal_proves_failure_only_if_the_witness_is_refused_too() {
+        for (body, expected) in [
+            (Body::Nack { probe: PROBE }, vec![RefusalOutput::DeclareFailed(peer(2))]),
+            (Body::Ack { of: peer(2), probe: PROBE }, vec![]),
+        ] {
+            let (mut refusals, peers) = disconnected();
+            refusals.on_dial_failed(peer(2), true, &peers.topology());
+            assert_eq!(
+                outputs(&mut refusals),
+                [RefusalOutput::ForgetAcks(peer(2)), request(link(3), peer(2), PROBE)]
+            );
+            assert!(!refusals.on_packet(link(3), body, &peers.topology(), |_| false));
+            assert_eq!(outputs(&mut refusals), expected);
         }
+    }
+
+    #[test]
+    fn refusal_of_a_proxied_peer_is_ignored() {
+        let (mut refusals, peers) = disconnected();
+        refusals.note_source(peer(2), &addr(9), &peers.swim);
+        refusals.on_dial_failed(peer(2), true, &peers.topology());
+        assert_eq!(outputs(&mut refusals), []);
+    }
+
+    #[test]
+    fn witness_replies_after_its_own_dial_and_does_not_ask_the_requester() {
+        let (mut refusals, peers) = disconnected();
+        let body = Body::PingReq { target: peer(2), probe: PROBE };
+        let dial = |target| target == Target::Peer(addr(2));
+        assert!(refusals.on_packet(link(3), body, &peers.topology(), dial));
+        assert_eq!(outputs(&mut refusals), []);
+        refusals.on_dial_failed(peer(2), true, &peers.topology());
+        assert_eq!(
+            outputs(&mut refusals),
+            [
+                reply(link(3), peer(2), PROBE, false),
+                RefusalOutput::ForgetAcks(peer(2)),
+                RefusalOutput::DeclareFailed(peer(2)),
+            ]
+        );
     }
 }

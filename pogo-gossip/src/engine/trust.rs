@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use pogo_core::id::MemberName;
 
-use super::Engine;
 use crate::{
     owned_records::Signer,
     peer::{Address, PeerId},
+    swim::Swim,
 };
 
 /// Record signing and reserved names. By default, every peer in the cluster is trusted.
@@ -25,13 +25,13 @@ impl<A> Default for Trust<A> {
     }
 }
 
-impl<A: Address> Engine<A> {
+impl<A: Address> Trust<A> {
     /// Returns whether a member on `peer` may use `name`.
-    pub(super) fn may_use_name(&self, peer: PeerId, name: &MemberName) -> bool {
-        let Some(owner) = self.config.trust.names.get(name) else { return true };
-        if peer == self.config.me {
-            return *owner == self.config.addr;
+    pub(super) fn may_use_name(&self, peer: PeerId, name: &MemberName, swim: &Swim<A>) -> bool {
+        let Some(owner) = self.names.get(name) else { return true };
+        if peer == swim.me().peer {
+            return *owner == swim.me().addr;
         }
-        self.swim.peer(peer).is_some_and(|it| it.addr == *owner)
+        swim.addr_of(peer) == Some(owner)
     }
 }

@@ -82,7 +82,7 @@ impl<A: Address> Swim<A> {
     /// Finishes handling an input: pushes urgent updates and schedules a gossip round for the rest.
     pub(super) fn finish(&mut self, now: Timestamp) {
         let urgent = std::mem::take(&mut self.urgent);
-        let meshed = self.peers.living() < self.mesh;
+        let meshed = self.is_mesh();
         if !urgent.is_empty() && meshed {
             self.push(&urgent);
         }

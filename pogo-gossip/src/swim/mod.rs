@@ -212,11 +212,6 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// Returns the number of other peers that are alive or suspected.
-    pub(crate) fn living(&self) -> usize {
-        self.peers.living()
-    }
-
     /// Declares `peer` failed immediately, because its process is known to have exited.
     pub fn proof_of_death(&mut self, now: Timestamp, peer: PeerId) {
         self.compensate_for_pause(now);
@@ -284,6 +279,41 @@ impl<A: Address> Swim<A> {
     /// Returns the peer list for a `Hello`, with this peer first.
     pub fn all(&self) -> Vec<Update<A>> {
         std::iter::once(&self.me).chain(self.peers.iter()).cloned().collect()
+    }
+
+    /// Returns the address of another peer.
+    pub(crate) fn addr_of(&self, peer: PeerId) -> Option<&A> {
+        self.peers.get(peer).map(|it| &it.addr)
+    }
+
+    /// Returns whether another peer is live: alive or suspected.
+    pub(crate) fn is_live(&self, peer: PeerId) -> bool {
+        self.peers.get(peer).is_some_and(|it| is_living(it.life))
+    }
+
+    /// Returns the other live peers, ordered by id.
+    pub(crate) fn live_peers(&self) -> impl Iterator<Item = PeerId> {
+        self.peers.iter().filter(|it| is_living(it.life)).map(|it| it.peer)
+    }
+
+    /// Returns whether another live peer advertises `addr`.
+    pub(crate) fn has_live_peer_at(&self, addr: &A) -> bool {
+        self.peers.iter().any(|it| it.addr == *addr && is_living(it.life))
+    }
+
+    /// Returns whether no other peer is live.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.live_peers().next().is_none()
+    }
+
+    /// Returns the largest cluster size, including this peer, that uses a full mesh.
+    pub(crate) const fn mesh(&self) -> usize {
+        self.mesh
+    }
+
+    /// Returns whether the cluster is small enough for a full mesh of links.
+    pub(crate) fn is_mesh(&self) -> bool {
+        self.peers.living() < self.mesh
     }
 
     /// Compensates for a pause of this process. If a deadline was missed, extends every timeout by

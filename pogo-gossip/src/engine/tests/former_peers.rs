@@ -126,7 +126,7 @@ fn members_that_restart_together_connect_before_either_serves() {
     net.run(MS * 500);
     launch(&mut net, 1, &[0]);
     assert!(await_join(&mut net, 0) < MS * 20);
-    assert_eq!(net.hosts[0].engine.as_ref().unwrap().alive().count(), 1);
+    assert_eq!(net.hosts[0].engine.as_ref().unwrap().swim.live_peers().count(), 1);
 }
 
 #[test]

@@ -43,8 +43,8 @@ fn write_is_one_message_for_all_links() {
     let session = net.session(0);
     let engine = net.hosts[0].engine.as_mut().unwrap();
     for request in [put("spec/a", record(1, "v")), publish("report/a", Some("v"))] {
-        engine.handle(engine.now, Input::Request { session, call: CallId(0), request });
-        let effects: Vec<_> = std::iter::from_fn(|| engine.outputs.pop_effect()).collect();
+        engine.handle(engine.env.now, Input::Request { session, call: CallId(0), request });
+        let effects: Vec<_> = std::iter::from_fn(|| engine.env.outputs.pop_effect()).collect();
         assert!(
             matches!(&effects[..], [Effect::ToAll(links, _)] if links.len() == 4),
             "{effects:?}"
@@ -59,7 +59,8 @@ fn session_receives_only_records_of_its_scope() {
     let keys =
         keys.map(|(scope, key)| ScopedKey { scope: scope.parse().unwrap(), key: Key::new(key) });
     let engine = net.hosts[0].engine.as_mut().unwrap();
-    engine.notify_shared(keys.map(|key| (key, record(1, "v"))).into(), None);
+    let merged = keys.map(|key| (key, record(1, "v"))).into();
+    engine.sessions.notify_shared(merged, None, &mut engine.env);
     net.handle(0, Input::Timeout);
     assert_eq!(records(&net, 0), ["b", "a"]);
 }

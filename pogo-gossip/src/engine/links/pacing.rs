@@ -14,6 +14,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     mem,
+    ops::RangeInclusive,
 };
 
 use pogo_core::{
@@ -21,15 +22,12 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{
-    Engine, LinkId,
-    bootstrap::END_OF_ROUND,
-    records::{PART, parts},
-};
+use super::Links;
 use crate::{
-    message::Message,
+    engine::{LinkId, env::Env},
+    message::{CREDIT, Message},
     peer::{Address, PeerId},
-    shared_records::{ScopedKey, SyncMessage, record_bytes},
+    shared_records::{ScopedKey, SharedStore, SyncMessage, record_bytes},
 };
 
 /// Bulk transfers wait while this many bytes are in flight. It allows 14 MB/s at a round-trip time
@@ -41,14 +39,14 @@ const SMALL: usize = 16 << 10;
 const SMALL_WINDOW: usize = 8 << 20;
 /// Bytes between two credit probes. It is less than the window, so a full window has a probe.
 const PROBE_AFTER: usize = 256 << 10;
-/// The id of the empty read that serves as a credit probe. Ordinary reads never use it.
-pub(super) const CREDIT: u64 = END_OF_ROUND + 1;
+/// Maximum size of one part of a record batch, in bytes.
+const PART: usize = 256 * 1024;
 
 type Records = Vec<(ScopedKey, Record)>;
 
 /// The reason for sending records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(in crate::engine) enum Purpose {
     /// The local write with this id.
     Write(u64),
     /// The reply to the peer's read with this id.
@@ -71,6 +69,13 @@ struct Probe {
     bytes: usize,
     /// All writes up to this id precede the probe.
     writes: u64,
+}
+
+/// The result of an answered credit probe.
+#[derive(Debug)]
+pub(in crate::engine) struct Credit {
+    /// The ids of the writes that are now known to have reached the peer.
+    pub(in crate::engine) delivered: Option<RangeInclusive<u64>>,
 }
 
 /// The window and the queues of one link.
@@ -98,7 +103,7 @@ pub(super) struct Pacer {
 
 impl Pacer {
     /// Returns whether any records wait for the window.
-    pub(super) fn has_backlog(&self) -> bool {
+    fn has_backlog(&self) -> bool {
         !(self.writes.is_empty() && self.replies.is_empty() && self.forwards.is_empty())
     }
 
@@ -157,13 +162,20 @@ impl Pacer {
     }
 }
 
-impl<A: Address> Engine<A> {
-    /// Sends stored records on each link, as soon as its window allows.
-    pub(super) fn send_paced(&mut self, mut links: Vec<LinkId>, purpose: Purpose, all: Records) {
+impl<A: Address> Links<A> {
+    /// Sends stored records on each link whose window allows it, and queues them on the others.
+    /// Returns those others, for [`fill_window`](Self::fill_window).
+    pub(in crate::engine) fn send_or_queue(
+        &mut self,
+        mut links: Vec<LinkId>,
+        purpose: Purpose,
+        all: Records,
+        env: &mut Env<A>,
+    ) -> Vec<LinkId> {
         let bytes = size(&all);
         let mut waiting = Vec::new();
         links.retain(|link| {
-            let Some(pacer) = self.links.pacer_mut(*link) else { return false };
+            let Some(pacer) = self.pacer_mut(*link) else { return false };
             let is_admitted = pacer.admits(bytes);
             if !is_admitted {
                 let keys = all.iter().map(|(key, record)| (key.clone(), record.stamp)).collect();
@@ -175,15 +187,91 @@ impl<A: Address> Engine<A> {
         if !links.is_empty() {
             let mut parts = parts(all).into_iter().peekable();
             while let Some(records) = parts.next() {
-                self.send_part(&links, purpose, records, parts.peek().is_some());
+                self.send_part(&links, purpose, records, parts.peek().is_some(), env);
             }
         }
-        for link in waiting {
-            self.fill_window(link);
+        waiting
+    }
+
+    /// Sends waiting records until the window is full. `is_awaited` returns whether a caller still
+    /// waits for a write, or `None` if the peer no longer needs it.
+    pub(in crate::engine) fn fill_window(
+        &mut self,
+        link: LinkId,
+        shared: &SharedStore,
+        is_awaited: impl Fn(u64, PeerId) -> Option<bool>,
+        env: &mut Env<A>,
+    ) {
+        while let Some(mut transfer) = self.pacer_mut(link).and_then(Pacer::next_transfer) {
+            let Some(records) = self.take_part(link, &mut transfer, shared, &is_awaited) else {
+                continue;
+            };
+            let purpose = transfer.purpose;
+            let more = !transfer.keys.is_empty();
+            if let Some(pacer) = self.pacer_mut(link).filter(|_| more) {
+                pacer.queue(purpose).push_front(transfer);
+            }
+            self.send_part(&[link], purpose, records, more, env);
         }
     }
 
-    fn send_part(&mut self, links: &[LinkId], purpose: Purpose, records: Records, more: bool) {
+    /// Handles the answer to the oldest credit probe. Returns `None` if there was no such probe.
+    pub(in crate::engine) fn on_credit(&mut self, link: LinkId, now: Timestamp) -> Option<Credit> {
+        let pacer = self.pacer_mut(link)?;
+        let Probe { bytes, writes } = pacer.probes.pop_front()?;
+        pacer.in_flight -= bytes;
+        pacer.progressed = Some(now);
+        let delivered = (writes > pacer.delivered).then(|| pacer.delivered + 1..=writes);
+        pacer.delivered = pacer.delivered.max(writes);
+        Some(Credit { delivered })
+    }
+
+    /// Records the arrival of bulk data, which the peer's responses may be queued behind.
+    pub(in crate::engine) fn note_bulk_data(
+        &mut self,
+        link: LinkId,
+        message: &Message<A>,
+        now: Timestamp,
+    ) {
+        let is_bulk = message.is_partial_frame()
+            || matches!(message, Message::Get { question: CREDIT, .. })
+            || matches!(
+                message,
+                Message::Put { records, .. } | Message::Sync(SyncMessage::Records { records, .. })
+                    if size(records) > SMALL
+            );
+        if is_bulk && let Some(pacer) = self.pacer_mut(link) {
+            pacer.progressed = Some(now);
+        }
+    }
+
+    /// Returns whether any records wait for the window of a link to `peer`.
+    pub(in crate::engine) fn has_backlog(&self, peer: PeerId) -> bool {
+        self.pacers(peer).any(Pacer::has_backlog)
+    }
+
+    /// Returns when bulk data last arrived from or at `peer`.
+    pub(in crate::engine) fn last_progress(&self, peer: PeerId) -> Option<Timestamp> {
+        self.pacers(peer).filter_map(|it| it.progressed).max()
+    }
+
+    /// Like [`last_progress`](Self::last_progress), but only while the write `id` is on its way.
+    pub(in crate::engine) fn last_progress_of_write(
+        &self,
+        peer: PeerId,
+        id: u64,
+    ) -> Option<Timestamp> {
+        self.pacers(peer).filter(|it| it.delivered < id).filter_map(|it| it.progressed).max()
+    }
+
+    fn send_part(
+        &mut self,
+        links: &[LinkId],
+        purpose: Purpose,
+        records: Records,
+        more: bool,
+        env: &mut Env<A>,
+    ) {
         let bytes = size(&records);
         let message = match purpose {
             Purpose::Write(batch) => Message::Put { batch, records, more },
@@ -191,42 +279,37 @@ impl<A: Address> Engine<A> {
                 Message::Sync(SyncMessage::Records { records, last: false })
             }
         };
-        self.send_to_all(links.to_vec(), message);
+        self.send_to_all(links.to_vec(), message, env);
         for link in links {
             if let (Purpose::Reply(question), false) = (purpose, more) {
-                self.send(*link, Message::Answered(question));
+                self.send(*link, Message::Answered(question), env);
             }
-            if self.links.pacer_mut(*link).is_some_and(|it| it.on_sent(purpose, bytes, more)) {
-                self.send(*link, Message::Get { question: CREDIT, keys: Vec::new() });
+            if self.pacer_mut(*link).is_some_and(|it| it.on_sent(purpose, bytes, more)) {
+                self.send(*link, Message::Get { question: CREDIT, keys: Vec::new() }, env);
             }
-        }
-    }
-
-    /// Sends waiting records until the window is full.
-    fn fill_window(&mut self, link: LinkId) {
-        while let Some(mut transfer) = self.links.pacer_mut(link).and_then(Pacer::next_transfer) {
-            let Some(records) = self.take_part(link, &mut transfer) else { continue };
-            let (purpose, more) = (transfer.purpose, !transfer.keys.is_empty());
-            if let Some(pacer) = self.links.pacer_mut(link).filter(|_| more) {
-                pacer.queue(purpose).push_front(transfer);
-            }
-            self.send_part(&[link], purpose, records, more);
         }
     }
 
     /// Looks up the next part of a transfer. Returns `None` if the transfer is obsolete.
-    fn take_part(&mut self, link: LinkId, transfer: &mut Transfer) -> Option<Records> {
+    fn take_part(
+        &mut self,
+        link: LinkId,
+        transfer: &mut Transfer,
+        shared: &SharedStore,
+        is_awaited: impl Fn(u64, PeerId) -> Option<bool>,
+    ) -> Option<Records> {
         // If a caller relies on the peer having a replaced record, its replacement is sent instead.
         let is_awaited = match transfer.purpose {
-            Purpose::Write(id) => self.writes.is_awaited(id, self.links.peer(link)?)?,
+            Purpose::Write(id) => is_awaited(id, self.peer(link)?)?,
             Purpose::Reply(_) => true,
             Purpose::Forward => false,
         };
         let is_reply = matches!(transfer.purpose, Purpose::Reply(_));
-        let replied = &mut self.links.pacer_mut(link)?.replied;
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let replied = &mut self.pacer_mut(link)?.replied;
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while let Some((key, stamp)) = transfer.keys.pop_front() {
-            let record = self.shared.get(&key).filter(|it| is_awaited || it.stamp == stamp);
+            let record = shared.get(&key).filter(|it| is_awaited || it.stamp == stamp);
             let Some(record) = record else { continue };
             if is_reply && replied.get(&key) == Some(&record.stamp) {
                 continue;
@@ -244,44 +327,62 @@ impl<A: Address> Engine<A> {
         (transfer.purpose != Purpose::Forward || !records.is_empty()).then_some(records)
     }
 
-    /// Handles the answer to the oldest credit probe.
-    pub(super) fn on_credit(&mut self, peer: PeerId, link: LinkId) {
-        let Some(pacer) = self.links.pacer_mut(link) else { return };
-        let Some(Probe { bytes, writes }) = pacer.probes.pop_front() else { return };
-        pacer.in_flight -= bytes;
-        pacer.progressed = Some(self.now.mono);
-        if writes > pacer.delivered {
-            let first = mem::replace(&mut pacer.delivered, writes) + 1;
-            self.writes.note_delivery(first..=writes, peer, self.now.mono);
+    fn pacer_mut(&mut self, id: LinkId) -> Option<&mut Pacer> {
+        self.by_id.get_mut(&id).map(|link| &mut link.pacer)
+    }
+
+    /// Returns the flow control state of each link to `peer`.
+    fn pacers(&self, peer: PeerId) -> impl Iterator<Item = &Pacer> {
+        let links = self.by_peer.get(&peer).into_iter().flatten();
+        links.filter_map(|id| self.by_id.get(id)).map(|link| &link.pacer)
+    }
+}
+
+/// Splits records into parts that each fit in a frame.
+pub(in crate::engine) fn parts(records: Vec<(ScopedKey, Record)>) -> Vec<Vec<(ScopedKey, Record)>> {
+    if records.iter().map(|(key, record)| record_bytes(key, record)).sum::<usize>() <= PART {
+        return vec![records];
+    }
+    let mut parts: Vec<Vec<_>> = vec![Vec::new()];
+    let mut size = 0;
+    for (key, record) in records {
+        let len = record_bytes(&key, &record);
+        if size > 0 && size + len > PART {
+            parts.push(Vec::new());
+            size = 0;
         }
-        self.fill_window(link);
-    }
-
-    /// Records the arrival of bulk data, which the peer's responses may be queued behind.
-    pub(super) fn note_bulk_data(&mut self, link: LinkId, message: &Message<A>) {
-        let is_bulk = message.is_partial_frame()
-            || matches!(message, Message::Get { question: CREDIT, .. })
-            || matches!(
-                message,
-                Message::Put { records, .. } | Message::Sync(SyncMessage::Records { records, .. })
-                    if size(records) > SMALL
-            );
-        if is_bulk && let Some(pacer) = self.links.pacer_mut(link) {
-            pacer.progressed = Some(self.now.mono);
+        size += len;
+        if let Some(part) = parts.last_mut() {
+            part.push((key, record));
         }
     }
-
-    /// Returns when bulk data last arrived from or at `peer`.
-    pub(super) fn last_progress(&self, peer: PeerId) -> Option<Timestamp> {
-        self.links.pacers(peer).filter_map(|it| it.progressed).max()
-    }
-
-    /// Like [`last_progress`](Self::last_progress), but only while the write `id` is on its way.
-    pub(super) fn last_progress_of_write(&self, peer: PeerId, id: u64) -> Option<Timestamp> {
-        self.links.pacers(peer).filter(|it| it.delivered < id).filter_map(|it| it.progressed).max()
-    }
+    parts
 }
 
 fn size(records: &[(ScopedKey, Record)]) -> usize {
     records.iter().map(|(key, record)| record_bytes(key, record)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{Peers, env, key, link, peer, record};
+
+    #[test]
+    fn credit_reports_delivered_writes_and_reopens_the_window() {
+        let mut links = Peers::linked(&[2]).links;
+        let mut env = env();
+        let mut shared = SharedStore::default();
+        let large = record(1, &"x".repeat(WINDOW / 3));
+        for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {
+            shared.merge_copy(&key(name), &large);
+            let records = vec![(key(name), large.clone())];
+            let waiting = links.send_or_queue(vec![link(2)], Purpose::Write(id), records, &mut env);
+            assert_eq!(waiting.is_empty(), id < 3);
+        }
+        assert!(links.has_backlog(peer(2)));
+        assert_eq!(links.on_credit(link(2), env.now.mono).unwrap().delivered, Some(1..=1));
+        links.fill_window(link(2), &shared, |_, _| Some(true), &mut env);
+        assert!(!links.has_backlog(peer(2)));
+    }
 }

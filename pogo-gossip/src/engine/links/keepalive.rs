@@ -5,11 +5,11 @@
 //! blamed on its peers. An idle link gets a keepalive request. If there is no reply by the end of
 //! the detection window, the link is closed and redialled.
 
-use super::{Engine, LinkId, Output, timers::Timer};
-use crate::{LOG, message::Message, peer::Address};
+use super::Links;
+use crate::{engine::LinkId, message::Message, peer::Address};
 
 /// Ticks per detection window. A link that is silent for this many ticks may be closed.
-pub(super) const TICKS_PER_WINDOW: u32 = 4;
+pub(in crate::engine) const TICKS_PER_WINDOW: u32 = 4;
 /// Ticks allowed for a reply to a keepalive.
 const REPLY_TICKS: u32 = 2;
 /// Approximate number of idle links probed per tick in a large cluster.
@@ -73,39 +73,47 @@ impl IdleState {
     }
 }
 
-impl<A: Address> Engine<A> {
-    /// Sends keepalives on idle links and closes unresponsive ones.
-    pub(super) fn check_idle_links(&mut self) {
-        self.timers
-            .arm(Timer::Keepalive, self.now.mono + self.config.timing.detection / TICKS_PER_WINDOW);
-        let share = u32::try_from(self.links.len() / KEEPALIVES_PER_TICK).unwrap_or(u32::MAX);
+/// The links that need attention after a tick.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct IdleLinks {
+    /// Links that did not reply in time.
+    pub(in crate::engine) unresponsive: Vec<LinkId>,
+    /// Links that need a keepalive.
+    pub(in crate::engine) silent: Vec<LinkId>,
+}
+
+impl<A: Address> Links<A> {
+    /// Advances the idle time of every link by one tick.
+    pub(in crate::engine) fn tick(&mut self) -> IdleLinks {
+        let share = u32::try_from(self.by_id.len() / KEEPALIVES_PER_TICK).unwrap_or(u32::MAX);
         let timeout = share.max(TICKS_PER_WINDOW - REPLY_TICKS);
-        let (mut dead, mut silent) = (Vec::new(), Vec::new());
-        for (link, idle) in self.links.idle_states() {
-            idle.tick();
-            if idle.is_timed_out() && !pogo_core::mutant::is_mutated("silent link is kept") {
-                dead.push(link);
-            } else if idle.needs_keepalive(timeout) {
-                silent.push(link);
+        let mut found = IdleLinks::default();
+        for (id, link) in &mut self.by_id {
+            link.idle.tick();
+            if link.idle.is_timed_out() && !pogo_core::mutant::is_mutated("silent link is kept") {
+                found.unresponsive.push(*id);
+            } else if link.idle.needs_keepalive(timeout) {
+                found.silent.push(*id);
             }
         }
-        for link in dead {
-            self.give_up(link);
-        }
-        for link in silent {
-            // An empty `Progress` serves as a ping: the peer always replies with `InStep`.
-            self.send(link, Message::Progress { of: Vec::new(), others: false });
-        }
+        found
     }
+}
 
-    fn give_up(&mut self, link: LinkId) {
-        tracing::debug!(
-            target: LOG,
-            link = link.0,
-            peer = ?self.links.peer(link),
-            "closing an unresponsive peer connection"
-        );
-        self.emit(Output::Close(link));
-        self.on_link_down(link);
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{Peers, env, link};
+
+    #[test]
+    fn link_is_unresponsive_only_if_its_keepalive_gets_no_reply() {
+        let mut links = Peers::linked(&[2, 3]).links;
+        assert!(links.tick().silent.is_empty());
+        assert_eq!(links.tick().silent, [link(2), link(3)]);
+        let keepalive = Message::Progress { of: Vec::new(), others: false };
+        links.send_to_all(vec![link(2), link(3)], keepalive, &mut env());
+        links.heard(link(2));
+        assert!(links.tick().unresponsive.is_empty());
+        assert_eq!(links.tick().unresponsive, [link(3)]);
     }
 }

@@ -14,8 +14,12 @@ use std::{ops::Range, time::Duration};
 
 use pogo_core::time::Timestamp;
 
-use super::{DialError, Engine, Target, join_progress::LOG, timers::Timer};
-use crate::peer::Address;
+use super::Seeds;
+use crate::{
+    engine::{DialError, JOIN_LOG as LOG, env::Env, timers::Timer},
+    peer::Address,
+    swim::Swim,
+};
 
 /// Minimum wait if addresses were saved, even if all of them refuse connections. Members that
 /// restart together then merge their records before any of them starts a child.
@@ -50,10 +54,13 @@ pub(super) struct FormerPeers {
 }
 
 #[cfg(any(test, feature = "runtime"))]
-impl<A: Address> Engine<A> {
-    /// Enables the search, with the `addresses` that the previous process saved. Must be called
-    /// before the first input.
-    pub(crate) fn look_for_former_peers(&mut self, addresses: Vec<String>, has_fixed_port: bool) {
+impl Seeds {
+    /// Enables both mechanisms, with the `addresses` that the previous process saved.
+    pub(in crate::engine::dialling) fn add_former_peers(
+        &mut self,
+        addresses: Vec<String>,
+        has_fixed_port: bool,
+    ) {
         let min_wait = match (addresses.is_empty(), has_fixed_port) {
             (false, _) => RESTART_WAIT,
             (true, true) => INBOUND_WAIT,
@@ -65,36 +72,25 @@ impl<A: Address> Engine<A> {
     }
 
     /// Returns the saved address that the index `seed` refers to, unless it is a configured seed.
-    pub(crate) fn former_peer(&self, seed: usize) -> Option<&str> {
-        self.former.addresses.get(seed.checked_sub(self.config.seeds)?).map(String::as_str)
-    }
-
-    /// Returns the peers to dial after a restart. Departed peers fill any remaining places, because
-    /// they may be back by then. Returns none while this peer is alone, so that the addresses of
-    /// its last cluster stay saved.
-    pub(crate) fn peers_to_save(&self) -> Vec<&A> {
-        if self.alive().next().is_none() {
-            return Vec::new();
-        }
-        let mut peers: Vec<_> =
-            self.swim.peers().filter(|it| it.addr != self.config.addr).collect();
-        peers.sort_by_cached_key(|it| (!self.is_alive(it.peer), self.distance(it.peer)));
-        let mut seen = std::collections::BTreeSet::new();
-        let addrs = peers.into_iter().map(|it| &it.addr);
-        addrs.filter(|addr| seen.insert(*addr)).take(MAX_SAVED).collect()
+    pub(in crate::engine) fn former_peer(&self, seed: usize) -> Option<&str> {
+        self.former.addresses.get(seed.checked_sub(self.count)?).map(String::as_str)
     }
 }
 
-impl<A: Address> Engine<A> {
+impl Seeds {
     /// Returns the seed indexes of the saved addresses.
-    pub(super) const fn former_seeds(&self) -> Range<usize> {
-        self.config.seeds..self.config.seeds + self.former.addresses.len()
+    pub(in crate::engine::dialling) const fn former(&self) -> Range<usize> {
+        self.count..self.count + self.former.addresses.len()
     }
 
-    /// Dials the saved addresses at the start of a join that may take `within`.
-    pub(super) fn dial_former_peers(&mut self, within: Duration) {
+    /// Starts the minimum wait of a join that may take `within`.
+    pub(in crate::engine::dialling) fn begin_wait_for_former_peers<A: Address>(
+        &self,
+        within: Duration,
+        env: &mut Env<A>,
+    ) {
         if !self.former.min_wait.is_zero() {
-            self.timers.arm(Timer::FormerPeers, self.now.mono + self.former.min_wait);
+            env.arm_after(Timer::FormerPeers, self.former.min_wait);
         }
         if !self.former.addresses.is_empty() {
             tracing::info!(
@@ -104,43 +100,38 @@ impl<A: Address> Engine<A> {
                 "looking for the former peers that the data directory lists"
             );
         }
-        for seed in self.former_seeds() {
-            self.dial(Target::Seed(seed));
-        }
-    }
-
-    /// Returns whether to dial a saved address. Each is tried once, and then for as long as this
-    /// peer is alone: any live peer knows the rest of the cluster.
-    pub(super) fn is_former_peer_worth_dialling(&self, seed: usize) -> bool {
-        !self.seeds.has_tried(seed) || (!self.seeds.has_seen(seed) && self.alive().next().is_none())
     }
 
     /// Returns whether a member of this cluster may be running at a saved address without having
     /// responded. A refusal or a rejected handshake shows that none is.
-    pub(super) fn has_silent_former_peer(&self) -> bool {
-        self.former_seeds().any(|seed| {
-            !self.seeds.has_seen(seed)
+    pub(in crate::engine) fn has_silent_former_peer(&self) -> bool {
+        self.former().any(|seed| {
+            !self.has_seen(seed)
                 && !matches!(
-                    self.seeds.error(seed),
+                    self.errors.get(&seed),
                     Some(DialError::Refused | DialError::Rejected(_))
                 )
         })
     }
 
-    /// Returns whether a join that began at `since` should keep waiting for former peers.
-    pub(super) fn awaits_former_peers(&self, since: Timestamp) -> bool {
+    /// Returns whether a join that began `elapsed` ago should keep waiting for former peers.
+    pub(in crate::engine) fn awaits_former_peers(
+        &self,
+        elapsed: Duration,
+        has_links: bool,
+    ) -> bool {
         let min_wait = self.former.min_wait;
         // A peer that has connected is unknown until its `Hello` arrives.
-        let is_connecting = !min_wait.is_zero() && self.links.len() > 0;
-        self.now.mono.since(since) < min_wait || is_connecting || self.has_silent_former_peer()
+        let is_connecting = !min_wait.is_zero() && has_links;
+        elapsed < min_wait || is_connecting || self.has_silent_former_peer()
     }
 
     /// Logs why none of the saved addresses led to the cluster.
-    pub(super) fn log_missing_former_peers(&self) {
+    pub(in crate::engine) fn log_missing_former_peers(&self) {
         if self.former.addresses.is_empty() {
             return;
         }
-        let errors = self.former_seeds().filter_map(|seed| self.seeds.error(seed));
+        let errors = self.former().filter_map(|seed| self.errors.get(&seed));
         let errors = errors.filter(|it| **it != DialError::Refused).map(ToString::to_string);
         let errors = errors.collect::<Vec<_>>().join("; ");
         if errors.is_empty() && !self.has_silent_former_peer() {
@@ -156,17 +147,42 @@ impl<A: Address> Engine<A> {
 
     /// Records that the peer at `seed` left or failed. If it was the only seed, it probably has no
     /// other seed itself.
-    pub(super) const fn on_seed_lost(&mut self, seed: usize) {
-        if self.former.redials_promptly && self.config.seeds == 1 && seed == 0 {
-            self.former.seed_lost_at = Some(self.now.mono);
+    pub(in crate::engine::dialling) const fn on_lost(&mut self, seed: usize, now: Timestamp) {
+        if self.former.redials_promptly && self.count == 1 && seed == 0 {
+            self.former.seed_lost_at = Some(now);
         }
     }
 
     /// Shortens the `pause` before the next dial of a seed that may be restarting.
-    pub(super) fn hasten_redial(&self, seed: usize, pause: Duration) -> Duration {
-        let is_recent = |at| seed == 0 && self.now.mono.since(at) < PROMPT_REDIAL_PERIOD;
+    pub(in crate::engine::dialling) fn hasten_redial<A: Address>(
+        &self,
+        seed: usize,
+        pause: Duration,
+        swim: &Swim<A>,
+        now: Timestamp,
+    ) -> Duration {
+        let is_recent = |at| seed == 0 && now.since(at) < PROMPT_REDIAL_PERIOD;
         let is_prompt = self.former.seed_lost_at.is_some_and(is_recent)
-            && self.alive().filter(|peer| *peer < self.config.me).count() < PROMPT_REDIAL_PEERS;
+            && swim.live_peers().filter(|peer| *peer < swim.me().peer).count()
+                < PROMPT_REDIAL_PEERS;
         if is_prompt { pause.min(PROMPT_REDIAL_INTERVAL) } else { pause }
     }
+}
+
+/// Returns the peers to dial after a restart. Departed peers fill any remaining places, because
+/// they may be back by then. Returns none while this peer is alone, so that the addresses of its
+/// last cluster stay saved.
+#[cfg(any(test, feature = "runtime"))]
+pub(in crate::engine) fn peers_to_save<A: Address>(swim: &Swim<A>) -> Vec<&A> {
+    use crate::engine::topology::distance;
+
+    if swim.is_alone() {
+        return Vec::new();
+    }
+    let me = swim.me();
+    let mut peers: Vec<_> = swim.peers().filter(|it| it.addr != me.addr).collect();
+    peers.sort_by_cached_key(|it| (!swim.is_live(it.peer), distance(me.peer, it.peer)));
+    let mut seen = std::collections::BTreeSet::new();
+    let addrs = peers.into_iter().map(|it| &it.addr);
+    addrs.filter(|addr| seen.insert(*addr)).take(MAX_SAVED).collect()
 }

@@ -1,0 +1,15 @@
+//! Methods of [`Engine`](super::Engine) that pass an input through several parts and apply their
+//! results in order.
+
+mod acknowledgements;
+mod announcements;
+mod clocks;
+mod connections;
+mod joins;
+mod liveness;
+mod local_members;
+mod messages;
+mod replication;
+mod requests;
+
+pub(super) use self::replication::COLLECT_INTERVAL;
