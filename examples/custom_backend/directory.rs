@@ -113,7 +113,8 @@ impl DirectorySession {
         let own_file = OwnFile(Arc::new(Mutex::new(Some(file))));
         let mut heartbeat = JoinSet::new();
         heartbeat.spawn({
-            let (files, own_file) = (files.clone(), own_file.clone());
+            let files = files.clone();
+            let own_file = own_file.clone();
             async move {
                 loop {
                     sleep(HEARTBEAT_INTERVAL).await;

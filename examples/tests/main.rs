@@ -29,7 +29,8 @@ fn program(example: &str) -> PathBuf {
 fn run(example: &str) -> String {
     let Output { status, stdout, stderr } =
         Command::new(program(example)).output().expect("`cargo test` has built the example");
-    let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    let stdout = String::from_utf8_lossy(&stdout);
+    let stderr = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{example}: {status}\n{stdout}\n{stderr}");
     stdout.into_owned()
 }

@@ -17,14 +17,16 @@ const GROUPS: [(&str, &[&str]); 6] = [
 
 /// Replaces the list of subcommands, to which clap can give only one heading.
 pub(crate) fn group_commands(pogo: Command) -> Command {
-    let (header, literal) = (pogo.get_styles().get_header(), pogo.get_styles().get_literal());
+    let header = pogo.get_styles().get_header();
+    let literal = pogo.get_styles().get_literal();
     let width = pogo.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or_default();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {
         let commands = names.iter().filter_map(|name| pogo.find_subcommand(name));
         template.extend([format!("\n{header}{heading}:{header:#}\n")]);
         template.extend(commands.map(|command| {
-            let (name, about) = (command.get_name(), command.get_about().cloned());
+            let name = command.get_name();
+            let about = command.get_about().cloned();
             format!("  {literal}{name:width$}{literal:#}  {}\n", about.unwrap_or_default())
         }));
     }

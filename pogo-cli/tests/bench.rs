@@ -106,8 +106,8 @@ fn no_child_is_lost_or_doubled_when_one_of_three_processes_is_killed() {
     for trial in
         trials(&["--scenario", "failover", "--children", "1000", "--trials", by_tier("1", "3")])
     {
-        let (detected, all_running) =
-            (figure(&trial, "detected_ms"), figure(&trial, "all_running_ms"));
+        let detected = figure(&trial, "detected_ms");
+        let all_running = figure(&trial, "all_running_ms");
         assert!(0.0 < detected && detected <= all_running, "{trial}");
         assert!(figure(&trial, "max_gap_ms") <= all_running, "{trial}");
         assert!(figure(&trial, "restarting_ms") <= all_running - detected + 0.01, "{trial}");

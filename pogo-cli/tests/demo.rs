@@ -160,7 +160,8 @@ fn services_from_a_file_are_monitored() {
         .iter()
         .map(|service| (service["name"].as_str().unwrap(), service))
         .collect();
-    let (up, down) = (services["up"], services["down"]);
+    let up = services["up"];
+    let down = services["down"];
     assert!(up["probes"].as_u64().unwrap() >= 2 && up["failures"] == 0, "{up}");
     assert!(up["last_latency_ms"].as_f64().is_some() && up["trouble"].is_null(), "{up}");
     assert_eq!(down["trouble"], "refused");
@@ -316,7 +317,8 @@ fn externally_killed_agent_is_restarted() {
     assert!(Command::new("kill").args(["-KILL", &agents[0]]).status().unwrap().success());
     let reported: Vec<_> = lines.map_while(Result::ok).collect();
     let at = |text: &str| reported.iter().position(|line| line.contains(text));
-    let (fallen, back) = (at("pogo-1 exited unexpectedly"), at("pogo-1 is up"));
+    let fallen = at("pogo-1 exited unexpectedly");
+    let back = at("pogo-1 is up");
     assert!(fallen.is_some() && fallen < back, "{reported:?}");
     assert!(at("0 lost, 0 ran twice").is_some(), "{reported:?}");
     assert!(demo.wait().unwrap().success());

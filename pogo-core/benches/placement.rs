@@ -51,7 +51,8 @@ fn owner_of_one_child(criterion: &mut Criterion) -> Result<(), IdError> {
 fn join_of_one_member(criterion: &mut Criterion) -> Result<(), IdError> {
     let mut group = criterion.benchmark_group("join");
     group.sample_size(20).throughput(Throughput::Elements(JOIN_CHILDREN));
-    let (keys, names) = (children(JOIN_CHILDREN), names(11)?);
+    let keys = children(JOIN_CHILDREN);
+    let names = names(11)?;
     for (label, classes) in [("equal", 1), ("weighted", 4)] {
         let all = candidates(&names, classes);
         let Some((newcomer, others)) = all.split_last() else { continue };

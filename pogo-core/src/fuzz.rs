@@ -27,8 +27,8 @@ pub fn snapshot(bytes: &[u8]) {
 }
 
 fn compare_codecs(bytes: &[u8]) {
-    let (whole, file) =
-        (ClusterSnapshot::from_bytes(bytes), SnapshotFile::open(Cursor::new(bytes)));
+    let whole = ClusterSnapshot::from_bytes(bytes);
+    let file = SnapshotFile::open(Cursor::new(bytes));
     assert_eq!(whole.is_ok(), file.is_ok(), "{whole:?}, but {file:?}");
     let (Ok(whole), Ok(mut file)) = (whole, file) else { return };
     assert_eq!(whole.summary(), file.summary());

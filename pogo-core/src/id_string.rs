@@ -53,12 +53,14 @@ impl Ord for Text {
     /// Compares eight bytes at a time, which is faster than calling `memcmp` for short strings.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let (mut one, mut other) = (self.as_bytes(), other.as_bytes());
+        let mut one = self.as_bytes();
+        let mut other = other.as_bytes();
         while let (Some(a), Some(b)) = (one.split_first_chunk(), other.split_first_chunk()) {
             if a.0 != b.0 {
                 return u64::from_be_bytes(*a.0).cmp(&u64::from_be_bytes(*b.0));
             }
-            (one, other) = (a.1, b.1);
+            one = a.1;
+            other = b.1;
         }
         let differs = one.iter().zip(other).find(|(a, b)| a != b);
         differs.map_or_else(|| one.len().cmp(&other.len()), |(a, b)| a.cmp(b))

@@ -311,7 +311,8 @@ impl AppStatus {
     pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, AppStatusError> {
         let value = serde_json::to_value(finding)
             .map_err(|error| AppStatusError::NotJson { reason: error.to_string() })?;
-        let (finding, max) = (Self::of(&value)?, limits::FINDING_DEPTH);
+        let finding = Self::of(&value)?;
+        let max = limits::FINDING_DEPTH;
         if let Some(depth) = excessive_depth(&finding.0, max) {
             return Err(AppStatusError::TooDeep { depth, max });
         }
@@ -594,7 +595,9 @@ fn excessive_depth(json: &str, max: usize) -> Option<usize> {
     if json.len() <= 2 * max {
         return None;
     }
-    let (mut depth, mut deepest, mut is_quoted) = (0_usize, 0, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut is_quoted = false;
     let mut bytes = json.bytes();
     while let Some(byte) = bytes.next() {
         match byte {

@@ -91,7 +91,8 @@ proptest! {
         prop_assume!(!before.contains_key(&joiner));
         let mut after = before.clone();
         after.insert(joiner.clone(), weight);
-        let (all, newcomer) = (candidates(&before), Candidate::new(&joiner, weight));
+        let all = candidates(&before);
+        let newcomer = Candidate::new(&joiner, weight);
         for child in children {
             if let Some(old) = owner(child, &all) {
                 let moves = owner_name(child, &after).as_ref() == Some(&joiner);

@@ -226,7 +226,8 @@ impl<E: Entity> Commits<E> {
             None => self.child.cancel_alarm().await,
         };
         if result.is_ok() {
-            (self.wake, self.is_wake_spent) = (wake, false);
+            self.wake = wake;
+            self.is_wake_spent = false;
         }
         Ok(())
     }

@@ -132,7 +132,8 @@ impl<E: Entity> Handlers<E> {
         H: for<'a> ReadHandler<'a, E, A, R, X>,
     {
         let code: Code<E> = Box::new(move |state, args, cx| {
-            let (state, cx) = (&*state, &*cx);
+            let state = &*state;
+            let cx = &*cx;
             Box::pin(respond(args, move |args| handler.run(state, args, cx)))
         });
         self.methods.push(Handler { name, is_write: false, function: TypeId::of::<H>(), code });

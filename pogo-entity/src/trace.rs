@@ -24,7 +24,7 @@ impl Caller {
         #[cfg(feature = "opentelemetry")]
         let (traceparent, tracestate) = remote::headers(&span).unwrap_or_default();
         #[cfg(not(feature = "opentelemetry"))]
-        let (traceparent, tracestate) = (String::new(), String::new());
+        let (traceparent, tracestate) = <(String, String)>::default();
         Self { span: Some(span), traceparent, tracestate }
     }
 

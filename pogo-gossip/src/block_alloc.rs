@@ -130,7 +130,8 @@ impl<'de, T: Borrowed + Deserialize<'de>> Visitor<'de> for List<T> {
 
     fn visit_seq<S: SeqAccess<'de>>(self, mut seq: S) -> Result<Self::Value, S::Error> {
         let expected = |seq: &S| seq.size_hint().unwrap_or_default().min(MAX_PREALLOCATED_ITEMS);
-        let (mut all, mut block) = (Vec::with_capacity(expected(&seq)), Block::default());
+        let mut all = Vec::with_capacity(expected(&seq));
+        let mut block = Block::default();
         while let Some(item) = seq.next_element::<T>()? {
             block.remaining = expected(&seq);
             all.push(item.into_owned(&mut block));
@@ -159,11 +160,14 @@ mod tests {
 
     /// Wraps the values in one shared-record message and one owned-record message.
     fn messages(values: &[Option<Vec<u8>>]) -> [Message; 2] {
-        let (scope, boot) = (Scope::new("s").unwrap(), BootId::from_random(1));
+        let scope = Scope::new("s").unwrap();
+        let boot = BootId::from_random(1);
         let stamp = Stamp { version: Version::of(1, boot, None), stage: Stage::Spent(boot) };
-        let (mut records, mut changes) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut changes = Vec::new();
         for (number, value) in values.iter().enumerate() {
-            let (key, value) = (Key::new(number.to_string()), value.clone().map(Bytes::from));
+            let key = Key::new(number.to_string());
+            let value = value.clone().map(Bytes::from);
             changes.push(Change {
                 key: Some(key.clone()),
                 number: 1,
@@ -172,8 +176,8 @@ mod tests {
             });
             records.push((ScopedKey { scope: scope.clone(), key }, Record { stamp, value }));
         }
-        let (owner, members) =
-            (PeerId::from_random(1), vec![MemberChanges { scope, boot, changes }]);
+        let owner = PeerId::from_random(1);
+        let members = vec![MemberChanges { scope, boot, changes }];
         let delta = Delta { owner, from: 0, to: 1, part: 0, more: false, members, proof: None };
         [Message::Put { batch: 1, records, more: false }, Message::Owned(delta)]
     }
@@ -219,8 +223,8 @@ mod tests {
         for len in 1..300 {
             let (records, mut delta) = received(2, len);
             let firsts = [records[0].1.value.clone(), delta.members[0].changes[0].value.clone()];
-            let (mut shared, mut owned) =
-                (SharedStore::default(), OwnedStore::new(PeerId::from_random(2)));
+            let mut shared = SharedStore::default();
+            let mut owned = OwnedStore::new(PeerId::from_random(2));
             // The stores receive only the second value, so only a shared block could pin the first.
             assert_eq!(shared.merge_copy(&records[1].0, &records[1].1), Merged::Applied);
             drop(records);

@@ -76,7 +76,8 @@ pub(super) async fn apply(
     let supervisor = api.supervisor()?;
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let list = parse(&body)?;
-    let (mut specs, mut failed) = (Vec::new(), Vec::new());
+    let mut specs = Vec::new();
+    let mut failed = Vec::new();
     let mut admission = Admission::new(supervisor);
     for written in batch::split(list.specs.map_or("[]", RawValue::get).as_bytes())? {
         match batch::read(written) {

@@ -162,7 +162,8 @@ pub(super) async fn authorize(
 ) -> Response {
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     let from = request.extensions().get::<ClientAddr>().map(|ClientAddr(address)| *address);
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     // `then_some` would create and drop the entry for reads too, which would log them.
     let mut audit = (!only_reads).then(|| AuditEntry { method, path, from, status: None });
     let access = api.guard().check(request.uri().path(), request.headers());

@@ -79,7 +79,8 @@ pub(super) async fn collect(
         (lines.unwrap_or_else(late), is_holder, member)
     };
     let members = api.supervisor()?.members().await?;
-    let (history, child) = (Arc::clone(api.history()), request.child.clone());
+    let history = Arc::clone(api.history());
+    let child = request.child.clone();
     let holders =
         api.supervisor()?.beside_sieves(move || history.holders(&child)).await?.into_iter();
     let exited =

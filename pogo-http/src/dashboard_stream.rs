@@ -158,7 +158,8 @@ impl BatchEncoder {
         let member = member.and_then(|index| i64::try_from(index).ok()).unwrap_or(-1);
         let status = child.status.name();
         let status = Status::ALL_NAMES.iter().position(|it| *it == status).unwrap_or_default();
-        let (id, restarts) = (child.id.clone(), child.restarts);
+        let id = child.id.clone();
+        let restarts = child.restarts;
         let problem = problem(child);
         let is_problem = problem.is_some();
         let status = if is_problem && unhealthy(child).is_some() { UNHEALTHY } else { status };

@@ -157,7 +157,9 @@ mod tests {
 
     #[test]
     fn failed_member_is_listed_until_it_rejoins() {
-        let (gone, a, b) = (DepartedMembers::default(), member("a", 1), member("b", 2));
+        let gone = DepartedMembers::default();
+        let a = member("a", 1);
+        let b = member("b", 2);
         for item in [came(&a), came(&b), went(&a, DownReason::Left), went(&b, DownReason::Failed)] {
             gone.note(&item);
         }

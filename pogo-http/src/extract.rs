@@ -42,7 +42,8 @@ impl FromRequestParts<Interface> for ChildPath {
 impl ChildPath {
     pub(super) async fn resolve(api: &Interface, given: &str) -> Result<Self, ApiError> {
         let supervisor = api.supervisor()?;
-        let (candidates, name) = (text::may_mean(given), text::name(given));
+        let candidates = text::may_mean(given);
+        let name = text::name(given);
         let is_unambiguous = name.as_ref().is_ok_and(|name| candidates.iter().all(|it| it == name));
         let candidates = if is_unambiguous { Vec::new() } else { candidates };
         for id in candidates.into_iter().filter_map(|id| ChildId::new(id).ok()) {

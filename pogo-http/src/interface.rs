@@ -213,7 +213,8 @@ impl Interface {
     pub fn open(&self, supervisor: Supervisor<()>) {
         let events = supervisor.events().through(HistoryRecorder(Arc::clone(&self.inner.history)));
         let streams = supervisor.accept_raw_streams();
-        let (leaving, closing) = (supervisor.leave_signal(), self.inner.closing.subscribe());
+        let leaving = supervisor.leave_signal();
+        let closing = self.inner.closing.subscribe();
         let handover =
             output_handover::on_leave(supervisor.clone(), self.output().clone(), leaving, closing);
         if self.inner.supervisor.set(supervisor).is_ok() {

@@ -165,7 +165,8 @@ async fn no_output_error(api: &Interface, id: &ChildId) -> ApiError {
 
 async fn follow(api: &Interface, id: &ChildId, max: usize) -> Result<Response, ApiError> {
     let supervisor = api.supervisor()?;
-    let (me, child) = (supervisor.me().await?.id.name, supervisor.watch(id).await?);
+    let me = supervisor.me().await?.id.name;
+    let child = supervisor.watch(id).await?;
     let is_program = child.latest().is_some_and(|it| it.kind.as_str() == PROGRAM_KIND);
     if !is_program && api.output().last(id, 0).is_none() {
         return Err(no_output_error(api, id).await);

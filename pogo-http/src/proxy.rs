@@ -31,7 +31,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Builds the path and query of a log request proxied to the member `at`.
 pub(super) fn logs_path(id: &ChildId, lines: usize, follow: bool, at: &MemberName) -> String {
-    let (id, at) = (segment(id.as_str()), segment(at.as_str()));
+    let id = segment(id.as_str());
+    let at = segment(at.as_str());
     format!("/v1/children/{id}/logs?lines={lines}&follow={follow}&at={at}")
 }
 
@@ -129,7 +130,8 @@ mod tests {
     #[tokio::test]
     async fn request_reaches_only_the_intended_process() {
         let builder = Supervisor::<MemoryOnly>::builder("proxy").backend("memory://proxy");
-        let (member, settings) = (builder.start().await.unwrap(), Settings::default());
+        let member = builder.start().await.unwrap();
+        let settings = Settings::default();
         let id = ChildId::new("a/1").unwrap();
         settings.output.write(&id, ("m", 1), Pen::Stdout, "hello".to_owned());
         let server = serve_with(&member, "127.0.0.1:0", settings).await.unwrap();

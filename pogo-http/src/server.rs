@@ -146,7 +146,8 @@ impl Connections {
         closing: &watch::Sender<bool>,
         acceptor: Option<Acceptor>,
     ) -> Self {
-        let (regular, reserve) = (BTreeMap::new(), BTreeMap::new());
+        let regular = BTreeMap::new();
+        let reserve = BTreeMap::new();
         let closing = closing.subscribe();
         Self { router, limits, acceptor, closing, tasks: JoinSet::new(), last: 0, regular, reserve }
     }
@@ -162,8 +163,10 @@ impl Connections {
         }
         let activity = Activity::new();
         let service = TowerToHyperService::new(self.router.clone());
-        let (limits, closing) = (self.limits, self.closing.clone());
-        let (acceptor, at) = (self.acceptor.clone(), Arc::clone(&activity));
+        let limits = self.limits;
+        let closing = self.closing.clone();
+        let acceptor = self.acceptor.clone();
+        let at = Arc::clone(&activity);
         let serving = if has_capacity {
             Either::Left(begin(stream, acceptor, service, at, limits, closing))
         } else {
@@ -323,7 +326,8 @@ mod tests {
 
     /// Starts a server with two regular connections and one reserve connection.
     async fn serve_two(router: Router) -> (SocketAddr, Server) {
-        let (idle, stalled) = (WITHIN, Duration::from_millis(100));
+        let idle = WITHIN;
+        let stalled = Duration::from_millis(100);
         let limits = Limits { connections: 2, reserve: 1, idle, stalled };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

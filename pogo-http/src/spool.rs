@@ -87,7 +87,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for (path, is_in_memory) in [(dir.path().to_owned(), false), (dir.path().join("no"), true)]
         {
-            let (mut spool, mut content) = (Spool::new(&path), String::new());
+            let mut spool = Spool::new(&path);
+            let mut content = String::new();
             assert_eq!(spool.is_in_memory(), is_in_memory);
             spool.write_all(b"pogo snap").unwrap();
             spool.write_all(b"shot 1\nrest").unwrap();

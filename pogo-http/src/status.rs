@@ -60,12 +60,14 @@ pub struct Problem {
 
 impl Problem {
     fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
-        let (member, status) = (Some(name.clone()), status.to_owned());
+        let member = Some(name.clone());
+        let status = status.to_owned();
         Self { child: None, member, status, reason: reason.into() }
     }
 
     fn of_child(child: &ChildInfo) -> Option<Self> {
-        let (reason, status) = (problem(child)?, status_name(child).to_owned());
+        let reason = problem(child)?;
+        let status = status_name(child).to_owned();
         Some(Self {
             child: Some(child.id.to_string()),
             member: child.member.clone(),
@@ -75,7 +77,8 @@ impl Problem {
     }
 
     pub(super) fn of_service(name: &str, status: &str, reason: &str) -> Self {
-        let (status, reason) = (status.to_owned(), reason.to_owned());
+        let status = status.to_owned();
+        let reason = reason.to_owned();
         Self { child: Some(name.to_owned()), member: None, status, reason }
     }
 
@@ -86,7 +89,8 @@ impl Problem {
 
     fn of_ended(child: &FailedChild) -> Self {
         let error = child.reason.strip_prefix("failed: ").unwrap_or(&child.reason);
-        let (reason, status) = (format!("{error} (it will not be restarted)"), "failed".to_owned());
+        let reason = format!("{error} (it will not be restarted)");
+        let status = "failed".to_owned();
         Self { child: Some(child.id.to_string()), member: child.member.clone(), status, reason }
     }
 }
@@ -128,7 +132,8 @@ impl ClusterStatus {
     /// Adds the writes that the backend of the queried member has not acknowledged.
     fn with_stuck_writes(mut self, members: &[MemberView], stuck: Option<StuckWrites>) -> Self {
         let Some((me, stuck)) = members.iter().find(|it| it.is_me).zip(stuck) else { return self };
-        let (count, seconds) = (stuck.count, stuck.waited.as_secs());
+        let count = stuck.count;
+        let seconds = stuck.waited.as_secs();
         let cause = stuck.error.unwrap_or_else(|| "the backend is slow".to_owned());
         let reason = format!("unacknowledged writes: {count}, the oldest for {seconds} s: {cause}");
         self.problems.insert(0, Problem::of_member(&me.id.name, "stuck-writes", reason));
@@ -418,7 +423,8 @@ mod tests {
             json!({"kind": "command", "finding": {"last": {"outcome": "ok"}}}),
         ];
         let members = [json!({"cordoned": true}), json!({"status": "draining"})];
-        let (members, children) = (members.each_ref().map(member), children.each_ref().map(child));
+        let members = members.each_ref().map(member);
+        let children = children.each_ref().map(child);
         let status = ClusterStatus::new(&members, &[], &Health::Healthy, &children, &[]);
         assert!(status.healthy, "{status:?}");
         assert_eq!(json!(status.members), json!({"cordoned": 1, "draining": 1}));

@@ -30,7 +30,9 @@ mod tests {
 
     /// Returns the duration of each transaction that is needed to acquire `claims`.
     fn durations(claims: usize, round_trip: Duration, per_check: Duration) -> Vec<Duration> {
-        let (mut size, mut held, mut all) = (MAX_BATCH, 0, Vec::new());
+        let mut size = MAX_BATCH;
+        let mut held = 0;
+        let mut all = Vec::new();
         while held < claims {
             let elapsed = round_trip + per_check * u32::try_from(size * held).unwrap();
             held += size;

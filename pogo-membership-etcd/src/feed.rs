@@ -102,9 +102,12 @@ impl Feed {
             records,
             ..
         } = snapshot;
-        (self.members, self.leases) = (members, leases);
-        (self.successors, self.reports) = (successors, records.reports);
-        (self.mirroring, self.older) = (mirroring, older);
+        self.members = members;
+        self.leases = leases;
+        self.successors = successors;
+        self.reports = records.reports;
+        self.mirroring = mirroring;
+        self.older = older;
         self.emit(Event::Reset { rolled_back });
         for event in events {
             self.emit(event);
@@ -133,7 +136,8 @@ impl Feed {
                 Ok(connection) => connection,
                 Err(error) => return Disconnect::Broken(error),
             };
-        let (mut overtaken, mut logins) = (0, 0);
+        let mut overtaken = 0;
+        let mut logins = 0;
         loop {
             if self.emitted == 0 {
                 let seen = lock(&shared.memory).revision;
@@ -161,7 +165,10 @@ impl Feed {
                 }
             }
             match self.watch(shared, connection).await {
-                Ended::Compacted => (self.emitted, logins) = (0, 0),
+                Ended::Compacted => {
+                    self.emitted = 0;
+                    logins = 0;
+                }
                 Ended::Resized => logins = 0,
                 // The client does not log in again after an error inside a stream. etcd 3.4 reports an expired login
                 // there as a missing permission, so the reason cannot decide.
@@ -187,7 +194,8 @@ impl Feed {
             connection.client.watch_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
         // Repeat the last revision, because it may have been fragmented and only partly received.
         // Duplicate events are harmless.
-        let (start, is_wide) = (self.emitted, self.needs_wide_watch());
+        let start = self.emitted;
+        let is_wide = self.needs_wide_watch();
         let options = || WatchOptions::new().with_start_revision(start).with_progress_notify();
         let end = if is_wide {
             end_of(shared.keys.scope().as_bytes())

@@ -61,7 +61,8 @@ impl<'a> Attempt<'a> {
         let keys = Keys::new(&join.cluster, &join.scope);
         let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let (connection, _) = Connection::open(config, from, &keys.epoch()).await?;
-        let (mut known, now) = (lock(&remembered.memory).clone(), join.clock.now().wall);
+        let mut known = lock(&remembered.memory).clone();
+        let now = join.clock.now().wall;
         if lock(&remembered.last_contact).is_some_and(|at| may_have_expired(at, now)) {
             known.witnesses.own = None;
         }

@@ -42,7 +42,9 @@ pub(crate) fn may_have_expired(last_contact: WallTime, now: WallTime) -> bool {
 
 /// Runs the rounds of a session. A failed step is tried again in a later round.
 pub(crate) async fn run(shared: &Shared) -> Infallible {
-    let (mut measured, mut history, mut round) = (None, History::default(), 0);
+    let mut measured = None;
+    let mut history = History::default();
+    let mut round = 0;
     loop {
         if let Ok((connection, _)) = shared.link.connection() {
             let revision = shared.store_revision.load(Ordering::Acquire);
@@ -198,7 +200,8 @@ mod tests {
 
     #[test]
     fn denied_compaction_is_reported_once_until_one_succeeds() {
-        let (mut history, denied) = (History::default(), || Err(Failure::Denied(String::new())));
+        let mut history = History::default();
+        let denied = || Err(Failure::Denied(String::new()));
         assert_eq!(history.record(1, denied()).as_deref(), Some(NEEDS_ROOT));
         assert!(history.record(2, Err(Failure::TimedOut(MAX_INTERVAL))).is_some());
         assert_eq!(history.compacted, 1, "only the timeout is retried");

@@ -102,7 +102,10 @@ pub(crate) async fn wait_for_expiry(
                     first = Some(sample);
                 }
             }
-            _ => (first, renewals) = (Some(sample), 0),
+            _ => {
+                first = Some(sample);
+                renewals = 0;
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

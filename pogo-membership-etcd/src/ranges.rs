@@ -30,7 +30,9 @@ impl Pages<'_> {
         mut take: impl FnMut(&KeyValue) -> usize,
     ) -> Result<(), Failure> {
         // The ends of the unread ranges, with the nearest one last.
-        let (mut ends, mut page, mut unread) = (vec![end], PageSize::up_to(MAX_PAGE), None);
+        let mut ends = vec![end];
+        let mut page = PageSize::up_to(MAX_PAGE);
+        let mut unread = None;
         while let Some(end) = ends.last().filter(|_| unread != Some(0)).cloned() {
             let limit = i64::try_from(page.get()).unwrap_or(1);
             let options = options.clone().with_range(end.clone()).with_limit(limit);
@@ -43,8 +45,8 @@ impl Pages<'_> {
                 response => response?,
             };
             self.progress.inspect(|it| it.note());
-            let (kvs, count) =
-                (response.kvs(), usize::try_from(response.count()).unwrap_or_default());
+            let kvs = response.kvs();
+            let count = usize::try_from(response.count()).unwrap_or_default();
             page.adapt(kvs.len(), kvs.iter().map(&mut take).sum());
             unread = Some(unread.unwrap_or(count).saturating_sub(kvs.len()));
             let Some((first, last)) = kvs.first().zip(kvs.last()).filter(|_| response.more())

@@ -53,7 +53,8 @@ async fn maintain(
     mut mark: ConnectionId,
 ) {
     let mut outage = Outage::none(feed.event_sender());
-    let (mut is_current, events) = (true, feed.event_sender());
+    let mut is_current = true;
+    let events = feed.event_sender();
     loop {
         let serving = serve(shared, (&connection, mark), is_current, &mut outage, &events);
         feed.learn_term(&connection, connection.term);
@@ -156,7 +157,8 @@ async fn take_over(
     outage: &mut Outage,
     events: &Sender,
 ) -> Result<(), Disconnect> {
-    let (key, mut is_read_only) = (shared.keys.link(&shared.me.name), false);
+    let key = shared.keys.link(&shared.me.name);
+    let mut is_read_only = false;
     loop {
         let is_mine =
             Compare::lease(shared.keys.member(&shared.me.name), CompareOp::Equal, shared.lease);

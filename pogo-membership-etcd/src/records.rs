@@ -29,7 +29,8 @@ const MAX_MIRROR_BYTES: usize = 1024;
 /// Returns how many of these values fit in one request, and their total size. The first is always
 /// included.
 pub(crate) fn fitting(sizes: impl Iterator<Item = usize>) -> (usize, usize) {
-    let (mut count, mut size) = (0, 0);
+    let mut count = 0;
+    let mut size = 0;
     for one in sizes {
         let one = one + 512;
         if count > 0 && (count == MAX_BATCH || size + one > MAX_REQUEST_BYTES) {
@@ -173,10 +174,12 @@ pub(crate) async fn collect(
     let mut remaining = Vec::with_capacity(batch.len());
     for batch in batch.chunks(MAX_BATCH) {
         let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
-        let (mut mirrors, mut operations) = (Vec::new(), Vec::new());
+        let mut mirrors = Vec::new();
+        let mut operations = Vec::new();
         for ((key, stamp), stored) in batch.iter().zip(Table::read(shared, &keys).await?) {
             if stored.has(*stamp) {
-                let (mirror, key) = (shared.keys.mirror(key), shared.keys.shared(key));
+                let mirror = shared.keys.mirror(key);
+                let key = shared.keys.shared(key);
                 let is_unchanged =
                     Compare::mod_revision(key.clone(), CompareOp::Equal, stored.revision);
                 mirrors.extend(mirror.iter().map(|mirror| {

@@ -186,7 +186,8 @@ impl Shared {
         value_bytes: usize,
     ) -> Result<Changed, MembershipError> {
         let admitted = self.admit(value_bytes).await?;
-        let (connection, mark) = (&admitted.connection, admitted.id);
+        let connection = &admitted.connection;
+        let mark = admitted.id;
         let mut when = vec![self.is_current(mark)];
         when.extend(conditions);
         let link = TxnOp::get(self.keys.link(&self.me.name), None);
@@ -273,7 +274,8 @@ impl Shared {
         value_bytes: usize,
     ) -> Result<Vec<TxnOpResponse>, MembershipError> {
         let admitted = self.admit(value_bytes).await?;
-        let (connection, mark) = (&admitted.connection, admitted.id);
+        let connection = &admitted.connection;
+        let mark = admitted.id;
         let mut kv = connection.kv.clone();
         let response: Result<TxnResponse, Failure> =
             connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await;

@@ -123,7 +123,8 @@ impl Snapshot {
         me: &MemberId,
         mut unread: &[Vec<u8>],
     ) -> Result<(), Failure> {
-        let (mut page, mut kv) = (PageSize::up_to(MAX_BATCH), pages.connection.kv.clone());
+        let mut page = PageSize::up_to(MAX_BATCH);
+        let mut kv = pages.connection.kv.clone();
         while !unread.is_empty() {
             let (some, rest) = unread.split_at(page.get().min(unread.len()));
             let get = |key: &Vec<u8>| {

@@ -89,10 +89,13 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
         );
     }
     let (name, naming) = url.member()?;
-    let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
-    let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
+    let ttl = url.seconds("ttl")?;
+    let new = url.choice("new", &[("yes", true)])?;
+    let login = Login::take(&mut url);
+    let files = TlsFiles::take(&mut url);
     let calls = CallsUrl::take(&mut url);
-    let (compact, quota) = (url.take("compact"), url.take("quota"));
+    let compact = url.take("compact");
+    let quota = url.take("quota");
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 

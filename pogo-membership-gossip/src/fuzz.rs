@@ -108,7 +108,8 @@ pub fn records(bytes: &[u8]) {
     });
     let extent = extent.unwrap_or_default();
     assert_eq!(extent.end + extent.torn, bytes.len() as u64, "{extent:?}");
-    let (mut whole, mut again) = (Vec::new(), Vec::new());
+    let mut whole = Vec::new();
+    let mut again = Vec::new();
     data::encode(&read, &mut whole);
     let extent = data::read(&whole[..], |payload| {
         again.extend(data::decode(payload).into_iter().flatten());
@@ -236,7 +237,8 @@ mod tests {
     fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         let mut seeds = Vec::new();
         let probe = 1 << 20;
-        let (to, of) = (PeerId::from_random(6), PeerId::from_random(u128::MAX));
+        let to = PeerId::from_random(6);
+        let of = PeerId::from_random(u128::MAX);
         for body in [Body::Ping { to, probe }, Body::Ack { of, probe }, Body::Nack { probe }] {
             seeds.push(("datagram", postcard::to_allocvec(&packet(body)).unwrap()));
         }
@@ -250,7 +252,8 @@ mod tests {
             seeds.push(("handshake", hello.to_vec()));
             let answer = security.accept(&hello, &SALTS.1).unwrap().answer;
             seeds.push(("handshake", answer.to_vec()));
-            let (mut sealer, mut frames) = (stream(&security).unwrap().0, Vec::new());
+            let mut sealer = stream(&security).unwrap().0;
+            let mut frames = Vec::new();
             for message in messages() {
                 sealer.seal(&message, &mut frames).unwrap();
             }

@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn list_tolerates_comments_and_whitespace() {
-        let (one, two) = (peer(), peer());
+        let one = peer();
+        let two = peer();
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, format!("# ours\r\n\r\n{one} web-1  # the first\r\n\t{two}\r\n")).unwrap();
         let list = AllowList::read(file.path()).unwrap();
@@ -165,7 +166,8 @@ mod tests {
 
     #[test]
     fn errors_name_the_file_line_and_cause() {
-        let (one, two) = (peer(), peer());
+        let one = peer();
+        let two = peer();
         let file = tempfile::NamedTempFile::new().unwrap();
         for (content, said) in [
             (format!("{one}\nweb-1\n"), "line 2 of"),

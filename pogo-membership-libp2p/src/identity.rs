@@ -131,7 +131,8 @@ mod tests {
 
     #[test]
     fn engine_ids_are_distinct_and_bound_to_their_key() {
-        let (one, other) = (identity(), identity());
+        let one = identity();
+        let other = identity();
         let starts = [one.engine(1), one.engine(u128::MAX)];
         assert_ne!(starts[0], starts[1]);
         for start in starts {

@@ -70,7 +70,8 @@ async fn member_keeps_its_identity_and_its_port_over_a_restart() {
     let config = Libp2pConfig::new(&free_address().unwrap().to_string()).unwrap();
     let config = one.seeds(config.key_file(dir.path().join("two.key")));
     let two = Member::join(config.clone(), "two").await;
-    let (identity, addr) = (two.endpoint().identity, two.addr());
+    let identity = two.endpoint().identity;
+    let addr = two.addr();
     let first = two.session.me.clone();
     drop(two);
     let two = Member::join(config, "two").await;

@@ -29,10 +29,12 @@ pub(crate) async fn track_nodes(config: &RedisConfig, connection: &Connection) -
 
 /// Returns the primaries and replicas in a `CLUSTER SLOTS` reply.
 fn nodes(reply: Value) -> Result<Vec<Address>, Failure> {
-    let (mut ranges, mut nodes) = (Reply::of(reply)?, Vec::new());
+    let mut ranges = Reply::of(reply)?;
+    let mut nodes = Vec::new();
     while let Some(range) = ranges.next() {
         let mut range = Reply::of(range)?;
-        let (_first_slot, _last_slot) = (range.number()?, range.number()?);
+        let _first_slot = range.number()?;
+        let _last_slot = range.number()?;
         while let Some(node) = range.next() {
             let mut node = Reply::of(node)?;
             // A node may not know its own address.

@@ -82,7 +82,8 @@ pub(crate) async fn connect(
     let mut addresses: Vec<_> = known_addresses(config).into_iter().enumerate().collect();
     let first = from % addresses.len();
     addresses.rotate_left(first);
-    let (mut waiting, mut attempts) = (addresses.into_iter(), FuturesUnordered::new());
+    let mut waiting = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
     let mut errors = Vec::new();
     loop {
         if let Some((index, address)) = waiting.next() {

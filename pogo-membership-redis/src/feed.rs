@@ -69,7 +69,8 @@ pub(crate) async fn entries(
 
 /// Parses entries. Returns `None` unless they are numbered consecutively from `after + 1`.
 fn in_sequence(reply: Value, after: i64) -> Result<Option<Vec<Entry>>, Failure> {
-    let (mut parts, mut entries) = (Reply::of(reply)?, Vec::new());
+    let mut parts = Reply::of(reply)?;
+    let mut entries = Vec::new();
     while let Some(entry) = parts.next() {
         let mut entry = Reply::of(entry)?;
         let id = entry.text()?.unwrap_or_default();
@@ -196,7 +197,8 @@ impl Feed {
 
     /// Emits changes until the connection fails or the session ends, and returns the reason.
     pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Disconnect {
-        let (mut overtaken, mut page) = (0, PageSize::up_to(MAX_ENTRIES));
+        let mut overtaken = 0;
+        let mut page = PageSize::up_to(MAX_ENTRIES);
         loop {
             // Use a separate connection, because a blocking `XREAD` delays all later commands.
             let reader = match connection.another(&shared.config, &shared.keys).await {
@@ -279,7 +281,9 @@ impl Feed {
     }
 
     fn apply(&mut self, shared: &Shared, entry: Entry) -> Result<(), Disconnect> {
-        let (mut records, mut free, mut collected) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut free = Vec::new();
+        let mut collected = Vec::new();
         for change in entry.changes {
             match change {
                 Change::Shared(key, number, record) => {

@@ -91,7 +91,8 @@ impl<'a> Attempt<'a> {
         let known = lock(&memory).clone();
         let now = join.clock.now().wall;
         let entered = generation::enter(&connection, &keys, config, &known, now).await?;
-        let (connection, first_label) = (Arc::new(connection), random_u64(NAME)?);
+        let connection = Arc::new(connection);
+        let first_label = random_u64(NAME)?;
         Ok(Self { config, join, keys, memory, connection, entered, first_label, server })
     }
 
@@ -166,7 +167,8 @@ impl<'a> Attempt<'a> {
         name: &MemberName,
         first: Holder,
     ) -> Result<Option<Incarnation>, MembershipError> {
-        let (mut seen, mut renewals) = (first.ends, 0);
+        let mut seen = first.ends;
+        let mut renewals = 0;
         loop {
             let found = self.lookup(name, "heir").await?;
             let Some(holder) = found.holder else { return Ok(found.last) };
@@ -201,8 +203,8 @@ impl<'a> Attempt<'a> {
         let mut reply =
             self.connection.run(&LOOKUP_MEMBER, &self.keys, arguments).await.map_err(read_error)?;
         let _left = reply.number().map_err(read_error)?;
-        let (registration, ends) =
-            (reply.bytes().map_err(read_error)?, reply.text().map_err(read_error)?);
+        let registration = reply.bytes().map_err(read_error)?;
+        let ends = reply.text().map_err(read_error)?;
         let last = reply.text().map_err(read_error)?;
         let info = registration.and_then(|registration| match decode(b"members", &registration) {
             Some(Presence::Here(info)) => Some(info),

@@ -38,7 +38,9 @@ async fn heartbeat(
     let mut reply = connection.run(&RENEW_LEASE, &shared.keys, arguments).await?;
     replication.await?;
     shared.renewed.acknowledge(sent);
-    let (newest, left, next) = (reply.number()?, reply.number()?, reply.number()?);
+    let newest = reply.number()?;
+    let left = reply.number()?;
+    let next = reply.number()?;
     shared.note_newest(newest);
     let next = Duration::from_millis(u64::try_from(next).unwrap_or_default());
     Ok(Heartbeat { has_more: left > 0, next })

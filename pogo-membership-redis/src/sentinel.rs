@@ -133,7 +133,9 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
             (index, query.await, address)
         });
     }
-    let (mut views, mut sentinels, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+    let mut views = Vec::new();
+    let mut sentinels = Vec::new();
+    let mut errors = Vec::new();
     let mut ids = BTreeSet::new();
     loop {
         match timeout(STRAGGLER_WAIT, queries.next()).await {

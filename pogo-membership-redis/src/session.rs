@@ -106,7 +106,8 @@ impl Shared {
         intent: Intent,
     ) -> Result<Reply, MembershipError> {
         let admitted = self.admit(value_bytes).await?;
-        let (connection, link) = (&admitted.connection, admitted.id);
+        let connection = &admitted.connection;
+        let link = admitted.id;
         admitted.main.failover.check_writable()?;
         let arguments = self.session_args(link).into_iter().chain(arguments);
         let reply = connection.run(script, &self.keys, arguments).await;
@@ -139,7 +140,8 @@ impl Shared {
         value_bytes: usize,
     ) -> Result<redis::Value, MembershipError> {
         let admitted = self.admit(value_bytes).await?;
-        let (connection, link) = (&admitted.connection, admitted.id);
+        let connection = &admitted.connection;
+        let link = admitted.id;
         let reply = connection.query(command, std::time::Duration::ZERO).await;
         reply.map_err(|failure| self.failed(link, failure, Intent::Read))
     }

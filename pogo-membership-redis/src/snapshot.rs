@@ -89,19 +89,22 @@ impl Reader<'_> {
     }
 
     async fn read_shared(&mut self) -> Result<Result<(), LogTrimmed>, Failure> {
-        let (mut cursor, mut page) = ("0".to_owned(), PageSize::up_to(MAX_RECORDS));
+        let mut cursor = "0".to_owned();
+        let mut page = PageSize::up_to(MAX_RECORDS);
         loop {
             let mut reply =
                 self.connection.run(&SCAN, self.keys, [cursor, page.get().to_string()]).await?;
             self.progress.inspect(|it| it.note());
             cursor = reply.text()?.unwrap_or_default();
-            let (newest, stored) =
-                (reply.number()?, usize::try_from(reply.number()?).unwrap_or_default());
-            let (mut count, mut sent) = (0, 0);
+            let newest = reply.number()?;
+            let stored = usize::try_from(reply.number()?).unwrap_or_default();
+            let mut count = 0;
+            let mut sent = 0;
             while let Some(key) = reply.bytes()? {
-                let (start, end) =
-                    (reply.bytes()?.unwrap_or_default(), reply.bytes()?.unwrap_or_default());
-                (count, sent) = (count + 1, sent + start.len() + end.len());
+                let start = reply.bytes()?.unwrap_or_default();
+                let end = reply.bytes()?.unwrap_or_default();
+                count = count + 1;
+                sent = sent + start.len() + end.len();
                 self.take(Key::new(String::from_utf8_lossy(&key)), start, &end).await?;
             }
             page.adapt(count, sent.max(stored / UNSENT_DISCOUNT));
@@ -159,7 +162,8 @@ impl Snapshot {
         me: &MemberId,
         progress: Option<&JoinProgress>,
     ) -> Result<Result<Self, LogTrimmed>, Failure> {
-        let (entries, snapshot) = (PageSize::up_to(MAX_ENTRIES), Self::default());
+        let entries = PageSize::up_to(MAX_ENTRIES);
+        let snapshot = Self::default();
         let mut reader = Reader { connection, keys, me, progress, entries, snapshot };
         reader.read_members().await?;
         if let Err(trimmed) = reader.read_shared().await? {
@@ -179,7 +183,8 @@ impl Snapshot {
     }
 
     fn apply(&mut self, entry: Entry, me: &MemberId) {
-        (self.entry, self.written_at) = (entry.number, Some(entry.at));
+        self.entry = entry.number;
+        self.written_at = Some(entry.at);
         for change in entry.changes {
             match change {
                 Change::Up(info) => {

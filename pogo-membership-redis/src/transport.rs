@@ -33,7 +33,8 @@ pub(crate) async fn open(
     let stream = stream.map_err(|_late| Failure::TimedOut(within))?.map_err(failure)?;
     let Some(tls) = &config.tls else { return Ok(Box::new(stream)) };
 
-    let (tls, verifies_server) = (tls.reload().await, config.verifies_server);
+    let tls = tls.reload().await;
+    let verifies_server = config.verifies_server;
     if !verifies_server {
         warn_unverified();
     }

@@ -136,7 +136,8 @@ fn credentials(
     userinfo: Option<&str>,
     login: Login,
 ) -> Result<Option<Reloading<(String, String)>>, BackendError> {
-    let (user_parameter, file) = (url.take("user"), url.take("password_file"));
+    let user_parameter = url.take("user");
+    let file = url.take("password_file");
     let scheme = url.scheme();
     let Some(userinfo) = userinfo else {
         return login.or_as("default", PASSWORD).reloading(scheme, PASSWORD);
@@ -257,11 +258,14 @@ fn parse(text: &str) -> Result<UrlSettings<RedisConfig>, BackendError> {
     let path = percent_decode(path.trim_end_matches('/'))?;
     let location = Location { path, cluster: url.take("cluster"), database: url.take("db") };
     let (name, naming) = url.member()?;
-    let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
-    let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
+    let ttl = url.seconds("ttl")?;
+    let new = url.choice("new", &[("yes", true)])?;
+    let login = Login::take(&mut url);
+    let files = TlsFiles::take(&mut url);
     let verify = url.choice("verify", BOOLEANS)?;
     let accepts_claims = url.choice("accept_best_effort_claims", BOOLEANS)?;
-    let (quota, calls) = (url.take("quota"), CallsUrl::take(&mut url));
+    let quota = url.take("quota");
+    let calls = CallsUrl::take(&mut url);
     let replicas = replicas(&mut url)?;
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;

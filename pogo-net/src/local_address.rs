@@ -232,7 +232,8 @@ mod tests {
             },
             addresses: || vec![[127, 0, 0, 1].into(), [10, 0, 0, 5].into(), [172, 17, 0, 1].into()],
         };
-        let (any, seeds) = (socket("0.0.0.0"), [socket("10.0.0.1")]);
+        let any = socket("0.0.0.0");
+        let seeds = [socket("10.0.0.1")];
         let first = BACK.chosen_now(any, socket("10.0.0.5"), false, &seeds);
         let meanwhile = GONE.chosen_now(any, first, false, &seeds);
         let after = BACK.chosen_now(any, meanwhile, false, &seeds);

@@ -207,7 +207,8 @@ pub struct SecureStream {
 impl SecureStream {
     /// Wraps a connection that has just completed its handshake.
     pub fn new(authenticated: Authenticated) -> Self {
-        let (empty, read_buffer) = (BytesMut::new, vec![0; READ_BUFFER_BYTES].into());
+        let empty = BytesMut::new;
+        let read_buffer = vec![0; READ_BUFFER_BYTES].into();
         Self { authenticated, read_buffer, received: empty(), opened: empty(), out: empty() }
     }
 

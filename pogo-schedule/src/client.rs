@@ -169,7 +169,8 @@ fn find(history: History, number: u64) -> Option<RunRecord> {
 
 /// Waits until a member that supports triggers runs the child's schedule.
 async fn wait_for_scheduler<B>(supervisor: &Supervisor<B>, id: &ChildId) -> Result<(), JobError> {
-    let (start, mut running_since) = (Instant::now(), None);
+    let start = Instant::now();
+    let mut running_since = None;
     while start.elapsed() < TRIGGER_TIMEOUT {
         let child = lookup(supervisor, id).await?;
         if child.status == Status::Paused {

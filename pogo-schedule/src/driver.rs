@@ -238,8 +238,11 @@ async fn store(cx: &Context, state: ScheduleState) {
 }
 
 fn log(cx: &Context, run: &RunRecord) {
-    let (child, due, took_ms) = (cx.id(), rfc3339(run.due), run.took_ms);
-    let (trigger, count) = (run.trigger.as_deref(), run.last_due.and(Some(run.count)));
+    let child = cx.id();
+    let due = rfc3339(run.due);
+    let took_ms = run.took_ms;
+    let trigger = run.trigger.as_deref();
+    let count = run.last_due.and(Some(run.count));
     if let Some(reason) = run.reason.as_deref() {
         tracing::warn!(target: LOG, %child, %due, trigger, count, took_ms, reason, "scheduled run {}", run.outcome);
     } else if run.outcome == Outcome::Succeeded {

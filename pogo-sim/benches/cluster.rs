@@ -30,7 +30,8 @@ fn main() -> Result<(), PlanError> {
     }
     for backend in Cases::BACKENDS {
         let tally = speed(backend);
-        let (rate, violations) = (tally.cluster_seconds_per_cpu_second(), tally.violations);
+        let rate = tally.cluster_seconds_per_cpu_second();
+        let violations = tally.violations;
         if json {
             println!(
                 "{}",
@@ -122,7 +123,9 @@ fn plan(
     }));
     let from = 60_000;
     lines.extend((0..changes).map(|change| {
-        let (at, via, child) = (from + change * 100, change % members, change * 7 % children);
+        let at = from + change * 100;
+        let via = change % members;
+        let child = change * 7 % children;
         let value = 1 + change / children;
         format!("{at} replace m{via} c{child} start=20ms stop=5ms value={value}")
     }));

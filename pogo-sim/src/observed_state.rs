@@ -367,7 +367,10 @@ impl Picture {
                 self.with_host(host, |host| host.paused = Some(now));
             }
             Fact::Resumed { host } => {
-                self.with_host(host, |host| (host.paused, host.resumed) = (None, Some(now)));
+                self.with_host(host, |host| {
+                    host.paused = None;
+                    host.resumed = Some(now);
+                });
                 self.renew_cordons(now);
             }
             Fact::Slowed { host, by } => {
@@ -375,7 +378,8 @@ impl Picture {
                 self.renew_cordons(now);
                 self.with_host(host, |host| {
                     if *by < host.slow {
-                        (host.sped_up, host.was_slow) = (Some(now), host.slow);
+                        host.sped_up = Some(now);
+                        host.was_slow = host.slow;
                     }
                     host.slow = *by;
                 });
@@ -442,7 +446,8 @@ impl Picture {
                     self.count_restart(now, host, child, *run);
                 }
                 self.with_instance(host, child, *run, |one| {
-                    (one.stopping, one.told) = (Some(*reason), Some(now));
+                    one.stopping = Some(*reason);
+                    one.told = Some(now);
                 });
             }
             Fact::Stuck { host, child, run } => {

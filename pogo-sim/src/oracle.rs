@@ -566,7 +566,8 @@ mod tests {
 
     #[test]
     fn stop_wins_against_a_concurrent_update_but_not_against_a_start() {
-        let (mut oracle, plan) = (Oracle::default(), ChildPlan::default());
+        let mut oracle = Oracle::default();
+        let plan = ChildPlan::default();
         change(&mut oracle, A, Some(plan), 1, 2);
         change(&mut oracle, A, None, 3, 5);
         change(&mut oracle, B, Some(plan), 4, 6);

@@ -63,7 +63,8 @@ impl Failure {
     /// scenario's generator changes.
     pub fn seed_args(&self) -> String {
         let Self { scenario, mode, plan, .. } = self;
-        let (seed, backend) = (plan.seed, plan.options.backend);
+        let seed = plan.seed;
+        let backend = plan.options.backend;
         let kind = match *scenario {
             CLUSTER => format!("--mode {mode}"),
             name => format!("--scenario {name}"),
@@ -75,7 +76,9 @@ impl Failure {
     pub fn headline(&self) -> String {
         let Self { scenario, mode, plan, at, violation, .. } = self;
         let child = violation.child.as_ref().map(|child| format!("child {child}, "));
-        let (child, seed, backend) = (child.unwrap_or_default(), plan.seed, plan.options.backend);
+        let child = child.unwrap_or_default();
+        let seed = plan.seed;
+        let backend = plan.options.backend;
         format!("{violation}\n{child}at {at:?}\n{scenario}, seed {seed}, {mode} on {backend}")
     }
 }
@@ -113,7 +116,8 @@ mod tests {
     use super::*;
 
     fn failure() -> Failure {
-        let (host, run) = (MemberName::new("m0").unwrap(), RunId::new(1));
+        let host = MemberName::new("m0").unwrap();
+        let run = RunId::new(1);
         let ready = |name: &str| {
             let child = ChildId::new(name).unwrap();
             (Timestamp::ZERO, Fact::Ready { host: host.clone(), child, run })

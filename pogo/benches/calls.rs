@@ -103,7 +103,8 @@ async fn raw_tcp(address: String) -> Outcome {
     let latencies = tokio::spawn(async move {
         let mut tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
-        let (mut message, mut latencies) = ([0; ECHO_BYTES], Vec::new());
+        let mut message = [0; ECHO_BYTES];
+        let mut latencies = Vec::new();
         for _ in 0..CALLS {
             let began = Instant::now();
             tcp.write_all(&message).await?;
@@ -145,7 +146,8 @@ async fn measure(key: Option<Key>) -> Outcome {
     let url = format!("gossip://127.0.0.1:0?{settings}&seeds={}", seed.trim());
     let member = Supervisor::builder("calls").backend(url).name("one").kind(Echo).start().await?;
     member.ready().await?;
-    let (mut here, mut there) = (None, None);
+    let mut here = None;
+    let mut there = None;
     for n in 0..64 {
         let spec = ChildSpec::new::<Echo>(n, &())?;
         let id = spec.id.clone();
@@ -153,7 +155,8 @@ async fn measure(key: Option<Key>) -> Outcome {
         let on = member.wait_running(&id, START_TIMEOUT).await?.member.ok_or("nowhere")?;
         *(if on.as_str() == "one" { &mut here } else { &mut there }) = Some(id);
     }
-    let (here, there) = (here.ok_or("none here")?, there.ok_or("none there")?);
+    let here = here.ok_or("none here")?;
+    let there = there.ok_or("none there")?;
     let how = if key.is_some() { "encrypted" } else { "in plain text" };
     if key.is_none() {
         raw_tcp(echo.trim().to_owned()).await?;
@@ -168,7 +171,8 @@ async fn measure(key: Option<Key>) -> Outcome {
 async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
     let mut latencies = Vec::new();
     let one = {
-        let (member, id) = (member.clone(), id.clone());
+        let member = member.clone();
+        let id = id.clone();
         tokio::spawn(async move {
             for number in 0..u64::from(CALLS) {
                 let began = Instant::now();
@@ -184,7 +188,8 @@ async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
     let began = Instant::now();
     let mut callers = JoinSet::new();
     for _ in 0..CALLERS {
-        let (member, id) = (member.clone(), id.clone());
+        let member = member.clone();
+        let id = id.clone();
         callers.spawn(async move {
             for number in 0..u64::from(CALLS / CALLERS * 4) {
                 member.call::<Echo>(&id, &number).await?;

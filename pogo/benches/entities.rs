@@ -109,8 +109,8 @@ async fn send(
     end: Instant,
 ) -> Outcome<u32> {
     static KEYS: AtomicU64 = AtomicU64::new(0);
-    let (child, entity) =
-        (member.on_demand::<HandWritten>(&name, &())?, Counter::named(&member, &name)?);
+    let child = member.on_demand::<HandWritten>(&name, &())?;
+    let entity = Counter::named(&member, &name)?;
     let mut requests = 0;
     while requests == 0 || Instant::now() < end {
         match variant {
@@ -140,9 +140,11 @@ impl Workload {
         let Self { callers, children, bytes } = self;
         // A lone caller runs on each member in turn, so that the placement of the children does not matter.
         let turns = if callers == 1 { members.len() } else { 1 };
-        let (began, mut total) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut total = 0;
         for turn in 0..turns {
-            let (mut tasks, end) = (JoinSet::new(), Instant::now() + time / u32::try_from(turns)?);
+            let mut tasks = JoinSet::new();
+            let end = Instant::now() + time / u32::try_from(turns)?;
             for (caller, member) in members.iter().cycle().skip(turn).take(callers).enumerate() {
                 let name = format!("{callers}-{bytes}-{}", caller % children);
                 tasks.spawn(send(member.clone(), variant, name, bytes, end));

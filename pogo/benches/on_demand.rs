@@ -38,7 +38,8 @@ impl Child for Entity {
         cx.stop_when_idle(Duration::from_millis(5));
         cx.ready();
         while let Some((time, reply)) = cx.next_request::<Self>().await {
-            let (began, mut checkpoints) = (Instant::now(), 0);
+            let began = Instant::now();
+            let mut checkpoints = 0;
             while began.elapsed() < time {
                 cx.checkpoint(&state).await?;
                 checkpoints += 1;
@@ -105,7 +106,9 @@ async fn idle(members: [&Supervisor; 3], id: &ChildId) -> Outcome {
 
 /// Alternates between the three ways to reach a stopped child, so that noise affects them equally.
 async fn first_calls(member: &Supervisor, [b, c]: &[Supervisor; 2]) -> Outcome {
-    let (mut explicit, mut woken, mut created) = (Vec::new(), Vec::new(), Vec::new());
+    let mut explicit = Vec::new();
+    let mut woken = Vec::new();
+    let mut created = Vec::new();
     for number in 0..SAMPLES {
         let spec = ChildSpec::new::<Entity>(number, &100)?;
         let existing = member.on_demand_with::<Entity>(spec.clone())?;

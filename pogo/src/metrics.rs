@@ -22,7 +22,8 @@ use pogo_core::runtime::{MetricsRegistry, Stopped, Supervisor};
 /// ```
 #[doc(alias = "prometheus")]
 pub async fn metrics_text<B>(member: &Supervisor<B>) -> Result<String, Stopped> {
-    let (metrics, registry) = (member.metrics().await?, traffic_metrics());
+    let metrics = member.metrics().await?;
+    let registry = traffic_metrics();
     metrics.register(&registry);
     Ok(registry.to_string())
 }
@@ -88,7 +89,8 @@ mod traffic {
     /// Collects each backend's traffic, summed over its endpoints, and one combined histogram of
     /// failure detection times. Backends without endpoints are omitted.
     pub(super) fn collect(backends: &[(&str, Vec<Traffic>)]) -> MetricsRegistry {
-        let (registry, mut detections) = (MetricsRegistry::default(), None::<Histogram>);
+        let registry = MetricsRegistry::default();
+        let mut detections = None::<Histogram>;
         for (backend, endpoints) in backends.iter().filter(|(_, it)| !it.is_empty()) {
             for (metric, kind, help, count) in METRICS {
                 let name = format!("pogo_{backend}_{metric}");

@@ -288,7 +288,8 @@ impl Member {
             }
             Output::StartChild(start) => {
                 self.runs.insert(start.child.clone(), start.run);
-                let (child, run) = (start.child, start.run);
+                let child = start.child;
+                let run = start.run;
                 self.inputs.push_back(Input::ChildReady { child, run, endpoint: None });
             }
             Output::StopChild { child, run, .. } => {

@@ -60,7 +60,8 @@ impl Timer {
 
     /// Waits until every alarm has fired, and asserts that none was early.
     async fn all_fire(&self, alarms: &[(ChildId, SystemTime)]) {
-        let (tick, within) = (Duration::from_millis(20), WITHIN * by_tier(2, 10));
+        let tick = Duration::from_millis(20);
+        let within = WITHIN * by_tier(2, 10);
         eventually_every(tick, "all alarms fire", within, || async {
             let count = self.fired.lock().unwrap().len();
             if count == alarms.len() { Ok(()) } else { Err(count) }
@@ -74,13 +75,15 @@ impl Timer {
 }
 
 async fn arm(member: &Supervisor, number: u32, delay: Duration) -> (ChildId, SystemTime) {
-    let (timer, due) = (member.on_demand::<Timer>(number, &()).unwrap(), SystemTime::now() + delay);
+    let timer = member.on_demand::<Timer>(number, &()).unwrap();
+    let due = SystemTime::now() + delay;
     timer.call(&due).within(WITHIN).await.unwrap();
     (timer.id().clone(), due)
 }
 
 async fn alarms_survive_a_rolling_restart_and_a_crash(on: On) {
-    let (cluster, timer) = (Cluster::on(on, "alarms"), Timer::default());
+    let cluster = Cluster::on(on, "alarms");
+    let timer = Timer::default();
     let boot =
         |name: &'static str| cluster.killable_with(cluster.builder(name).kind(timer.clone()));
     let mut members = vec![boot("a").await, boot("b").await, boot("c").await];
@@ -111,7 +114,8 @@ async fn alarm_survives_a_snapshot_in_memory_and_in_a_file() {
     let source = started(Cluster::new("alarms-saved").builder("a").kind(Timer::ignoring())).await;
     let alarms = [arm(&source, 0, Duration::from_millis(300)).await];
     let whole = source.save_snapshot().await.unwrap().to_bytes();
-    let (mut stream, mut streamed) = (source.stream_snapshot().await.unwrap(), Vec::new());
+    let mut stream = source.stream_snapshot().await.unwrap();
+    let mut streamed = Vec::new();
     while let Some(chunk) = stream.next_chunk().await.unwrap() {
         streamed.extend_from_slice(&chunk);
     }

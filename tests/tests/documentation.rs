@@ -276,8 +276,8 @@ fn backend_mutants_match_the_documented_table() {
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
     let code: String = files.iter().map(read).collect();
-    let (for_simulator, for_tests) =
-        (page("pogo-sim/MUTANTS.md"), page("docs/development/mutation-tests.md"));
+    let for_simulator = page("pogo-sim/MUTANTS.md");
+    let for_tests = page("docs/development/mutation-tests.md");
     let mut planted: BTreeSet<&str> = between(&code, "is_mutated(\"", '"').collect();
     planted.retain(|name| !for_simulator.contains(&format!("\n| {name} |")));
     let rows = for_tests.lines().filter(|line| line.ends_with("` |"));

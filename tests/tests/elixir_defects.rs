@@ -92,7 +92,8 @@ async fn end_is_final(on: On, test: &str, restart: Restart, order: Order, dies: 
     let b = cluster.killable_with(builder("b")).await;
     wait_for_members(&[Supervisor::clone(&a), Supervisor::clone(&b)]).await;
     let own = owned_by("a", &names, 2);
-    let (ends, sibling) = (own[0].clone().restart(restart), own[1].clone());
+    let ends = own[0].clone().restart(restart);
+    let sibling = own[1].clone();
     accepted(&b, [ends.clone(), sibling.clone()]).await;
     cluster.settled(&[&a, &b], &[ends.id.clone(), sibling.id.clone()]).await;
     let mut events = listen(&a).await;

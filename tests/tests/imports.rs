@@ -14,7 +14,8 @@ pub(crate) fn root(top: &str) -> PathBuf {
 pub(crate) fn paths_in(source: &str) -> Vec<Vec<String>> {
     let lines = source.lines().filter(|line| !line.trim_start().starts_with("//"));
     let code = lines.collect::<Vec<_>>().join(" ");
-    let (mut paths, mut prefixes) = (Vec::new(), Vec::<String>::new());
+    let mut paths = Vec::new();
+    let mut prefixes = Vec::<String>::new();
     let mut path = String::new();
     for character in code.chars() {
         if character.is_alphanumeric() || "_:*".contains(character) {

@@ -62,7 +62,8 @@ impl Child for Holder {
     async fn run(&self, (): (), cx: ChildContext) -> Exit {
         cx.stop_when_idle(Duration::ZERO);
         cx.ready();
-        let (mut guards, mut replies) = (Vec::new(), Vec::new());
+        let mut guards = Vec::new();
+        let mut replies = Vec::new();
         loop {
             tokio::select! {
                 (request, reply) = cx.called::<Self>() => match request.as_str() {
@@ -147,7 +148,8 @@ async fn invalid_and_unsupported_specs_create_nothing() {
 async fn strict_child_wakes_with_its_state_and_a_higher_token() {
     let a = member(Cluster::new("strict-idle").without_periodic_sync().builder("a")).await;
     let spec = ChildSpec::new::<Counter>(0, &()).unwrap().exclusivity(Exclusivity::Strict);
-    let (child, mut token) = (a.on_demand_with::<Counter>(spec).unwrap(), None);
+    let child = a.on_demand_with::<Counter>(spec).unwrap();
+    let mut token = None;
     for sum in 1..=5 {
         let replied = child.call(&1).within(WITHIN).replied().await.unwrap();
         assert!(replied.reply == sum && replied.token > token, "{replied:?}");
@@ -225,7 +227,8 @@ impl Service {
 
 async fn rolling_restart(on: On, configure: fn(Builder) -> Builder, calls: u64) {
     const NAMES: [&str; 3] = ["a", "b", "c"];
-    let (cluster, kind) = (Cluster::on(on, "idle-rolling"), Counter::default());
+    let cluster = Cluster::on(on, "idle-rolling");
+    let kind = Counter::default();
     let start = |name: &str| started(configure(cluster.builder(name)).kind(kind.clone()));
     let members = [start("a").await, start("b").await, start("c").await].map(RwLock::new);
     let service = Arc::new(Service { members, calls: 0.into(), is_over: false.into() });

@@ -68,7 +68,8 @@ fn end_of_last(cluster: &mut Cluster, children: usize, end: fn(&mut Cluster)) ->
 
 #[test]
 fn cost_of_a_change_does_not_grow_with_the_number_of_children() {
-    let (mut few, mut many) = (cluster_of(FEW), cluster_of(MANY));
+    let mut few = cluster_of(FEW);
+    let mut many = cluster_of(MANY);
     for (change, measure) in [
         ("start", start_of_one as fn(&mut Cluster, usize) -> Work),
         ("terminate", terminate_of_one),
@@ -79,7 +80,8 @@ fn cost_of_a_change_does_not_grow_with_the_number_of_children() {
     for (change, end) in
         [("crash", Cluster::crash_last as fn(&mut Cluster)), ("shutdown", Cluster::shut_down_last)]
     {
-        let (few, many) = (end_of_last(&mut few, FEW, end), end_of_last(&mut many, MANY, end));
+        let few = end_of_last(&mut few, FEW, end);
+        let many = end_of_last(&mut many, MANY, end);
         assert!(many <= few * MARGIN, "{change}: {few:?} among {FEW}, {many:?} among {MANY}");
     }
 }

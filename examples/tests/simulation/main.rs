@@ -52,7 +52,8 @@ fn monitors(hosts: Range<u8>) -> impl Iterator<Item = ChildSpec> {
 }
 
 fn run(seed: u64) -> Result<FaultReport, Box<dyn Error>> {
-    let ((outbox, mut sent), database) = (mpsc::unbounded_channel(), fencing::Shared::default());
+    let (outbox, mut sent) = mpsc::unbounded_channel();
+    let database = fencing::Shared::default();
     let shared = Arc::clone(&database);
     let kinds = move || {
         ChildKinds::default()

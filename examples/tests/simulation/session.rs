@@ -55,7 +55,9 @@ fn contents(value: &str) -> Contents {
 impl Workload for Session {
     fn model(&self) -> Model {
         let mut model = Model::new(Self::KIND);
-        (model.overwrites, model.lifetime, model.max_writes) = (true, Some(LIFETIME), 8);
+        model.overwrites = true;
+        model.lifetime = Some(LIFETIME);
+        model.max_writes = 8;
         model
     }
 

@@ -49,7 +49,8 @@ async fn supervise() -> io::Result<ExitCode> {
         (signal(SignalKind::user_defined2())?, Signal::USR2),
     ];
     // A terminal signals both processes. Forwarding would look like a second Ctrl-C.
-    let (interrupt, quit) = (signal(SignalKind::interrupt())?, signal(SignalKind::quit())?);
+    let interrupt = signal(SignalKind::interrupt())?;
+    let quit = signal(SignalKind::quit())?;
     if !io::stdin().is_terminal() {
         signals.extend([(interrupt, Signal::INT), (quit, Signal::QUIT)]);
     }

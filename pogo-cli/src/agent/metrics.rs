@@ -51,7 +51,8 @@ impl AgentMetrics {
 }
 
 fn register_schedules(registry: &MetricsRegistry, schedules: &ScheduleMetrics) {
-    let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
+    let name = "pogo_schedule_runs_total";
+    let help = "Scheduled runs on this member, by outcome.";
     let tally = schedules.read();
     let series = schedules.outcomes().map(|(outcome, count)| ([outcome], count));
     registry.add_counts(MetricKind::Counter, name, help, ["outcome"], series);

@@ -285,7 +285,8 @@ async fn prepare(args: &AgentArgs) -> Result<Prepared, AgentError> {
 
 fn interface_settings(args: &AgentArgs) -> Result<pogo::http::Settings, AgentError> {
     let mut http = pogo::http::Settings::default();
-    (http.tokens, http.drain) = (tokens(args)?, args.drain_timeout().unwrap_or_default());
+    http.tokens = tokens(args)?;
+    http.drain = args.drain_timeout().unwrap_or_default();
     #[cfg(feature = "tls")]
     if let (Some(certificate), Some(key)) = (&args.http_cert, &args.http_key) {
         let authority = args.http_ca.as_deref();

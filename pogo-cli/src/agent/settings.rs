@@ -307,7 +307,8 @@ fn env_dir(
     dir: Spanned<PathBuf>,
     warn: impl Fn(usize, String),
 ) -> Result<PathBuf, (usize, String)> {
-    let (start, dir) = (dir.span().start, dir.into_inner());
+    let start = dir.span().start;
+    let dir = dir.into_inner();
     if !dir.is_absolute() {
         return Err((start, format!("\"{}\" is not an absolute path", dir.display())));
     }

@@ -59,9 +59,11 @@ impl Plan {
         names: &[String],
     ) -> Result<Measurements, BenchError> {
         fleet.start_all(names).await?;
-        let (members, time) = (fleet.members(), self.looks.min(MAX_PHASE_TIME));
+        let members = fleet.members();
+        let time = self.looks.min(MAX_PHASE_TIME);
         let state_bytes = self.state_bytes.map_or(SMALL_STATE, |bytes| bytes as usize);
-        let (callers, concurrency) = (self.callers, self.callers.unwrap_or(CALLERS));
+        let callers = self.callers;
+        let concurrency = self.callers.unwrap_or(CALLERS);
         let all = |phase| Workload { phase, first: 0, count: self.children, state_bytes, callers };
         let writers = |offset: u32, count, state_bytes| {
             let first = self.children + offset;
@@ -136,7 +138,9 @@ async fn run(members: &[Member], name: &str, workload: Workload) -> Result<Compl
     let spec = ChildSpec::new::<EntityLoad>(name, &workload)?.restart(Restart::Temporary);
     client.start_children(std::slice::from_ref(&spec)).await?;
     let failed = |reason: String| BenchError::Workload { name: name.to_owned(), reason };
-    let (mut last, mut advanced_at, mut printed_at) = (0, Instant::now(), Instant::now());
+    let mut last = 0;
+    let mut advanced_at = Instant::now();
+    let mut printed_at = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
         let is_stalled = advanced_at.elapsed() > STALL_TIMEOUT;
@@ -151,7 +155,8 @@ async fn run(members: &[Member], name: &str, workload: Workload) -> Result<Compl
             return Ok(Completed { done, state_lost, took: outcome.map_err(failed)? });
         }
         if done > last {
-            (last, advanced_at) = (done, Instant::now());
+            last = done;
+            advanced_at = Instant::now();
         } else if is_stalled {
             return Err(failed(format!("no progress for {STALL_TIMEOUT:?}")));
         }

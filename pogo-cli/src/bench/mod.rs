@@ -202,7 +202,9 @@ pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchErro
 }
 
 fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
-    let (args, state, is_entities) = (&command.args, command.state, command.is_entities);
+    let args = &command.args;
+    let state = command.state;
+    let is_entities = command.is_entities;
     let scenario = args.scenario;
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
@@ -232,7 +234,9 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
         return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
     }
     let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let (nodes, children, looks) = (args.nodes, args.children, args.looks);
+    let nodes = args.nodes;
+    let children = args.children;
+    let looks = args.looks;
     let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
     Ok(Plan {
         program,

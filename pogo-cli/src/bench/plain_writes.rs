@@ -107,7 +107,8 @@ async fn measure(url: &str, run_id: u128, time: Duration) -> Result<Option<f64>,
         client.delete(&key).await?;
         clients.push((client, key));
     }
-    let (mut tasks, deadline) = (JoinSet::new(), Instant::now() + time);
+    let mut tasks = JoinSet::new();
+    let deadline = Instant::now() + time;
     for (client, key) in clients {
         tasks.spawn(client.write_until(key, deadline));
     }

@@ -269,7 +269,8 @@ mod tests {
             lost: Some(0),
             ..Measurements::default()
         };
-        let (scenario, backend) = ("start".to_owned(), "gossip".to_owned());
+        let scenario = "start".to_owned();
+        let backend = "gossip".to_owned();
         let trial = Row {
             scenario,
             backend,

@@ -206,7 +206,8 @@ impl Trial {
     async fn heal(&mut self, number: u32) -> Result<Measurements, BenchError> {
         self.start_cluster(self.names.len()).await?;
         self.settle().await;
-        let (name, children) = (self.victim(number), self.children.len());
+        let name = self.victim(number);
+        let children = self.children.len();
         let doubled = self.children_of(&name);
         self.fleet.freeze(&name, true)?;
         if !self.until(|runs| runs.open >= children + doubled).await? {
@@ -233,10 +234,12 @@ impl Trial {
         self.start_cluster(self.names.len()).await?;
         self.settle().await;
         let members = self.fleet.members();
-        let (earlier, used) = (meter.read(&members).await?, self.used()?);
+        let earlier = meter.read(&members).await?;
+        let used = self.used()?;
         let begun = Instant::now();
         sleep(looks).await;
-        let (now_used, took) = (self.used()?, begun.elapsed().as_secs_f64());
+        let now_used = self.used()?;
+        let took = begun.elapsed().as_secs_f64();
         let traffic = meter.read(&members).await?.since(earlier);
         let agents = f64::from(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
         let per_s = |count: f64| rounded(count / took / agents);
@@ -307,7 +310,8 @@ impl Trial {
                 return Ok(self.ledger.at(Duration::from_nanos(count.at_ns)));
             }
             if Instant::now() > deadline {
-                let (name, running) = (member.name.clone(), count.running);
+                let name = member.name.clone();
+                let running = count.running;
                 return Err(BenchError::NotVisible { name, running });
             }
             // Wait at least as long as the request took, so that polling cannot saturate the agent.
@@ -339,8 +343,9 @@ impl Trial {
 
     /// Returns the lower and upper limit of each agent's load, if there is a bound.
     pub(super) fn load_limits(&self) -> Option<(usize, usize)> {
-        let (bound, children, agents) =
-            (self.max_load?, self.children.len(), self.names.len() as u64);
+        let bound = self.max_load?;
+        let children = self.children.len();
+        let agents = self.names.len() as u64;
         Some((bound.lower_limit(children, 1, agents), bound.upper_limit(children, 1, agents)))
     }
 

@@ -108,7 +108,8 @@ pub(super) async fn run(
         })
         .await;
     }
-    let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ids = Vec::new();
+    let mut seen = BTreeSet::new();
     for name in names {
         let resolved = groups::resolve(client, name).await?;
         ids.extend(resolved.into_iter().filter(|id| seen.insert(id.clone())));
@@ -224,7 +225,8 @@ pub(super) fn is_unknown_route(error: &str) -> bool {
 }
 
 async fn send(client: &Client, action: Action, id: &str) -> Result<Value, ClientError> {
-    let (path, (name, _)) = (path_of(id)?, action.words());
+    let path = path_of(id)?;
+    let (name, _) = action.words();
     if action == Action::Stop {
         return client.agent.request(Method::DELETE, &path, None).await;
     }

@@ -63,8 +63,10 @@ fn to_text(event: &str) -> String {
     let name = take("event").and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default();
     if name == "snapshot" {
         let count = |list: Option<Value>| list.and_then(|list| list.as_array().map(Vec::len));
-        let (members, children) = (count(take("members")), count(take("children")));
-        let (members, children) = (members.unwrap_or_default(), children.unwrap_or_default());
+        let members = count(take("members"));
+        let children = count(take("children"));
+        let members = members.unwrap_or_default();
+        let children = children.unwrap_or_default();
         return format!("snapshot     {members} members, {children} children");
     }
     let mut text = format!("{name:<12}");

@@ -116,7 +116,8 @@ pub(super) async fn show(
         }
         return Ok(Answered::Done);
     }
-    let (mut all, mut failures) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut failures = Vec::new();
     for source in &sources {
         match client.agent.request::<Vec<Line>>(Method::GET, &source.path(false)?, None).await {
             Ok(lines) => all.extend(lines.into_iter().map(|line| source.attribute(line))),

@@ -46,7 +46,8 @@ pub(super) async fn list(client: &Client, gone: bool) -> Result<Answered, Client
 }
 
 fn degraded_note(listed: &Listed) -> Option<String> {
-    let (name, reason) = (&listed.member.id.name, listed.degraded.as_ref()?);
+    let name = &listed.member.id.name;
+    let reason = listed.degraded.as_ref()?;
     let note =
         format!("The backend of {name} is degraded, so this list may be out of date: {reason}");
     Some(format!("\n{}\n", printable(&note)))

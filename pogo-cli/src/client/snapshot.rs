@@ -213,7 +213,8 @@ async fn follow_restore(
     } else {
         "the restore is incomplete, so run the command again"
     };
-    let (mut buffer, mut shown) = (Vec::new(), None::<Instant>);
+    let mut buffer = Vec::new();
+    let mut shown = None::<Instant>;
     while let Some(part) = next_part(client, &mut response).await? {
         buffer.extend_from_slice(&part);
         while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
@@ -280,7 +281,8 @@ fn keep_earlier(file: &Path, new: &SnapshotSummary) -> io::Result<Option<PathBuf
         name.push(suffix);
         PathBuf::from(name)
     };
-    let (mut copy, mut number) = (with_suffix(".previous"), 1_u64);
+    let mut copy = with_suffix(".previous");
+    let mut number = 1_u64;
     while copy.try_exists()? {
         number += 1;
         copy = with_suffix(&format!(".previous.{number}"));

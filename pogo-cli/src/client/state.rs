@@ -38,7 +38,8 @@ fn choice(text: &str) -> Result<String, &'static str> {
 }
 
 pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
-    let (client, path) = (Client::of(&args.target)?, path_of(&args.id)?);
+    let client = Client::of(&args.target)?;
+    let path = path_of(&args.id)?;
     let (method, path) = match &args.choose {
         Some(name) => (Method::POST, format!("{path}/state?choose={name}")),
         None => (Method::GET, format!("{path}/state")),

@@ -23,7 +23,8 @@ pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
 }
 
 fn to_text(status: &ClusterStatus) -> String {
-    let (members, children) = (counts(&status.members), counts(&status.children));
+    let members = counts(&status.members);
+    let children = counts(&status.children);
     let notices: Vec<_> =
         status.notices.iter().map(|it| format!("notice:   {}\n", printable(it))).collect();
     let summary = format!("members:  {members}\nchildren: {children}\n{}\n", notices.concat());

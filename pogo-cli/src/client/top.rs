@@ -174,7 +174,8 @@ impl View {
         let rows = self.members.iter().map(|(name, member)| {
             let count = load.get(name.as_str()).copied().unwrap_or_default();
             let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-            let (status, labels) = (display::member_status(member), labels.join(","));
+            let status = display::member_status(member);
+            let labels = labels.join(",");
             cells(&[name.clone(), status, count.to_string(), member.version.clone(), labels])
         });
         let widths = [Constraint::Fill(1); 5];
@@ -206,7 +207,8 @@ pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
     let mut body = client.agent.open("/v1/events").await?;
     let mut terminal = ratatui::try_init()?;
     let mut keys = keys();
-    let (mut view, mut lines) = (View::default(), Lines::default());
+    let mut view = View::default();
+    let mut lines = Lines::default();
     let mut due = Instant::now();
     let mut notes = pin!(stream::unfold(Duration::ZERO, async |delay| {
         tokio::time::sleep(delay).await;

@@ -46,7 +46,8 @@ pub(crate) struct WaitArgs {
 pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
     let client = &Client::of(&args.target)?;
     let deadline = Instant::now() + args.timeout;
-    let (mut settled, mut noted) = (None, Instant::now());
+    let mut settled = None;
+    let mut noted = Instant::now();
     loop {
         let polled = Instant::now();
         let reason = match timeout_at(deadline.max(polled + MIN_POLL_TIME), obstacle(client)).await
@@ -58,7 +59,8 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
         if let Some(reason) = reason {
             settled = None;
             if Instant::now() >= deadline {
-                let (timeout, reason) = (args.timeout, printable(&reason));
+                let timeout = args.timeout;
+                let reason = printable(&reason);
                 return Err(ClientError::TooLate(format!(
                     "it is not safe to stop a member after {timeout:?}: {reason}"
                 )));

@@ -132,7 +132,8 @@ pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
     let verdict = match mode {
         Mode::InProcess(backend) => {
             let monitor = ServiceMonitor::default();
-            let (ledger, board) = (monitor.ledger.clone(), Some(monitor.board.clone()));
+            let ledger = monitor.ledger.clone();
+            let board = Some(monitor.board.clone());
             run_with(plan, InProcessCluster::new(backend, monitor), ledger, board, args.json).await
         }
         Mode::Processes(template) => {

@@ -75,7 +75,8 @@ impl<C: DemoCluster> Runner<C> {
         board: Option<Board>,
         emit: mpsc::UnboundedSender<TimedEvent>,
     ) -> Self {
-        let (children, failovers) = (BTreeSet::new(), Vec::new());
+        let children = BTreeSet::new();
+        let failovers = Vec::new();
         Self { plan, cluster, ledger, board, children, failovers, emit }
     }
 

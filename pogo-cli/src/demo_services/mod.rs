@@ -73,7 +73,8 @@ fn parse(text: &str) -> Result<Vec<Service>, (usize, String)> {
     }
     let mut services = Vec::new();
     let mut first_lines = BTreeMap::new();
-    let (mut line, mut counted) = (1, 0);
+    let mut line = 1;
+    let mut counted = 0;
     for settings in file.service {
         let start = settings.span().start;
         let service =

@@ -35,7 +35,8 @@ impl Child for Entity {
         cx.stop_when_idle(Duration::from_millis(5));
         cx.ready();
         while let Some((time, reply)) = cx.next_request::<Self>().await {
-            let (begun, before) = (Instant::now(), state.0);
+            let begun = Instant::now();
+            let before = state.0;
             while begun.elapsed() < time {
                 state.0 += 1;
                 cx.checkpoint(&state).await?;

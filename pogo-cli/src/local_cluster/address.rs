@@ -81,7 +81,8 @@ impl Template {
                 let (data, others): (Vec<_>, Vec<_>) =
                     query.split('&').partition(|pair| pair.starts_with("data="));
                 let data = data.first().and_then(|pair| pair.strip_prefix("data="));
-                let (query, data) = (others.join("&"), data.map(str::to_owned));
+                let query = others.join("&");
+                let data = data.map(str::to_owned);
                 Some(Peers { scheme, host: bind.ip(), query, data })
             }
             None => None,

@@ -175,12 +175,15 @@ impl Fleet {
             }
             let Some(place) = self.places.get_mut(name) else { continue };
             place.release();
-            let (url, http) = (self.template.url(place, &seeds), place.http);
+            let url = self.template.url(place, &seeds);
+            let http = place.http;
             let number = self.next_process;
             self.next_process += 1;
             let file = |what: &str| self.dir.path().join(format!("{number}.{what}"));
-            let (spans, log) = (file("spans"), file("log"));
-            let (program, flags) = (self.program.as_path(), self.flags.as_slice());
+            let spans = file("spans");
+            let log = file("log");
+            let program = self.program.as_path();
+            let flags = self.flags.as_slice();
             let timeout = self.ready_timeout;
             started.push(async move {
                 Process::start(Launch {

@@ -68,7 +68,8 @@ impl Process {
     pub(super) async fn start(launch: Launch<'_>) -> Result<Self, FleetError> {
         let mut child = spawn(&launch)
             .map_err(|source| FleetError::Spawn { program: launch.program.to_owned(), source })?;
-        let (stdout, ended) = (child.stdout.take(), Arc::default());
+        let stdout = child.stdout.take();
+        let ended = Arc::default();
         let mut process = Self {
             name: launch.name.to_owned(),
             http: launch.http,

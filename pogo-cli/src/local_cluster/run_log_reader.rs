@@ -112,7 +112,8 @@ impl SpanReader {
         ended: Arc<OnceLock<Duration>>,
     ) -> Result<(), SpansError> {
         let file = File::open(path).map_err(|source| read_error(path, source))?;
-        let (path, member) = (path.to_owned(), member.into());
+        let path = path.to_owned();
+        let member = member.into();
         self.files.push(SpanFile { process, member, path, file, ended, rest: Vec::new() });
         Ok(())
     }

@@ -248,7 +248,8 @@ mod tests {
         let all = ids(&["a", "b"]);
         let _a = ledger.begin("a", "m1");
         let waiting = tokio::spawn({
-            let (ledger, all) = (ledger.clone(), all.clone());
+            let ledger = ledger.clone();
+            let all = all.clone();
             async move { ledger.all_running(&all).await }
         });
         tokio::task::yield_now().await;

@@ -56,7 +56,8 @@ impl Printer {
             let marks = usize::try_from(sum.seeds * BAR_WIDTH / all.max(1)).unwrap_or(0);
             format!("[{:<24}] {} of {all} seeds", "#".repeat(marks), sum.seeds)
         };
-        let (seconds, took) = (sum.virtual_time.as_secs(), self.began.elapsed().as_secs());
+        let seconds = sum.virtual_time.as_secs();
+        let took = self.began.elapsed().as_secs();
         let violations = sum.violations;
         let text =
             format!("{how_far}, {seconds} cluster-seconds in {took} s, {violations} violations");
@@ -91,7 +92,8 @@ impl Printer {
 
     /// Prints the trace hash and statistics of a single run.
     pub(super) fn single(&self, outcome: &Outcome) -> io::Result<()> {
-        let (hash, stats) = (outcome.trace_hash, outcome.stats);
+        let hash = outcome.trace_hash;
+        let stats = outcome.stats;
         let text = if self.json {
             json!({
                 "event": "ran",
@@ -153,7 +155,8 @@ impl Printer {
             row(&mut out, cells(mode.name(), backend, tally))?;
         }
         row(&mut out, cells("all", "", &sum.whole()))?;
-        let (cpu, took) = (sum.cpu.as_secs_f64(), self.began.elapsed().as_secs_f64());
+        let cpu = sum.cpu.as_secs_f64();
+        let took = self.began.elapsed().as_secs_f64();
         writeln!(
             out,
             "{} starts, {} inputs in {took:.1} s, CPU {cpu:.1} s",
@@ -191,7 +194,8 @@ fn violation_text(report: &Report) -> String {
     let Report { shown, replay, build, .. } = report;
     if !report.is_full {
         let child = shown.violation.child.as_ref().map(|child| format!(" for {child}"));
-        let (seed, law) = (shown.plan.seed, shown.violation.law);
+        let seed = shown.plan.seed;
+        let law = shown.violation.law;
         return format!(
             "seed {seed} violates {law}{}; repeat: {replay}",
             child.unwrap_or_default()
@@ -210,8 +214,10 @@ fn violation_text(report: &Report) -> String {
             format!("the plan could not be written to {}: {error}", file.display())
         }
     };
-    let (headline, plan) = (shown.headline(), &shown.plan);
-    let (version, history) = (build.version, history.join("\n"));
+    let headline = shown.headline();
+    let plan = &shown.plan;
+    let version = build.version;
+    let history = history.join("\n");
     format!(
         "{headline}\npogo {version}{commit}\n\n{history}\n\n# {size}\n{plan}\n{saved}\nrepeat: {replay}\n"
     )

@@ -33,7 +33,8 @@ pub fn backend(text: &str) -> Result<String, String> {
 
 fn parameter(pair: &str) -> Result<String, String> {
     let Some((parameter, value)) = pair.split_once('=') else { return Ok(pair.to_owned()) };
-    let (parameter, value) = (BackendUrl::plain(parameter), BackendUrl::plain(value));
+    let parameter = BackendUrl::plain(parameter);
+    let value = BackendUrl::plain(value);
     let value = if matches!(parameter, "name" | "cluster") {
         option_name(value).map_err(|error| error.to_string())?
     } else {

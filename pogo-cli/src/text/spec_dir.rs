@@ -44,7 +44,8 @@ pub(crate) struct SpecFiles {
 
 impl SpecFiles {
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, FileFault> {
-        let (mut all, mut templates) = (Self::default(), Vec::new());
+        let mut all = Self::default();
+        let mut templates = Vec::new();
         let mut total = ReplicaTotal::default();
         for path in paths {
             let mut files = Vec::new();
@@ -88,7 +89,8 @@ impl SpecFiles {
         }
         for spec in template.expand().map_err(|error| source.describe(&error))? {
             if let Some(other) = self.sources.insert(spec.id.clone(), Arc::clone(source)) {
-                let (id, other) = (spec.id, other.path().display());
+                let id = spec.id;
+                let other = other.path().display();
                 let error = format!("duplicate child id {id}: it is defined in {other} as well");
                 return Err(source.describe(&error));
             }

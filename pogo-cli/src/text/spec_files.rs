@@ -18,7 +18,8 @@ use super::{
 /// Fails if the file is unreadable or has none of these formats.
 pub fn read_specs(path: &Path) -> Result<Vec<Value>, String> {
     let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
-    let (written, mut total) = (specs_of(&text)?, ReplicaTotal::default());
+    let written = specs_of(&text)?;
+    let mut total = ReplicaTotal::default();
     for spec in written.iter().filter(|spec| spec.get("replicas").is_some()) {
         total.add(&Template::parse(spec.clone())?)?;
     }
@@ -74,7 +75,9 @@ pub(crate) fn in_bodies_of(
     specs: &[impl Serialize],
     together: bool,
 ) -> Result<Vec<Bytes>, String> {
-    let (mut bodies, mut body, mut count) = (Vec::new(), vec![b'['], 0);
+    let mut bodies = Vec::new();
+    let mut body = vec![b'['];
+    let mut count = 0;
     for spec in specs {
         let spec = serde_json::to_vec(spec).map_err(|error| error.to_string())?;
         // An oversized spec is sent alone, and the agent rejects it.

@@ -62,7 +62,8 @@ fn missing_child_does_not_skip_the_other_ids() {
     }
     for command in ["lookup", "restart", "stop"] {
         let output = agent.command(&[command, "a", "b", "c"]);
-        let (message, errors) = (output.stdout, String::from_utf8(output.stderr).unwrap());
+        let message = output.stdout;
+        let errors = String::from_utf8(output.stderr).unwrap();
         let message = String::from_utf8(message).unwrap();
         assert_eq!(output.status.code(), Some(1), "{message}{errors}");
         assert!(
@@ -167,7 +168,8 @@ fn batches_replace_and_stop_with_one_outcome_per_child() {
 #[test]
 fn many_children_are_applied_in_a_few_requests() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, file) = (dir.path().join("log"), dir.path().join("specs.json"));
+    let log = dir.path().join("log");
+    let file = dir.path().join("specs.json");
     let mut agent =
         pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--backend", "memory://bulk"]);
     let agent = Agent::spawn(agent.stderr(fs::File::create(&log).unwrap()));
@@ -202,7 +204,8 @@ fn label_with_two_values_causes_a_warning() {
 
 #[test]
 fn file_may_follow_wait() {
-    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    let agent = Agent::alone();
+    let dir = tempfile::tempdir().unwrap();
     write(dir.path(), "a.yaml", "id: a\nkind: idle");
     agent.done(&["apply", "--healthy-for", "1ms", "--wait", dir.path().to_str().unwrap()]);
     assert_eq!(agent.children().len(), 1);

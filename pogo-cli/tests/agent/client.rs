@@ -11,7 +11,8 @@ use super::process::{Agent, pogo};
 fn refused(agent: &Agent, args: &[&str]) -> (i32, String) {
     let output = agent.command(args);
     assert!(!output.status.success(), "{args:?}: {output:?}");
-    let (out, message) = (output.stdout, output.stderr);
+    let out = output.stdout;
+    let message = output.stderr;
     let message = String::from_utf8([out, message].concat()).unwrap();
     (output.status.code().unwrap(), message)
 }

@@ -50,7 +50,8 @@ pub(super) fn lives(file: &Path) -> Option<bool> {
 fn program_runs_with_its_arguments_and_ends_with_its_child() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    let (own, helper) = (dir.path().join("own"), dir.path().join("helper"));
+    let own = dir.path().join("own");
+    let helper = dir.path().join("helper");
     let script = "echo $$ > $OWN; sh -c 'echo $$ > $HELPER; read x < /dev/zero' & wait";
     let mut args = shell(script);
     args["env"] = json!({"OWN": own, "HELPER": helper});
@@ -99,7 +100,8 @@ while kill -0 $worker; do wait $worker; done
     {
         let dir = tempfile::tempdir().unwrap();
         let mut args = shell(POOL);
-        (args["dir"], args["stop_signal"]) = (json!(dir.path()), json!("SIGUSR1"));
+        args["dir"] = json!(dir.path());
+        args["stop_signal"] = json!("SIGUSR1");
         args["stop_target"] = json!(target);
         agent.run_child(target, &json!({"kind": "command", "args": args, "grace": "1h"}));
         for file in ["worker", "leftover"] {

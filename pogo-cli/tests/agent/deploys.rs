@@ -139,7 +139,9 @@ impl Cluster {
 
     /// Returns the most workers that were down at once, and the number that is down now.
     pub(super) fn outage(&self, except: &[String]) -> (usize, usize) {
-        let (record, mut down, mut most) = (self.record(), BTreeSet::new(), 0);
+        let record = self.record();
+        let mut down = BTreeSet::new();
+        let mut most = 0;
         for (event, index) in record.lines().filter_map(|line| line.split_once(' ')) {
             let id = format!("w-{index}");
             if event == "up" {
@@ -170,7 +172,8 @@ pub(super) fn job(restart: &str, script: &str) -> Value {
 
 pub(super) fn workers(version: &str, replicas: usize) -> Value {
     let mut spec = program("w", WORKER);
-    (spec["replicas"], spec["grace"]) = (json!(replicas), json!("30s"));
+    spec["replicas"] = json!(replicas);
+    spec["grace"] = json!("30s");
     spec["args"]["env"] = json!({"VERSION": version});
     spec["args"]["health"] = json!({
         "program": "/bin/sh", "args": ["-c", "test -e ready-$VERSION-$POGO_REPLICA_INDEX"],

@@ -50,7 +50,8 @@ fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
     let agent = agent(dir.path());
     let script = "trap 'echo > $OUT.term; exit 0' TERM; echo $$ > $OUT; sleep 600 & wait";
     // This program starts first, so it would be the first to stop if its deadline were not renewed.
-    let (mut args, renewed) = (shell(script), dir.path().join("renewed"));
+    let mut args = shell(script);
+    let renewed = dir.path().join("renewed");
     args["env"] = json!({"OUT": renewed});
     start(&healthy_agent, "renewed", &args, &["--strict"]);
     wait_until_alive(&renewed, true);
@@ -59,7 +60,8 @@ fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
         wait_until_alive(&dir.path().join(id), true);
         dir.path().join(id)
     });
-    let (mut args, available) = (shell(script), dir.path().join("available"));
+    let mut args = shell(script);
+    let available = dir.path().join("available");
     args["env"] = json!({"OUT": available});
     start(&agent, "available", &args, &[]);
     wait_until_alive(&available, true);

@@ -32,7 +32,8 @@ fn assert_waits(agent: &Agent, reason: &str) {
 
 #[test]
 fn status_fails_while_a_monitored_service_is_down() {
-    let (agent, address) = (Agent::alone(), free_address().unwrap());
+    let agent = Agent::alone();
+    let address = free_address().unwrap();
     agent.run_child("other", &json!({"kind": "idle"}));
     let args = json!({"name": "db", "tcp": address.to_string(), "interval": "300ms"});
     agent.run_child("db", &json!({"kind": "service_monitor", "args": args}));

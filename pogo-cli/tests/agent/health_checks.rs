@@ -76,7 +76,8 @@ fn hung_program_is_killed_and_restarted() {
     );
     spec["args"]["dir"] = json!(dir.path());
     agent.run_child("p", &spec);
-    let (current, first) = (dir.path().join("pid"), dir.path().join("first"));
+    let current = dir.path().join("pid");
+    let first = dir.path().join("first");
     fs::rename(&current, &first).unwrap();
     wait_for("the end of the first run", || lives(&first).filter(|lives| !*lives));
     wait_for("a second run", || lives(&current).filter(|lives| *lives));

@@ -21,7 +21,8 @@ fn job(script: &str) -> Value {
 
 fn temporary_job() -> Value {
     let mut spec = job(":");
-    (spec["id"], spec["restart"]) = (json!("job"), json!("temporary"));
+    spec["id"] = json!("job");
+    spec["restart"] = json!("temporary");
     spec
 }
 
@@ -78,7 +79,8 @@ fn program_that_outlasts_its_grace_is_counted_and_leaves_its_output() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let mut spec = job("trap '' TERM; echo stubborn; exec tail -f /dev/null");
-    (spec["args"]["overlap"], spec["grace"]) = (json!("kill"), json!("100ms"));
+    spec["args"]["overlap"] = json!("kill");
+    spec["grace"] = json!("100ms");
     agent.run_child("job", &spec);
     agent.done(&["trigger", "job"]);
     wait_for_line(&agent, "stubborn");
@@ -115,7 +117,8 @@ fn invalid_requests_are_refused_with_the_remedy() {
 #[test]
 fn submitted_temporary_schedule_is_permanent_and_applies_again_unchanged() {
     let dir = tempfile::tempdir().unwrap();
-    let (agent, file) = (agent(dir.path()), dir.path().join("job.json"));
+    let agent = agent(dir.path());
+    let file = dir.path().join("job.json");
     fs::write(&file, temporary_job().to_string()).unwrap();
     assert_eq!(agent.ask("POST", "/v1/children", Some(&json!([temporary_job()]))).status, 200);
     assert!(!agent.done(&["lookup", "job", "--spec"]).contains("temporary"));

@@ -32,7 +32,8 @@ fn allow_list_admits_listed_peers_and_rejects_others() {
     let list = format!("{} a\n{} b\n", peer(&file("a.key")), peer(&file("b.key")));
     fs::write(file("allow.txt"), list).unwrap();
     let url = |name: &str, more: &str| {
-        let (key, allow) = (file(&format!("{name}.key")), file("allow.txt"));
+        let key = file(&format!("{name}.key"));
+        let allow = file("allow.txt");
         format!("libp2p://127.0.0.1:0?key={}&allow={}{more}", key.display(), allow.display())
     };
     let a = Agent::start(&["--name", "a", "--backend", &url("a", "")]);
@@ -78,7 +79,8 @@ fn cluster_key_is_rejected_as_an_identity_key() {
 #[cfg(unix)]
 #[test]
 fn peer_announces_its_leave_before_the_process_exits() {
-    let (log, url) = (tempfile::NamedTempFile::new().unwrap(), "libp2p://127.0.0.1:0?preset=wan");
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let url = "libp2p://127.0.0.1:0?preset=wan";
     let mut command =
         pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "a", "--backend", url]);
     let a =

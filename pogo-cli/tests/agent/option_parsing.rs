@@ -39,7 +39,8 @@ fn agent_accepts_quoted_and_blank_variables() {
 #[test]
 fn agent_ignores_a_remote_address_in_pogo_http() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, errors) = (dir.path().join("pogo.toml"), dir.path().join("errors"));
+    let config = dir.path().join("pogo.toml");
+    let errors = dir.path().join("errors");
     fs::write(&config, "[agent]\nhttp = \"127.0.0.1:0\"\n").unwrap();
     let mut command = pogo(&["agent", "--json", "--backend", "memory://x", "--config"]);
     // A documentation address (TEST-NET-1), which is never local.

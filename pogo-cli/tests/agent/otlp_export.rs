@@ -19,7 +19,8 @@ fn configured_collector_receives_all_metrics() {
     let agent = Agent::spawn(command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint));
 
     let (mut stream, _) = collector.accept().unwrap();
-    let (mut request, mut length) = (BufReader::new(&stream), 0);
+    let mut request = BufReader::new(&stream);
+    let mut length = 0;
     let mut head = Vec::new();
     loop {
         let mut line = String::new();

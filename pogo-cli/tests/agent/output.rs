@@ -117,7 +117,8 @@ fn output_survives_the_drain_of_its_member() {
     b.done(&["drain", "a"]);
     assert!(a.end().success());
     wait_for_output(&b, "on b");
-    let (printed, expected) = (b.done(&["logs", "job"]), ["on a", "bye", "on b"]);
+    let printed = b.done(&["logs", "job"]);
+    let expected = ["on a", "bye", "on b"];
     assert_eq!(stdout_lines(&printed), expected);
     assert!(!printed.contains("its own log"), "{printed}");
     let followed =
@@ -138,7 +139,8 @@ fn logs_name_the_crashed_member_that_has_the_earlier_output() {
 #[test]
 fn output_burst_is_logged_completely() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, input) = (dir.path().join("log"), dir.path().join("input"));
+    let log = dir.path().join("log");
+    let input = dir.path().join("input");
     let lines: Vec<_> = (0..BURST_LINES).map(|number| format!("file-{number}")).collect();
     fs::write(&input, lines.join("\n") + "\nfinished\n").unwrap();
     let mut command = command(dir.path());

@@ -176,7 +176,8 @@ fn killing_the_shim_restarts_the_whole_program() {
 #[test]
 fn preexisting_process_survives_a_killed_shim() {
     let dir = tempfile::tempdir().unwrap();
-    let (other, own) = (dir.path().join("other"), dir.path().join("own"));
+    let other = dir.path().join("other");
+    let own = dir.path().join("own");
     let script = format!("sleep 600 >/dev/null 2>&1 & echo $! > {}", other.display());
     let agent = agent_after(&script, dir.path());
     let spec = shell(&format!("echo $$ > {}; exec sleep 600", own.display()));

@@ -89,7 +89,8 @@ fn placement_on_every_member_follows_a_reloaded_list() {
 #[test]
 fn program_that_no_member_allows_keeps_running_but_is_not_started_again() {
     let member = Member::start("a", "memory://x", ALLOW_SHELL, &[]);
-    let (agent, pid) = (&member.agent, member.dir.path().join("pid"));
+    let agent = &member.agent;
+    let pid = member.dir.path().join("pid");
     let args = shell(&format!("echo $$ > {}; {FOREVER}", pid.display()));
     agent.run_child("service", &json!({"kind": "command", "args": args}));
     wait_for("the program", || lives(&pid));

@@ -169,12 +169,13 @@ fn interrupted_deploy_says_what_it_left() {
 #[test]
 fn journal_of_0_2_0_is_rolled_back_and_deleted() {
     let cluster = Cluster::start(1);
-    let (agent, bad) = (&cluster.agents[0], program("p", "exit 3"));
+    let agent = &cluster.agents[0];
+    let bad = program("p", "exit 3");
     agent.ask("POST", "/v1/apply", Some(&json!({"specs": [program("p", "sleep 600")]})));
     let good = cluster.specs();
     agent.ask("POST", "/v1/apply", Some(&json!({"specs": [bad]})));
-    let (spec, mut hasher) =
-        (serde_json::from_value::<ChildSpec>(bad.clone()).unwrap(), DefaultHasher::new());
+    let spec = serde_json::from_value::<ChildSpec>(bad.clone()).unwrap();
+    let mut hasher = DefaultHasher::new();
     serde_json::to_vec(&BTreeMap::from([("p", spec)])).unwrap().hash(&mut hasher);
     let journal = json!({
         "members": [agent.get("/v1/boot").body],
@@ -194,7 +195,8 @@ fn journal_of_0_2_0_is_rolled_back_and_deleted() {
 /// Forwards requests to `agent`, except that it lacks `/v1/deploys` as 0.2.0 does. Returns its address.
 fn proxy_without_records(agent: String) -> String {
     let forward = move |mut client: TcpStream| -> io::Result<u64> {
-        let (mut request, mut line) = (BufReader::new(client.try_clone()?), String::new());
+        let mut request = BufReader::new(client.try_clone()?);
+        let mut line = String::new();
         request.read_line(&mut line)?;
         let mut server = TcpStream::connect(&agent)?;
         server.write_all(line.replace("/v1/deploys", "/v1/unknown").as_bytes())?;
@@ -264,8 +266,10 @@ fn dry_run_and_deploy_reach_the_same_verdict() {
     wait_for("the cordon", || {
         (cluster.agents[0].get("/v1/members").json()[0]["cordoned"] == true).then_some(())
     });
-    let (mut by_zone, mut restarted) = (idle("a", 1, 3), idle("a", 1, 3));
-    (by_zone["spread-by"], restarted["grace"]) = (json!("zone"), json!("7s"));
+    let mut by_zone = idle("a", 1, 3);
+    let mut restarted = idle("a", 1, 3);
+    by_zone["spread-by"] = json!("zone");
+    restarted["grace"] = json!("7s");
     for (specs, code, reason) in [
         (by_zone, 1, "without --rolling"),
         (idle("new", 1, 1), 1, "cordoned"),

@@ -165,11 +165,13 @@ fn revoking_a_token_ends_its_streams_and_requests_only() {
 #[test]
 fn environment_file_is_read_at_each_start_and_stays_on_the_member() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, out) = (dir.path().join("db.env"), dir.path().join("out"));
+    let file = dir.path().join("db.env");
+    let out = dir.path().join("out");
     fs::write(&file, format!("PASSWORD={SECRET}\nPORT=1 # {SECRET}\n")).unwrap();
     let member = Member::start("a", "memory://x", &format!("{ALLOW_SHELL}\nallow_env = []"), &[]);
     let mut args = shell(&format!("echo $PASSWORD $PORT > {}; {FOREVER}", out.display()));
-    (args["env"], args["env_files"]) = (json!({"PORT": "2"}), json!([file]));
+    args["env"] = json!({"PORT": "2"});
+    args["env_files"] = json!([file]);
     submit(&member.agent, "p", &json!({"kind": "command", "args": args}));
     wait_for_text(&member.agent, "p", "`allow_env`");
 

@@ -131,7 +131,8 @@ fn last_member_warns_when_specs_are_lost() {
 #[test]
 fn sighup_applies_reloadable_settings_and_reports_the_others() {
     let dir = tempfile::tempdir().unwrap();
-    let (config, token) = (dir.path().join("pogo.toml"), dir.path().join("token"));
+    let config = dir.path().join("pogo.toml");
+    let token = dir.path().join("token");
     let log = dir.path().join("log");
     fs::write(&config, "[command]\nallow = [\"/bin/false\"]\n").unwrap();
     fs::write(&token, "old").unwrap();

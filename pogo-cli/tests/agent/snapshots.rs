@@ -8,7 +8,8 @@ use super::process::{Agent, pogo};
 
 #[test]
 fn snapshot_is_restored_only_if_it_is_intact_and_can_run() {
-    let (source, target) = (Agent::alone(), Agent::alone());
+    let source = Agent::alone();
+    let target = Agent::alone();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let file = path.to_str().unwrap();
@@ -53,7 +54,8 @@ fn read_only_token_cannot_save_a_snapshot() {
 
 #[test]
 fn save_does_not_claim_that_a_paused_child_will_run() {
-    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    let agent = Agent::alone();
+    let dir = tempfile::tempdir().unwrap();
     agent.run_child("a", &json!({"kind": "idle"}));
     agent.done(&["pause", "a"]);
     let text = agent.done(&["snapshot", "save", dir.path().join("backup").to_str().unwrap()]);
@@ -62,7 +64,9 @@ fn save_does_not_claim_that_a_paused_child_will_run() {
 
 #[test]
 fn saving_an_empty_cluster_keeps_the_earlier_backup() {
-    let (full, empty, dir) = (Agent::alone(), Agent::alone(), tempfile::tempdir().unwrap());
+    let full = Agent::alone();
+    let empty = Agent::alone();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("backup");
     let save = ["snapshot", "save", file.to_str().unwrap()];
     for name in ["backup.previous", "backup.previous.2"] {
@@ -80,7 +84,8 @@ fn saving_an_empty_cluster_keeps_the_earlier_backup() {
 
 #[test]
 fn restore_is_previewed_and_limited_to_the_named_children() {
-    let (agent, dir) = (Agent::alone(), tempfile::tempdir().unwrap());
+    let agent = Agent::alone();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
     let file = path.to_str().unwrap();
     for (id, group) in [("a", "other"), ("b", "other"), ("w-0", "w"), ("w-1", "w")] {
@@ -117,8 +122,9 @@ fn revived_schedule_repeats_no_due_time() {
         process::wait_for,
     };
     let dir = tempfile::tempdir().unwrap();
-    let (agent, backup, ran) =
-        (agent(dir.path()), dir.path().join("backup"), dir.path().join("ran"));
+    let agent = agent(dir.path());
+    let backup = dir.path().join("backup");
+    let ran = dir.path().join("ran");
     let mut args = shell(&format!("echo $POGO_DUE >>{}", ran.display()));
     args["schedule"] = json!("@every 1s");
     let due_times = || {

@@ -41,9 +41,11 @@ fn requested_stop_is_reported_and_warns_only_of_an_unplanned_kill() {
 
 #[test]
 fn kill_after_a_failed_health_check_or_a_time_limit_is_reported() {
-    let (mut unhealthy, mut late) = (shell(STUBBORN), shell(STUBBORN));
+    let mut unhealthy = shell(STUBBORN);
+    let mut late = shell(STUBBORN);
     unhealthy["health"] = json!({"program": "/bin/sh", "args": ["-c", "false"], "interval": "200ms", "start_period": "200ms"});
-    (late["schedule"], late["time_limit"]) = (json!("* * * * * *"), json!("500ms"));
+    late["schedule"] = json!("* * * * * *");
+    late["time_limit"] = json!("500ms");
     for args in [unhealthy, late] {
         assert_reported(&start("500ms", &args), "still running when its grace period ended");
     }

@@ -28,7 +28,8 @@ impl Page {
     /// Opens `url` in a window of this width.
     pub(crate) fn open(url: &str, width: u32) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (commands, responses) = (dir.path().join("orders"), dir.path().join("answers"));
+        let commands = dir.path().join("orders");
+        let responses = dir.path().join("answers");
         for pipe in [&commands, &responses] {
             assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
         }

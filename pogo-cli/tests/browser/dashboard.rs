@@ -124,7 +124,8 @@ fn page_asks_for_a_token_and_hides_buttons_from_read_only_users() {
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     };
-    let (all, read) = (file("all", "s3cret"), file("read", "look"));
+    let all = file("all", "s3cret");
+    let read = file("read", "look");
     let tokens = ["--http-token-file", &all, "--http-read-token-file", &read];
     let agent =
         Agent::start(&[&["--backend", "memory://x", "--name", "solo"], &tokens[..]].concat());

@@ -30,7 +30,8 @@ fn start_all(agent: &Agent, specs: impl Iterator<Item = Value>) {
 }
 
 pub(crate) fn wait_for_text(page: &mut Page, selector: &str, text: &str) {
-    let (selector, text) = (json!(selector), json!(text));
+    let selector = json!(selector);
+    let text = json!(text);
     page.wait(&format!(
         "[...document.querySelectorAll({selector})]
             .some(it => it.checkVisibility() && it.innerText.includes({text}))"
@@ -49,7 +50,8 @@ fn wait_for_rows(page: &mut Page, ids: &str) {
 #[test]
 fn failed_job_and_down_service_are_on_the_first_screen_of_desktop_and_phone() {
     let dir = tempfile::tempdir().unwrap();
-    let (agent, address) = (agent(dir.path()), free_address().unwrap());
+    let agent = agent(dir.path());
+    let address = free_address().unwrap();
     start_all(&agent, (0..200).map(|n| json!({"id": format!("a/{n}"), "kind": "idle"})));
     let args = json!({"name": "db", "tcp": address.to_string(), "interval": "300ms"});
     agent.run_child("database", &json!({"kind": "service_monitor", "args": args}));
@@ -91,7 +93,8 @@ fn failed_job_and_down_service_are_on_the_first_screen_of_desktop_and_phone() {
 #[test]
 fn job_is_triggered_paused_and_resumed_and_its_runs_are_listed() {
     let dir = tempfile::tempdir().unwrap();
-    let (agent, fixed) = (agent(dir.path()), dir.path().join("fixed"));
+    let agent = agent(dir.path());
+    let fixed = dir.path().join("fixed");
     let script = format!("echo '<img src=x> disk full'; test -e {}", fixed.display());
     agent.run_child("backup", &job(&script));
     let mut page = page(&agent, 1280);
@@ -190,7 +193,8 @@ fn failed_one_off_job_precedes_many_pending_children_and_can_be_dismissed() {
 #[test]
 fn burst_of_output_shows_its_end_and_the_number_of_skipped_lines() {
     let dir = tempfile::tempdir().unwrap();
-    let (agent, go) = (agent(dir.path()), dir.path().join("go"));
+    let agent = agent(dir.path());
+    let go = dir.path().join("go");
     let script = format!(
         "echo waiting; until test -e {}; do sleep 0.1; done; seq 3000; exec sleep 600",
         go.display()

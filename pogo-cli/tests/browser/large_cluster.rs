@@ -113,7 +113,8 @@ fn hundred_thousand_children_are_shown_searched_and_kept_up_to_date() {
             }}).observe({{type: 'mark', buffered: true}}))"
         ))
     };
-    let (first, whole) = (marked("pogo-first-content"), marked("pogo-whole"));
+    let first = marked("pogo-first-content");
+    let whole = marked("pogo-whole");
     let rows =
         page.value("document.querySelectorAll('[data-id]:not([hidden])').length").as_u64().unwrap();
     assert!(rows < 500, "only visible rows should be rendered: {rows}");

@@ -170,7 +170,8 @@ fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
 #[test]
 fn calls_on_gossip_count_once_despite_kills_drains_and_partitions() {
     count_calls_under_faults(|at, key| {
-        let (address, key) = (Lan::address(at), key.display());
+        let address = Lan::address(at);
+        let key = key.display();
         format!("gossip://{address}:7946?seeds={}&key={key}&preset=local", seeds())
     });
 }
@@ -179,7 +180,8 @@ fn calls_on_gossip_count_once_despite_kills_drains_and_partitions() {
 #[test]
 fn calls_on_libp2p_count_once_despite_kills_drains_and_partitions() {
     count_calls_under_faults(|at, key| {
-        let (address, key) = (Lan::address(at), key.display());
+        let address = Lan::address(at);
+        let key = key.display();
         format!("libp2p://{address}:7946?seeds={}&psk={key}&preset=local", seeds())
     });
 }

@@ -70,10 +70,8 @@ fn documented_commands_monitor_a_service() {
 fn documented_schedule_is_applied_from_a_file() {
     let dir = tempfile::tempdir().expect("failed to create directory");
     let page = "docs/production/operating.md";
-    let (applied, specs) = (
-        blocks(page, "## Children as files"),
-        code("docs/children/schedules.md", "## Programs on a schedule", "json"),
-    );
+    let applied = blocks(page, "## Children as files");
+    let specs = code("docs/children/schedules.md", "## Programs on a schedule", "json");
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
     fs::create_dir(dir.path().join("children")).expect("failed to create directory");
     fs::write(dir.path().join("children/backup.json"), spec).expect("failed to write file");
@@ -91,7 +89,8 @@ fn documented_schedule_is_applied_from_a_file() {
 #[test]
 fn documented_job_is_triggered_and_shows_its_history() {
     let dir = tempfile::tempdir().expect("failed to create directory");
-    let (page, section) = ("docs/children/schedules.md", "## Programs on a schedule");
+    let page = "docs/children/schedules.md";
+    let section = "## Programs on a schedule";
     fs::write(dir.path().join("job.json"), code(page, section, "json").concat())
         .expect("failed to write file");
     fs::write(dir.path().join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n")

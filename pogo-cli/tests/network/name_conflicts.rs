@@ -45,7 +45,8 @@ impl Hosts {
         let dir = tempfile::tempdir().expect("failed to create directory");
         fs::write(dir.path().join("pogo.key"), "5e".repeat(32)).expect("failed to write key");
         let spans = Spans::of((0..count).map(|at| dir.path().join(format!("{at}.spans"))));
-        let (agents, lan) = (BTreeMap::new(), Lan::new(count));
+        let agents = BTreeMap::new();
+        let lan = Lan::new(count);
         Self { agents, lan, spans, children: BTreeSet::new(), dir }
     }
 
@@ -109,7 +110,9 @@ impl Hosts {
     /// Returns each child's member if the first three agents agree.
     fn agreed_placements(&self) -> Result<BTreeMap<String, String>, String> {
         let placements = |at| self.ask(at, |agent| agent.placements()).map_err(|it| it.to_string());
-        let (first, second, third) = (placements(0)?, placements(1)?, placements(2)?);
+        let first = placements(0)?;
+        let second = placements(1)?;
+        let third = placements(2)?;
         let all_run = self.children.iter().all(|child| first.contains_key(child));
         let agreed = first == second && first == third && all_run;
         if agreed { Ok(first) } else { Err(format!("{first:?} {second:?} {third:?}")) }

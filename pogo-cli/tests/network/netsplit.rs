@@ -121,7 +121,8 @@ fn partitions_near_the_detection_window_lose_no_children() {
 /// is declared failed and no child restarts.
 fn assert_packet_loss_causes_no_failover(machines: &[(usize, usize)], protocol: Option<&str>) {
     let mut cluster = Cluster::new(3, 30);
-    let (all, before) = (cluster.all(), cluster.settled());
+    let all = cluster.all();
+    let before = cluster.settled();
     let lose = |(to, from): &(usize, usize)| {
         cluster.lan.machine(*to).drop_packets_from(Lan::address(*from), protocol)
     };

@@ -62,7 +62,8 @@ fn start(machine: &Namespace, dir: &Path, stop: u64) -> Vec<Agent> {
     let seeds: Vec<_> = (0..AGENTS).map(|at| format!("127.0.0.1:{}", port(at))).collect();
     let seeds = seeds.join(",");
     let agent = |at| {
-        let (name, address) = (format!("m{at}"), format!("127.0.0.1:{}", port(at)));
+        let name = format!("m{at}");
+        let address = format!("127.0.0.1:{}", port(at));
         let data = dir.join(&name);
         let url = format!("gossip://{address}?seeds={seeds}&preset=local&data={}", data.display());
         let http = interface(at).address.to_string();
@@ -111,7 +112,8 @@ fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Expec
     machine.inside(move || {
         let accepted = Arc::new(AtomicU32::new(0));
         let writers = (0..4_u64).map(|writer| {
-            let (rng, accepted) = (Rng(stop * 10 + writer), Arc::clone(&accepted));
+            let rng = Rng(stop * 10 + writer);
+            let accepted = Arc::clone(&accepted);
             thread::spawn(move || write(rng, &format!("{stop}-{writer}"), &accepted))
         });
         let writers: Vec<_> = writers.collect();
@@ -175,8 +177,11 @@ fn check_recovered(
 fn killing_all_members_loses_no_accepted_start_or_stop() {
     let dir = tempfile::tempdir().expect("failed to create directory");
     let machine = Namespace::new();
-    let (mut expectations, mut rng) = (Expectations::new(), Rng(0));
-    let (mut accepted, mut open, mut times) = (0, 0, Vec::new());
+    let mut expectations = Expectations::new();
+    let mut rng = Rng(0);
+    let mut accepted = 0;
+    let mut open = 0;
+    let mut times = Vec::new();
     let stops = by_tier(5, 50);
     for stop in 0..=stops {
         let began = Instant::now();
@@ -209,7 +214,8 @@ fn killing_all_members_loses_no_accepted_start_or_stop() {
         }
     }
     times.sort_unstable();
-    let (median, worst) = (times[times.len() / 2], times.last().copied().unwrap_or(Duration::ZERO));
+    let median = times[times.len() / 2];
+    let worst = times.last().copied().unwrap_or(Duration::ZERO);
     let running = expectations.values().filter(|it| **it == Expected::Started).count();
     println!(
         "{stops} stops of {AGENTS} agents: {accepted} children with an accepted last change, {open} cut short; \

@@ -88,7 +88,8 @@ impl Cluster {
         );
         let config = self.dir.join("pogo.toml").display().to_string();
         let http = interface(at).address.to_string();
-        let (name, args) = (format!("m{at}"), ["--config", &config, "--http", &http]);
+        let name = format!("m{at}");
+        let args = ["--config", &config, "--http", &http];
         let log = self.dir.join(&name);
         self.agents.insert(at, Agent::start(&self.machine, &name, &url, args, &log));
     }

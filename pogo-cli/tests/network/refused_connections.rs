@@ -29,7 +29,8 @@ const PORT: u16 = 7946;
 /// children start.
 fn assert_firewall_causes_no_failover(rules: &[&str]) {
     let mut cluster = Cluster::new(3, 30);
-    let (all, before) = (cluster.all(), cluster.settled());
+    let all = cluster.all();
+    let before = cluster.settled();
     let began = now();
     let rules: Vec<_> = rules.iter().map(|it| cluster.lan.machine(1).firewall(it)).collect();
     throughout("no member is declared failed", by_tier(5, 15) * DETECTION, || {
@@ -76,7 +77,9 @@ fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
     };
     let ports = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
-        let (here, there, state) = (end(fields.next()?)?, end(fields.next()?)?, fields.next()?);
+        let here = end(fields.next()?)?;
+        let there = end(fields.next()?)?;
+        let state = fields.next()?;
         (there.0 == peer && state == "01").then_some((here.1, there.1))
     };
     table.lines().filter_map(ports).filter(|it| it.0 == PORT || it.1 == PORT).collect()
@@ -125,7 +128,8 @@ fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children
     );
     let file = |at| dir.path().join(format!("{at}.spans"));
     let agents = (0..3).map(|at| {
-        let (name, spans) = (format!("m{at}"), file(at));
+        let name = format!("m{at}");
+        let spans = file(at);
         let args = [OsStr::new("--spans"), spans.as_os_str()];
         Agent::start(lan.machine(at), &name, &backend, args, &dir.path().join(&name))
     });
@@ -186,7 +190,8 @@ impl ThreeAgents {
         let agents = (0..3).map(|at| {
             let last = format!("{}:{front}", Lan::address(2));
             let way = if at == 2 { format!("advertise={last}") } else { format!("seeds={last}") };
-            let (address, key) = (Lan::address(at), key.display());
+            let address = Lan::address(at);
+            let key = key.display();
             let backend = format!("gossip://{address}:{PORT}?{way}&key={key}&preset={preset}");
             let spans = file(at);
             let args = [OsStr::new("--spans"), spans.as_os_str()];
@@ -240,8 +245,8 @@ fn killed_member_is_detected_immediately() {
 fn counted(protocol: &str, name: &str) -> u64 {
     let table = fs::read_to_string("/proc/thread-self/net/snmp").expect("failed to read counters");
     let mut rows = table.lines().filter(|it| it.starts_with(protocol)).map(str::split_whitespace);
-    let (names, values) =
-        (rows.next().expect("missing header row"), rows.next().expect("missing value row"));
+    let names = rows.next().expect("missing header row");
+    let values = rows.next().expect("missing value row");
     let (_, value) = names.zip(values).find(|it| it.0 == name).expect("counter not found");
     value.parse().expect("valid number")
 }
@@ -276,9 +281,11 @@ fn open_proxy(at: SocketAddr, to: SocketAddr) -> (Proxy, Runtime) {
 
 #[test]
 fn member_is_not_declared_failed_during_a_short_proxy_outage() {
-    let (front, lan) = (8946, Lan::new(3));
+    let front = 8946;
+    let lan = Lan::new(3);
     let at = |port| SocketAddr::from((Lan::address(2), port));
-    let (before, behind) = (at(front), at(PORT));
+    let before = at(front);
+    let behind = at(PORT);
     let proxy = lan.machine(2).inside(move || open_proxy(before, behind));
     let mut trio = ThreeAgents::new(lan, front, "local");
 

@@ -53,10 +53,8 @@ fn no_scheduled_run_is_duplicated_when_agents_are_killed() {
     });
     let counts = counts(&rounds());
     overlaps.extend((0..AGENTS).flat_map(|at| recent_overlaps(&cluster, at)));
-    let (first, last) = (
-        counts.keys().min().expect("no runs recorded"),
-        counts.keys().max().expect("no runs recorded"),
-    );
+    let first = counts.keys().min().expect("no runs recorded");
+    let last = counts.keys().max().expect("no runs recorded");
     let missing: Vec<_> = (*first..=*last)
         .filter(|due| !counts.contains_key(due) && !overlaps.contains(due))
         .collect();

@@ -213,7 +213,8 @@ pub(crate) async fn lease_deadline_never_goes_back_and_stands_when_cut_off(
     let ttl = world.lease();
     let mut last = deadline(&one)?;
     let mut sample = |what: &str| -> Outcome<Timestamp> {
-        let (now, next) = (world.now(), deadline(&one)?);
+        let now = world.now();
+        let next = deadline(&one)?;
         ensure!(next >= last, "{what}: the lease deadline moved back by {:?}", last.since(next));
         // A safety margin may shorten the deadline, but it must never exceed one TTL.
         ensure!(

@@ -51,7 +51,8 @@ pub(crate) async fn collected_records_disappear_for_all_members(world: &World) -
 
 pub(crate) async fn collection_spares_a_newer_record(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    let (tombstone, newer) = (world.tombstone(&one), world.record(&two, b"newer"));
+    let tombstone = world.tombstone(&one);
+    let newer = world.record(&two, b"newer");
     one.writes("spec/a", &tombstone).await?;
     two.writes("spec/a", &newer).await?;
     one.sees_record("spec/a", &newer).await?;

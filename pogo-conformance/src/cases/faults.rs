@@ -85,7 +85,8 @@ async fn rejoin_after_loss(world: &World, member: Member) -> Outcome<Member> {
     if member.view(|model| !model.evicted && !model.ended) {
         return Ok(member);
     }
-    let (name, boot) = (member.me.name.clone(), member.me.boot);
+    let name = member.me.name.clone();
+    let boot = member.me.boot;
     world.truth.set_fate(&member.me, Fate::Harmed);
     member.crash().await;
     world.join_with(world.joining(name.as_str(), boot)?).await
@@ -145,7 +146,8 @@ fn mark_faulted(world: &World, members: [&Member; 2]) {
 
 pub(crate) async fn wiped_store_is_filled_again_from_memory(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    let (record, tombstone) = (world.record(&one, b"kept"), world.tombstone(&two));
+    let record = world.record(&one, b"kept");
+    let tombstone = world.tombstone(&two);
     one.writes("spec/a", &record).await?;
     two.writes("spec/b", &tombstone).await?;
     let has_claims = world.promises.claims > Guarantee::None;
@@ -165,7 +167,8 @@ pub(crate) async fn older_backup_is_noticed_and_made_good(world: &World) -> Outc
     let [one, two] = world.members(["one", "two"]).await?;
     one.writes("spec/a", &world.record(&one, b"old")).await?;
     world.cluster.back_up().await?;
-    let (newer, new) = (world.record(&one, b"newer"), world.record(&two, b"new"));
+    let newer = world.record(&one, b"newer");
+    let new = world.record(&two, b"new");
     one.writes("spec/a", &newer).await?;
     two.writes("spec/b", &new).await?;
     two.sees_record("spec/a", &newer).await?;

@@ -95,7 +95,8 @@ pub(crate) async fn records_vanish_with_their_owner(world: &World) -> Outcome {
         owner.publish("r", Some(b"runs")).await?;
         one.sees_owned(&owner.me, "r", Some(b"runs")).await?;
     }
-    let (left, crashed) = (two.me.clone(), three.me.clone());
+    let left = two.me.clone();
+    let crashed = three.me.clone();
     two.leave().await?;
     one.sees_down(&left, DownReason::Left).await?;
     three.crash().await;
@@ -156,7 +157,8 @@ pub(crate) async fn late_joiner_gets_all_in_its_first_snapshot(world: &World) ->
     let [one, two] = world.members(["one", "two"]).await?;
     let mut records = Vec::new();
     for (nth, owner) in [&one, &two].into_iter().cycle().take(50).enumerate() {
-        let (key, record) = (format!("spec/{nth}"), world.record(owner, key_of(nth).as_bytes()));
+        let key = format!("spec/{nth}");
+        let record = world.record(owner, key_of(nth).as_bytes());
         owner.writes(&key, &record).await?;
         owner.publish(&key_of(nth), Some(key_of(nth).as_bytes())).await?;
         records.push((key, record));

@@ -55,7 +55,8 @@ pub(crate) async fn newer_record_wins_in_any_order(world: &World) -> Outcome {
     // Repeat with concurrent writers.
     for round in 0..10 {
         let key = format!("spec/{round}");
-        let (first, second) = (world.record(&one, b"first"), world.record(&two, b"second"));
+        let first = world.record(&one, b"first");
+        let second = world.record(&two, b"second");
         let (_, put) = tokio::try_join!(one.put(&key, &first), two.put(&key, &second))?;
         ensure!(put == PutOutcome::Applied, "the newest record gets {put:?}");
         agree(world, &[&one, &two, &three], &key, &second).await?;
@@ -129,7 +130,8 @@ pub(crate) async fn newer_record_beats_a_tombstone(world: &World) -> Outcome {
 
 pub(crate) async fn record_survives_its_writer(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    let (kept, left) = (world.record(&one, b"of a crashed"), world.record(&two, b"of a left"));
+    let kept = world.record(&one, b"of a crashed");
+    let left = world.record(&two, b"of a left");
     one.writes("spec/a", &kept).await?;
     one.crash().await;
     agree(world, &[&two], "spec/a", &kept).await?;
@@ -172,8 +174,8 @@ async fn write_two(world: &World) -> Outcome<(Record, Record)> {
 async fn found_again(world: &World, record: &Record, tombstone: &Record) -> Outcome {
     let three = world.join("three").await?;
     for (key, record) in [("spec/a", record), ("spec/b", tombstone)] {
-        let (received, read) =
-            (three.view(|model| model.shared.get(&Key::new(key)).cloned()), three.read(key).await?);
+        let received = three.view(|model| model.shared.get(&Key::new(key)).cloned());
+        let read = three.read(key).await?;
         ensure!(received.as_ref() == Some(record), "{key:?} is in the snapshot as {received:?}");
         ensure!(read.as_ref() == Some(record), "{key:?} is read as {read:?}");
     }
@@ -231,7 +233,8 @@ pub(crate) async fn batch_has_one_outcome_for_each_record(world: &World) -> Outc
         record: record.clone(),
         expect: Expect::Newer,
     };
-    let (new, gone) = (world.record(&two, b"new"), world.tombstone(&two));
+    let new = world.record(&two, b"new");
+    let gone = world.tombstone(&two);
     let stale = PutOutcome::Stale { current: Some(existing.clone()) };
     let batch = [
         (put("spec/a", &new), PutOutcome::Applied),
@@ -260,7 +263,8 @@ pub(crate) async fn batch_has_one_outcome_for_each_record(world: &World) -> Outc
 pub(crate) async fn record_above_the_limit_is_too_large(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
     let max = world.promises.max_value_bytes;
-    let (fits, exceeds) = (vec![0x5a; max], vec![0x5a; max + 1]);
+    let fits = vec![0x5a; max];
+    let exceeds = vec![0x5a; max + 1];
     let fitting = world.record(&one, &fits);
     one.writes("spec/fits", &fitting).await?;
     two.sees_record("spec/fits", &fitting).await?;

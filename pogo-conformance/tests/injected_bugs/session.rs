@@ -55,7 +55,8 @@ impl Membership for Flawed {
             join.scope = Scope::new("conformance")?;
         }
         let clock = Arc::clone(&join.clock);
-        let (wanted, choice) = (join.clone(), join.name.clone());
+        let wanted = join.clone();
+        let choice = join.name.clone();
         let session = match (self.sound.join(join).await, choice) {
             (Err(MembershipError::NameTaken { name }), NameChoice::Exactly(_))
                 if self.has(Flaw::SharesNames) =>

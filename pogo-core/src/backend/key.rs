@@ -210,7 +210,8 @@ mod tests {
 
     #[test]
     fn generated_keys_differ_and_round_trip() {
-        let (one, other) = (Key::generate().unwrap(), Key::generate().unwrap());
+        let one = Key::generate().unwrap();
+        let other = Key::generate().unwrap();
         assert!(one != other);
         assert_eq!(Key::from_text(&one.to_text()).unwrap(), one);
     }

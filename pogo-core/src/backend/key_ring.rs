@@ -175,7 +175,8 @@ impl KeyFile {
         if *current == new {
             return;
         }
-        let (keys, first_key_changed) = (new.len(), current.first() != new.first());
+        let keys = new.len();
+        let first_key_changed = current.first() != new.first();
         let skips_a_step = !has_first_key_of(&current, &new) || !has_first_key_of(&new, &current);
         *current = new;
         drop(current);
@@ -211,7 +212,9 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Key>, KeyError> {
     if let Ok(key) = Key::from_text(text) {
         return Ok(vec![key]);
     }
-    let (mut keys, mut pending, mut first_line) = (Vec::new(), String::new(), 0);
+    let mut keys = Vec::new();
+    let mut pending = String::new();
+    let mut first_line = 0;
     for (number, line) in (1_usize..).zip(text.lines()) {
         if pending.is_empty() {
             first_line = number;
@@ -256,7 +259,8 @@ mod tests {
 
     #[test]
     fn keys_are_read_in_order_in_any_usual_spelling() {
-        let (one, two) = (key(1).to_text(), key(0).to_text());
+        let one = key(1).to_text();
+        let two = key(0).to_text();
         let (head, tail) = one.split_at(60);
         for text in [
             format!("{one}\n{two}"),
@@ -301,7 +305,8 @@ mod tests {
     fn rings_of_one_file_stay_equal_during_a_reload() {
         let path = NamedTempFile::new().unwrap();
         fs::write(&path, lines(&[1])).unwrap();
-        let (one, other) = (KeyRing::watch(&path).unwrap(), KeyRing::watch(&path).unwrap());
+        let one = KeyRing::watch(&path).unwrap();
+        let other = KeyRing::watch(&path).unwrap();
         fs::write(&path, lines(&[1, 2])).unwrap();
         one.reload().unwrap();
         assert_eq!(one, other);

@@ -70,7 +70,8 @@ impl BackendUrl {
                 return Err(malformed(&format!("parameter {name:?} is given twice")));
             }
         }
-        let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim().to_owned());
+        let scheme = scheme.to_ascii_lowercase();
+        let rest = rest.trim().to_owned();
         Ok(Self { scheme, rest, parameters, known: Vec::new(), may_split_password })
     }
 

@@ -122,7 +122,8 @@ impl Storage {
     /// Returns a warning for operators if more than 70 % of the quota is in use.
     pub fn warning(self) -> Option<String> {
         let percent = self.used_bytes.saturating_mul(100).checked_div(self.quota_bytes)?;
-        let (quota, advice) = (self.quota_bytes >> 20, self.advice);
+        let quota = self.quota_bytes >> 20;
+        let advice = self.advice;
         (percent >= 70).then(|| {
             format!("the store uses {percent} % of its quota of {quota} MiB, and {advice}")
         })

@@ -169,7 +169,8 @@ impl Membership for MemoryBackend {
             hub.join(now, &join.name, join.boot, join.metadata)
         })?;
         let guard = Arc::new(SessionGuard { shared_hub, session });
-        let (clock, boot) = (join.clock, me.boot);
+        let clock = join.clock;
+        let boot = me.boot;
         let parts = SessionHandle { guard: Arc::clone(&guard), clock, me: me.name.clone(), boot };
         let parts = Arc::new(parts);
         let claims = self.config.claims.then(|| Arc::clone(&parts) as Arc<dyn Claims>);
@@ -251,7 +252,8 @@ impl Presence for SessionHandle {
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
-        let (shared_hub, boot) = (Arc::clone(&self.guard.shared_hub), to.boot);
+        let shared_hub = Arc::clone(&self.guard.shared_hub);
+        let boot = to.boot;
         let pair = [self.me.clone(), to.name.clone()];
         async move {
             let (ours, theirs) = streams::pair(&shared_hub, &pair)

@@ -87,7 +87,8 @@ impl Hub {
 
     /// Sets the delivery delay of future events.
     pub const fn set_delay(&mut self, delay: &RangeInclusive<Duration>) {
-        (self.network.shortest, self.network.longest) = (*delay.start(), *delay.end());
+        self.network.shortest = *delay.start();
+        self.network.longest = *delay.end();
     }
 
     /// Starts or ends a store outage. During it, all requests fail and no member is declared

@@ -46,7 +46,8 @@ pub struct Hub {
 impl Hub {
     /// Creates a hub with no members or records.
     pub fn new(config: HubConfig) -> Self {
-        let (shortest, longest) = (*config.delay.start(), *config.delay.end());
+        let shortest = *config.delay.start();
+        let longest = *config.delay.end();
         Self {
             network: Network { seed: config.seed, shortest, longest },
             config,

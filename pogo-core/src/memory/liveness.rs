@@ -65,7 +65,8 @@ impl Hub {
         for session in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.free_claims(at, session);
         }
-        let (sessions, ended) = (&self.sessions, &self.ended);
+        let sessions = &self.sessions;
+        let ended = &self.ended;
         self.leases.retain(|session, until| {
             *until > at || sessions.contains_key(session) || ended.contains_key(session)
         });

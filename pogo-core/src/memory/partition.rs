@@ -123,7 +123,8 @@ impl Sides {
             }
         }
         let unseen = |(old, new): (usize, usize)| {
-            let (old_table, merged) = (self.tables.get(&old), tables.get(&new)?);
+            let old_table = self.tables.get(&old);
+            let merged = tables.get(&new)?;
             let news = old_table.map_or_else(Vec::new, |table| merged.since(table));
             Some(((old, new), news))
         };

@@ -117,7 +117,8 @@ impl Hub {
     }
 
     fn check_size(&self, value: Option<&Bytes>) -> Result<(), MembershipError> {
-        let (len, max) = (value.map_or(0, Bytes::len), self.config.max_value_bytes);
+        let len = value.map_or(0, Bytes::len);
+        let max = self.config.max_value_bytes;
         if len > max { Err(MembershipError::TooLarge { len, max }) } else { Ok(()) }
     }
 
@@ -130,7 +131,8 @@ impl Hub {
         let state = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
         if state.status != status {
             state.status = status;
-            let (id, up) = (state.id.clone(), Event::MemberUp(state.info()));
+            let id = state.id.clone();
+            let up = Event::MemberUp(state.info());
             self.announce(at, (session, &id), &up, ToAuthor::Yes);
         }
         Ok(Answer::Done)
@@ -166,7 +168,8 @@ impl Hub {
     ) -> Result<Answer, MembershipError> {
         puts.iter().try_for_each(|put| self.check_size(put.record.value.as_ref()))?;
         let writer = self.open_session(session)?;
-        let (side, name) = (writer.side, writer.id.name.clone());
+        let side = writer.side;
+        let name = writer.id.name.clone();
         // As in a real store, a strict child cannot store state where it cannot renew its claim.
         let is_claimed = |put: &Put| {
             claim_of_state(&put.key).is_some_and(|it| self.claims.is_held_by(session, &it))
@@ -269,7 +272,8 @@ impl Hub {
 
     fn leave(&mut self, at: Timestamp, session: SessionId) -> Result<Answer, MembershipError> {
         let state = self.open_session(session)?;
-        let (boot, has_contact) = (state.id.boot, state.side == self.sides.authority);
+        let boot = state.id.boot;
+        let has_contact = state.side == self.sides.authority;
         self.boots.remove(&boot);
         self.end_session(at, session, DownReason::Left);
         self.ended.remove(&session);

@@ -32,7 +32,8 @@ pub(super) fn pair(
     }
     let (ours, theirs) = duplex(BUFFER_BYTES);
     let end = |stream| {
-        let (shared_hub, members) = (Arc::clone(shared_hub), members.clone());
+        let shared_hub = Arc::clone(shared_hub);
+        let members = members.clone();
         Box::new(End { stream, shared_hub, members }) as Stream
     };
     Some((end(ours), end(theirs)))

@@ -115,7 +115,8 @@ impl Node {
             if !self.is_over(child) || child.has_instance() {
                 continue;
             }
-            let (id, is_stopped) = (id.clone(), is_stopped(child));
+            let id = id.clone();
+            let is_stopped = is_stopped(child);
             let written_at = stamps(child).into_iter().flatten().map(|it| it.version.written_at());
             let written_at = written_at.max().unwrap_or_default();
             let is_responsible = is_oldest || is_stopped || child.desired().is_none();

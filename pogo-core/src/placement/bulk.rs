@@ -175,10 +175,12 @@ mod tests {
             weights in (proptest::prop_oneof![4 => 1..20_u16, 1 => 1_u16..], 1..5_u16),
         ) {
             let names = ["new", "old"].map(|name| MemberName::new(name).unwrap());
-            let (new, old) = (Candidate::new(&names[0], weights.0), Candidate::new(&names[1], weights.1));
+            let new = Candidate::new(&names[0], weights.0);
+            let old = Candidate::new(&names[1], weights.1);
             let children: Vec<_> = (0..count).map(|n| ChildKey::new(&format!("{seed}/{n}"))).collect();
             let on = |member| children.iter().map(|child| RoughScore::of(score(*child, member))).collect::<Vec<_>>();
-            let (scores, offered) = (on(old.key()), on(new.key()));
+            let scores = on(old.key());
+            let offered = on(new.key());
             let taken: Vec<_> = (0..count).filter(|at| precedes(children[*at], &new, &old)).collect();
             let children = children.into_iter().collect();
             let times = weights.0.div_ceil(weights.1);

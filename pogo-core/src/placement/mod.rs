@@ -12,7 +12,8 @@
 //! ```
 //! use pogo_core::{id::MemberName, placement::{Candidate, ChildKey, owner}};
 //!
-//! let (a, b) = (MemberName::new("node-a")?, MemberName::new("node-b")?);
+//! let a = MemberName::new("node-a")?;
+//! let b = MemberName::new("node-b")?;
 //! let candidates = [Candidate::new(&a, 1), Candidate::new(&b, 1)];
 //! let owner = owner(ChildKey::new("worker:0"), &candidates);
 //! assert_eq!(owner.map(|it| it.name()), Some(&a));
@@ -117,7 +118,8 @@ impl<'c, 'a> Scored<'c, 'a> {
 
     /// Returns `Less` if `self` ranks first.
     fn order(&self, other: &Self) -> Ordering {
-        let (mine, others) = (self.candidate.weight, other.candidate.weight);
+        let mine = self.candidate.weight;
+        let others = other.candidate.weight;
         let by_score = if mine == others {
             // Cost strictly decreases with score, so equal weights need no logarithm.
             other.score.cmp(&self.score)

@@ -121,7 +121,8 @@ impl ChildSpec {
     #[must_use]
     pub fn spread(mut self, group: impl Into<String>) -> Self {
         let rules = self.soft_rules();
-        (rules.spread, rules.spread_by) = (Some(group.into()), None);
+        rules.spread = Some(group.into());
+        rules.spread_by = None;
         self
     }
 
@@ -130,7 +131,8 @@ impl ChildSpec {
     #[must_use]
     pub fn spread_by(mut self, group: impl Into<String>, label: impl Into<String>) -> Self {
         let rules = self.soft_rules();
-        (rules.spread, rules.spread_by) = (Some(group.into()), Some(label.into()));
+        rules.spread = Some(group.into());
+        rules.spread_by = Some(label.into());
         self
     }
 

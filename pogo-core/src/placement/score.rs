@@ -71,7 +71,8 @@ pub(super) const fn halves(key: u64) -> (u32, u32) {
 
 #[inline]
 pub(super) const fn score_of_halves(child: (u32, u32), member: (u32, u32)) -> u32 {
-    let (low, high) = (child.0 ^ member.0, child.1 ^ member.1);
+    let low = child.0 ^ member.0;
+    let high = child.1 ^ member.1;
     let mut mixed = low.wrapping_mul(0x85EB_CA6B);
     mixed ^= mixed >> 15;
     mixed = mixed.wrapping_add(high).wrapping_mul(0xC2B2_AE35);
@@ -121,8 +122,8 @@ mod tests {
 
     #[test]
     fn scores_match_the_vectors() {
-        let (child, member) =
-            (ChildKey::from_raw(0x0123_4567_89ab_cdef), MemberKey(0xfedc_ba98_7654_3210));
+        let child = ChildKey::from_raw(0x0123_4567_89ab_cdef);
+        let member = MemberKey(0xfedc_ba98_7654_3210);
         assert_eq!(score(child, member), 0x3301_0f26);
         for (id, _, scores) in CHILDREN {
             let found = MEMBERS.map(|(name, _)| score(ChildKey::new(id), MemberKey::new(name)));

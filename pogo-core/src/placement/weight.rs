@@ -33,7 +33,8 @@ pub fn cost(score: u32) -> u64 {
 #[expect(clippy::indexing_slicing, reason = "a step is below 4,096, the table has one more")]
 fn log2_between(offset: u64) -> u64 {
     let step = (offset >> 20) as usize & (STEPS - 1);
-    let (below, above) = (LOG2[step], LOG2[step + 1]);
+    let below = LOG2[step];
+    let above = LOG2[step + 1];
     below + (((above - below) * (offset & 0xF_FFFF)) >> 20)
 }
 

@@ -235,7 +235,8 @@ mod tests {
     fn wait_error_describes_the_status_in_words() {
         let child = json!({"id": "c", "kind": "k", "restarts": 1, "generation": 1, "labels": {},
             "status": {"state": "backoff", "last": "exit 3"}});
-        let (id, last) = ("c".parse().unwrap(), from_value(child).unwrap());
+        let id = "c".parse().unwrap();
+        let last = from_value(child).unwrap();
         let error = WaitError::Timeout { id, within: Duration::from_secs(1), last };
         assert_eq!(error.to_string(), "\"c\" is in backoff (exit 3) after 1s");
     }

@@ -112,17 +112,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn full_bulk_lane_admits_small_requests_up_to_their_own_limit() {
-        let (lanes, link) = (Lanes::default(), Link::new("test", Arc::new("main"), id(1)));
+        let lanes = Lanes::default();
+        let link = Link::new("test", Arc::new("main"), id(1));
         let admit = |bytes| lanes.admit(&link, bytes, |_| async { Some("bulk") }).now_or_never();
         let all = |bytes| -> Vec<_> { std::iter::from_fn(|| admit(bytes)?.ok()).collect() };
-        let (bulk, small) = (all(LARGE), all(SMALL_BYTES));
+        let bulk = all(LARGE);
+        let small = all(SMALL_BYTES);
         assert!(bulk.iter().map(|it| *it.connection).eq(["bulk"; BULK_REQUESTS]));
         assert!(small.iter().map(|it| *it.connection).eq(["main"; SMALL_REQUESTS]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn bulk_connection_is_replaced_after_a_reconnect_or_idle_time() {
-        let (lanes, link) = (Lanes::default(), Link::new("test", Arc::new("main"), id(1)));
+        let lanes = Lanes::default();
+        let link = Link::new("test", Arc::new("main"), id(1));
         let used = async |opened: Option<&'static str>| {
             *lanes.admit(&link, LARGE, |_| async move { opened }).await.unwrap().connection
         };

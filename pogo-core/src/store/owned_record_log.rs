@@ -68,7 +68,8 @@ impl Log {
 
     /// Records a completed compaction that starts at segment `first`.
     pub const fn repeated(&mut self, first: u64) {
-        (self.first, self.grown) = (first, 0);
+        self.first = first;
+        self.grown = 0;
     }
 
     fn note(&mut self, update: &OwnedUpdate) {
@@ -143,7 +144,8 @@ mod tests {
         let batch: Vec<_> = (0..5).map(|n| update(n, 200_000)).collect();
         let parts = Log::default().append(batch.clone());
         assert!(parts.len() > 1);
-        let (mut reports, a) = (Reports::default(), MemberName::new("a").unwrap());
+        let mut reports = Reports::default();
+        let a = MemberName::new("a").unwrap();
         let read = parts.iter().map(|part| reports.read(&a, decode(b"k", part).unwrap()));
         let read: Vec<_> = read.collect();
         assert!(read.iter().rev().skip(1).all(Option::is_none));

@@ -55,7 +55,8 @@ fn events_keep_the_order_of_records_and_summaries() {
 
 #[test]
 fn snapshot_has_the_complete_batches_of_live_members_and_leaves_the_rest_to_the_feed() {
-    let (mut records, [live, replaced]) = (SnapshotRecords::default(), ["a", "b"].map(member));
+    let mut records = SnapshotRecords::default();
+    let [live, replaced] = ["a", "b"].map(member);
     for MemberId { name, .. } in [&live, &replaced] {
         let first = vec![update("kept", Some("1")), update("removed", Some("1"))];
         records.add_segment(name, segment(first, false));

@@ -92,7 +92,8 @@ impl ValueSizes {
         let sizes = lock(&self.0);
         let mut reads = Vec::new();
         while !keys.is_empty() {
-            let (mut count, mut bytes) = (0, 0);
+            let mut count = 0;
+            let mut bytes = 0;
             for size in keys.iter().map(|key| sizes.of_large(key)) {
                 if count > 0 && (count >= max_keys || bytes + size > RESPONSE_BYTES) {
                     break;

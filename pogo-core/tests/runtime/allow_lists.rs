@@ -62,7 +62,8 @@ async fn child_runs_on_a_member_whose_allow_list_matches() {
     }
     axe.start_child(job("x", "plane")).await.unwrap();
     let seen = axe.lookup(&id("x")).await.unwrap().unwrap().status;
-    let (field, value) = ("tool".to_owned(), "plane".to_owned());
+    let field = "tool".to_owned();
+    let value = "plane".to_owned();
     assert_eq!(seen, Status::Pending { why: PendingReason::NoMemberAllows { field, value } });
     let kinds: BTreeSet<_> =
         axe.members().await.unwrap().into_iter().flat_map(|member| member.kinds).collect();
@@ -102,6 +103,7 @@ async fn kind_with_an_empty_list_is_offered_but_allows_nothing() {
     assert!(member.me().await.unwrap().kinds.contains("tool"));
     member.start_child(job("x", "saw")).await.unwrap();
     let seen = member.lookup(&id("x")).await.unwrap().unwrap().status;
-    let (field, value) = ("tool".to_owned(), "saw".to_owned());
+    let field = "tool".to_owned();
+    let value = "saw".to_owned();
     assert_eq!(seen, Status::Pending { why: PendingReason::NoMemberAllows { field, value } });
 }

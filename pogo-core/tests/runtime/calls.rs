@@ -138,7 +138,8 @@ async fn calls_reach_the_successor_and_each_is_counted_once() {
     let ids = Arc::new(start(&a, 8).await);
     let mut callers = JoinSet::new();
     for (n, member) in [&a, &b, &b, &b].into_iter().enumerate() {
-        let (member, ids) = (member.clone(), Arc::clone(&ids));
+        let member = member.clone();
+        let ids = Arc::clone(&ids);
         callers.spawn(async move {
             let mut told = vec![0; ids.len()];
             for round in 0..400 {

@@ -119,7 +119,8 @@ impl Child for Hanging {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn child_that_hangs_during_startup_fails_to_start() {
-    let (runs, dropped) = (Count::default(), Count::default());
+    let runs = Count::default();
+    let dropped = Count::default();
     let builder = with_sibling(alone(), &runs)
         .start_timeout(Duration::from_millis(100))
         .kind(Hanging(dropped.clone()));
@@ -136,7 +137,8 @@ async fn child_that_hangs_during_startup_fails_to_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn child_that_ignores_a_stop_is_removed_after_its_grace_period() {
-    let (runs, dropped) = (Count::default(), Count::default());
+    let runs = Count::default();
+    let dropped = Count::default();
     let drops = dropped.clone();
     let builder = with_sibling(alone(), &runs).kind_fn("bad", move |(): (), _cx: ChildContext| {
         let dropped = drops.on_drop();

@@ -89,9 +89,10 @@ async fn sees(member: &Supervisor, count: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn longer_history_wins_after_a_partition_and_an_operator_can_choose_the_other() {
-    let (cluster, x) = (Cluster::new(), id("list/x"));
-    let (a, b) =
-        (ready(cluster.member("a").kind(List)).await, ready(cluster.member("b").kind(List)).await);
+    let cluster = Cluster::new();
+    let x = id("list/x");
+    let a = ready(cluster.member("a").kind(List)).await;
+    let b = ready(cluster.member("b").kind(List)).await;
     sees(&a, 2).await;
     cluster.faults().partition(&[BTreeSet::from(["a".parse().unwrap()])]);
     tokio::join!(sees(&a, 1), sees(&b, 1));
@@ -148,7 +149,8 @@ async fn waits_for_its_checkpoint(member: &Supervisor) {
 #[tokio::test(flavor = "multi_thread")]
 async fn strict_child_waits_for_a_restore_or_an_operator() {
     let case = async |restores: bool| {
-        let ((member, snapshot), x) = (after_data_loss(Exclusivity::Strict).await, id("list/x"));
+        let (member, snapshot) = after_data_loss(Exclusivity::Strict).await;
+        let x = id("list/x");
         waits_for_its_checkpoint(&member).await;
         if restores {
             let report =
@@ -165,7 +167,8 @@ async fn strict_child_waits_for_a_restore_or_an_operator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checkpoint_is_still_missing_after_a_save_and_a_restore() {
-    let ((member, _), x) = (after_data_loss(Exclusivity::Strict).await, id("list/x"));
+    let (member, _) = after_data_loss(Exclusivity::Strict).await;
+    let x = id("list/x");
     let choice = member.choose_state(&x, StateChoice::Current).await;
     assert!(matches!(choice, Err(ChildStateError::Refused { .. })), "{choice:?}");
     let file = member.save_snapshot().await.unwrap().to_bytes();

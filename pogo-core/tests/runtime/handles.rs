@@ -20,7 +20,8 @@ async fn handle_of_an_initial_child_works_throughout_and_does_not_keep_the_membe
     let finished = Count::default();
     let count = finished.clone();
     let builder = with_worker(alone()).kind_fn("parent", move |(): (), cx: ChildContext| {
-        let (supervisor, count) = (cx.supervisor().unwrap(), count.clone());
+        let supervisor = cx.supervisor().unwrap();
+        let count = count.clone();
         async move {
             supervisor.start_child(child("worker", "w", &())).await?;
             count.add();
@@ -55,7 +56,8 @@ async fn drain_and_shutdown_moves_the_children_and_is_idempotent() {
 #[tokio::test]
 async fn stopped_resolves_if_another_member_requests_the_drain() {
     let cluster = Cluster::new();
-    let (a, b) = (ready(cluster.member("a")).await, ready(cluster.member("b")).await);
+    let a = ready(cluster.member("a")).await;
+    let b = ready(cluster.member("b")).await;
     let mut stopped = pin!(a.stopped());
     assert!(stopped.as_mut().now_or_never().is_none());
     b.drain(&"a".parse().unwrap(), WITHIN).await.unwrap();

@@ -29,7 +29,8 @@ async fn count_runs((): (), cx: ChildContext<u32>) -> Exit {
 
 /// Adds a member that cannot run the child, and waits until the child is on `a` in run `runs`.
 async fn survives(handover: Handover, newcomer: fn(Builder) -> Builder, runs: &str, reason: &str) {
-    let (cluster, spec) = (Cluster::new(), mover().handover(handover));
+    let cluster = Cluster::new();
+    let spec = mover().handover(handover);
     let a = ready(cluster.member("a").kind_fn("k", count_runs)).await;
     start(&a, &spec).await;
     let _b = ready(newcomer(cluster.member("b"))).await;
@@ -81,7 +82,8 @@ async fn busy_child_stays_until_a_drain_interrupts_it() {
         cx.stopping().await;
         Ok(())
     }
-    let (cluster, spec) = (Cluster::new(), mover());
+    let cluster = Cluster::new();
+    let spec = mover();
     let a = ready(cluster.member("a").kind_fn("k", work)).await;
     start(&a, &spec).await;
     eventually("busy", || async { a.lookup(&spec.id).await.unwrap().unwrap().endpoint.ok_or(()) })

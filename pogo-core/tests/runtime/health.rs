@@ -7,7 +7,8 @@ use crate::cluster::{Cluster, Supervisor, WITHIN, child, eventually, id, ready};
 
 /// Starts two members and a child that reports each health value sent to it.
 async fn cluster() -> ([Supervisor; 2], broadcast::Sender<Option<String>>) {
-    let (cluster, health) = (Cluster::new(), broadcast::Sender::<Option<String>>::new(8));
+    let cluster = Cluster::new();
+    let health = broadcast::Sender::<Option<String>>::new(8);
     let member = |name| {
         let health = health.clone();
         ready(cluster.member(name).kind_fn("reporter", move |(): (), cx: ChildContext| {
@@ -48,7 +49,8 @@ async fn all_see(members: &[Supervisor], expected: Option<&str>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_member_sees_health_changes_while_the_child_keeps_running() {
     let (members, health) = cluster().await;
-    let (long, truncated) = ("ü".repeat(5000), "ü".repeat(128));
+    let long = "ü".repeat(5000);
+    let truncated = "ü".repeat(128);
     for (reported, shown) in [
         (Some("disk full"), Some("disk full")),
         (Some(long.as_str()), Some(truncated.as_str())),

@@ -170,7 +170,8 @@ async fn cordoned_member_drains_promptly_on_local_or_remote_request() {
     for asks_itself in [true, false] {
         let cluster = Cluster::new();
         let member = |name| counting(cluster.member(name)).sync_interval(WITHIN * 4);
-        let (a, b) = (ready(member("a")).await, ready(member("b")).await);
+        let a = ready(member("a")).await;
+        let b = ready(member("b")).await;
         start(&a, 10).await;
         all_at_home(&b, 10).await;
         let name = MemberName::new("a").unwrap();

@@ -100,14 +100,16 @@ impl EventFilter for RecordingFilter {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn filter_sees_every_event_once_even_if_its_reader_lags() {
-    let (supervisor, (sender, mut shown)) = (ready(idle(alone())).await, mpsc::unbounded_channel());
+    let supervisor = ready(idle(alone())).await;
+    let (sender, mut shown) = mpsc::unbounded_channel();
     let mut events = supervisor.events().through(RecordingFilter(sender));
     assert!(matches!(next(&mut events).await, EventItem::Snapshot(_)));
     assert!(matches!(shown.try_recv(), Ok(EventItem::Snapshot(_))));
     let specs = (0..4_000).map(|n| child("idle", &format!("c{n}"), &()));
     supervisor.start_children(specs, Batch::EachAlone).await;
     all_running(&supervisor, 4_000).await;
-    let (mut fold, mut runs) = (Fold::default(), 0);
+    let mut fold = Fold::default();
+    let mut runs = 0;
     while let Ok(item) = shown.try_recv() {
         runs += usize::from(matches!(item, EventItem::Event(Event::RunStarted { .. })));
         fold.take(item);

@@ -23,7 +23,8 @@ async fn start(builder: Builder, name: &str, restart: Restart) -> Supervisor {
 
 #[tokio::test]
 async fn each_failure_and_the_first_quarantine_are_logged_once() {
-    let (runs, soon) = (Count::default(), Duration::from_millis(1));
+    let runs = Count::default();
+    let soon = Duration::from_millis(1);
     let started = runs.clone();
     let builder = alone().restart_delays(soon, soon).quarantine(soon, soon);
     let builder = builder.kind_fn("k", move |(): (), cx: ChildContext| {
@@ -142,7 +143,8 @@ async fn linked_task_fails_the_run_even_if_the_child_returns_first() {
 #[tokio::test]
 async fn linked_task_does_not_interrupt_a_handover() {
     let builder = alone().kind_fn("k", |(): (), cx: ChildContext<u8>| async move {
-        let (state, task_cx) = (cx.inherited()?, cx.clone());
+        let state = cx.inherited()?;
+        let task_cx = cx.clone();
         tracing::info!(state, "handover test");
         cx.spawn_linked(async move { Err(format!("{:?}", task_cx.stopping().await).into()) });
         cx.stopping().await;

@@ -119,7 +119,8 @@ async fn closed_event_stream_is_treated_as_an_eviction() {
 
 /// Starts a member `a` whose children count their starts and exits.
 async fn counting(backend: Arc<dyn Membership>, starts: &Count, ends: &Count) -> Supervisor {
-    let (starts, ends) = (starts.clone(), ends.clone());
+    let starts = starts.clone();
+    let ends = ends.clone();
     let builder = Supervisor::builder("test").name("a").membership(backend);
     let builder = builder.kind_fn("idle", move |(): (), cx: ChildContext| {
         starts.add();
@@ -137,7 +138,8 @@ async fn counting(backend: Arc<dyn Membership>, starts: &Count, ends: &Count) ->
 async fn member_runs_no_children_while_another_process_has_its_name() {
     let backend = Arc::new(MemoryBackend::isolated());
     let gate = Arc::new(Gate { backend: Arc::clone(&backend), joins: Semaphore::new(1) });
-    let (starts, ends) = (Count::default(), Count::default());
+    let starts = Count::default();
+    let ends = Count::default();
     let old = counting(Arc::<Gate>::clone(&gate), &starts, &ends).await;
     old.start_child(child("idle", "x", &())).await.unwrap();
     old.wait_running(&id("x"), WITHIN).await.unwrap();

@@ -79,8 +79,10 @@ async fn set_becomes_equal_to_the_list_and_other_children_are_untouched() {
     has_runs(&a, "b", "1").await;
 
     let mut options = ApplyOptions::default();
-    (options.set, options.revision) = (Some("s".parse().unwrap()), Some(5));
-    (options.prune, options.dry_run) = (true, true);
+    options.set = Some("s".parse().unwrap());
+    options.revision = Some(5);
+    options.prune = true;
+    options.dry_run = true;
     let planned = a.apply(list("a1 b2 d1"), &options).await.unwrap();
     assert_eq!(difference(&planned), ["d", "b", "c", "a"]);
     assert_eq!(*planned.previous[0], list("b1")[0]);
@@ -176,7 +178,8 @@ async fn concurrent_callers_with_lagging_feeds_end_with_the_newest_list() {
 async fn older_list_behind_a_partition_is_undone_and_wipes_no_state() {
     let (backend, members) =
         members(HubConfig { compare_and_set: false, ..HubConfig::default() }).await;
-    let (newer, older) = (&members[0], &members[2]);
+    let newer = &members[0];
+    let older = &members[2];
     apply(newer, 1, "a1 b1").await;
     has_runs(older, "a", "1").await;
     // No instance of a paused child could write its state again.
@@ -197,7 +200,8 @@ async fn older_list_behind_a_partition_is_undone_and_wipes_no_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pauses_survive_lists_and_snapshots_keep_sets_revisions_and_pauses() {
-    let (source, target) = (member(alone()).await, member(alone()).await);
+    let source = member(alone()).await;
+    let target = member(alone()).await;
     apply(&source, 5, "a1 b1").await;
     has_runs(&source, "a", "1").await;
     has_runs(&source, "b", "1").await;

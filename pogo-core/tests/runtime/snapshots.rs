@@ -62,7 +62,8 @@ async fn later_changes_win_unless_a_stopped_child_is_revived() {
 #[tokio::test(flavor = "multi_thread")]
 async fn initial_child_gets_its_state_unless_it_runs_already() {
     let declaring = |builder: Builder| member(builder.children([child("k", "x", &())]));
-    let (source, busy) = (declaring(alone()).await, declaring(alone()).await);
+    let source = declaring(alone()).await;
+    let busy = declaring(alone()).await;
     reaches(&source, 1).await;
     reaches(&busy, 1).await;
     let snapshot = source.save_snapshot().await.unwrap();
@@ -126,7 +127,8 @@ async fn large_snapshot() -> (Supervisor, Vec<bytes::Bytes>) {
         source.start_child(child("k", &name, &())).await.unwrap();
         source.wait_running(&id(&name), WITHIN).await.unwrap();
     }
-    let (mut stream, mut chunks) = (source.stream_snapshot().await.unwrap(), Vec::new());
+    let mut stream = source.stream_snapshot().await.unwrap();
+    let mut chunks = Vec::new();
     while let Some(chunk) = stream.next_chunk().await.unwrap() {
         chunks.push(chunk);
     }
@@ -137,7 +139,8 @@ async fn large_snapshot() -> (Supervisor, Vec<bytes::Bytes>) {
 async fn streamed_snapshot_has_the_same_content_and_restores_from_a_file() {
     let (source, chunks) = large_snapshot().await;
     assert!(chunks.iter().all(|it| it.len() < 17 * STATE_BYTES));
-    let (bytes, snapshot) = (chunks.concat(), source.save_snapshot().await.unwrap());
+    let bytes = chunks.concat();
+    let snapshot = source.save_snapshot().await.unwrap();
     assert_eq!(ClusterSnapshot::from_bytes(&bytes).as_ref(), Ok(&snapshot));
     assert_eq!(bytes.len(), snapshot.to_bytes().len());
 

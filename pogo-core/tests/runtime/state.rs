@@ -89,7 +89,8 @@ async fn drain_lists_exactly_the_children_that_lost_state() {
     }
     let with_kind = |builder: Builder| builder.kind_fn("k", run);
     let cluster = Cluster::new();
-    let (a, name) = (ready(with_kind(cluster.member("a"))).await, MemberName::new("a").unwrap());
+    let a = ready(with_kind(cluster.member("a"))).await;
+    let name = MemberName::new("a").unwrap();
     for role in ["checkpointed", "oversized", "slow", "stateless"] {
         let grace = if role == "oversized" { WITHIN } else { Duration::from_millis(10) };
         a.start_child(child("k", role, &role).shutdown(Shutdown::Grace(grace))).await.unwrap();

@@ -66,7 +66,8 @@ async fn pending_child_explains_itself_to_callers_and_in_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn child_of_a_disputed_list_says_that_it_waits_for_agreement() {
-    let (cluster, note) = (Cluster::new(), |name| ChildSpec::new::<Note>(name, &()).unwrap());
+    let cluster = Cluster::new();
+    let note = |name| ChildSpec::new::<Note>(name, &()).unwrap();
     let old = ready(cluster.member("old").kind(Note).declare("notes", [note("a")])).await;
     old.call::<Note>(&id("note/a"), &()).within(WITHIN).await.unwrap();
     let new =

@@ -64,8 +64,8 @@ fn refused_write_undoes_everything_that_saw_it() {
     cluster.deny(true);
     let mut writes = vec![cluster.begin_add(Then::SetAlarm(SECOND), Some("new"))];
     writes.extend([Then::Reject, Then::Reply].map(|then| cluster.begin_add(then, None)));
-    let (read, repeated) =
-        (cluster.sim.spawn(cluster.getting()), cluster.begin_add(Then::Reply, Some("stored")));
+    let read = cluster.sim.spawn(cluster.getting());
+    let repeated = cluster.begin_add(Then::Reply, Some("stored"));
     writes.push(cluster.begin_add(Then::Wait, None));
     cluster.run_for(SECOND);
     cluster.deny(false);

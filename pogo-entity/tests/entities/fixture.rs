@@ -195,7 +195,8 @@ impl Cluster {
 
     /// Sends a request as `pogo call` does.
     pub(crate) fn call_json(&mut self, request: &str) -> Value {
-        let (member, request) = (self.member(), RawValue::from_string(request.to_owned()).unwrap());
+        let member = self.member();
+        let request = RawValue::from_string(request.to_owned()).unwrap();
         let call = async move { member.call_json(&id(), &request, MINUTE / 2).await };
         serde_json::from_str(self.sim.block_on(call).unwrap().unwrap().reply.get()).unwrap()
     }

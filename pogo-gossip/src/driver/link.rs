@@ -143,7 +143,8 @@ impl<T> Shared<T> {
 impl<T> Clone for Shared<T> {
     fn clone(&self) -> Self {
         let Self { arrivals, counters, inbound } = self;
-        let (counters, inbound) = (Arc::clone(counters), Arc::clone(inbound));
+        let counters = Arc::clone(counters);
+        let inbound = Arc::clone(inbound);
         Self { arrivals: arrivals.clone(), counters, inbound }
     }
 }
@@ -427,7 +428,9 @@ where
 
     /// Delivers all complete frames and returns the number of bytes missing from the next one.
     async fn process_input(&mut self, buffer: &mut BytesMut) -> Result<usize, Option<Refusal>> {
-        let (mut messages, mut bytes, mut refused) = (Vec::new(), 0, None);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
+        let mut refused = None;
         let missing = loop {
             let Some(header) = buffer.first_chunk::<FRAME_HEADER>() else { break FRAME_HEADER };
             let length = match self.decoder.length(*header) {
@@ -578,8 +581,8 @@ mod tests {
 
     #[tokio::test]
     async fn consecutive_frames_reuse_the_read_buffer() {
-        let ((stream, mut other), (sender, mut arrivals)) =
-            (duplex(1024), mpsc::unbounded_channel());
+        let (stream, mut other) = duplex(1024);
+        let (sender, mut arrivals) = mpsc::unbounded_channel();
         let shared = Shared::<LinkEvent<Option<usize>>>::new(sender, Arc::default());
         let (_link, reader, _writer) =
             Link::open(LinkId(1), split(stream), (Plain, FrameAddresses), &shared);

@@ -30,7 +30,8 @@ impl SavedPeers {
     pub(super) fn is_due(&mut self, view_size: usize, now: Timestamp) -> bool {
         let is_due = view_size != self.view_size || now >= self.next_check;
         if is_due {
-            (self.view_size, self.next_check) = (view_size, now + CHECK_INTERVAL);
+            self.view_size = view_size;
+            self.next_check = now + CHECK_INTERVAL;
         }
         is_due
     }

@@ -138,7 +138,9 @@ impl<N: Network> Presence for SessionHandle<N> {
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let (reply, answer) = oneshot::channel();
-        let (session, member, keys) = (self.alive.session, member.clone(), keys.to_vec());
+        let session = self.alive.session;
+        let member = member.clone();
+        let keys = keys.to_vec();
         self.alive.transport.notify(Command::Owned { session, member, keys, reply })?;
         answer.await.unwrap_or(Err(MembershipError::SessionEnded))
     }
@@ -162,7 +164,8 @@ impl<N: Network> Presence for SessionHandle<N> {
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
-        let (transport, session) = (Arc::clone(&self.alive.transport), self.alive.session);
+        let transport = Arc::clone(&self.alive.transport);
+        let session = self.alive.session;
         let boot = to.boot;
         async move {
             let what = "calls between members";

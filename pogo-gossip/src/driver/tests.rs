@@ -224,7 +224,8 @@ fn setup(net: &Arc<Mutex<TestNet>>, host: &str, seeds: &[&str]) -> Settings<Host
 
 #[tokio::test]
 async fn members_find_each_other_over_a_network_without_sockets() {
-    let (net, registry) = (Arc::default(), Registry::<TestNetwork>::default());
+    let net = Arc::default();
+    let registry = Registry::<TestNetwork>::default();
     let mut ada = join(&registry, setup(&net, "hall", &[]), "ada").await;
     let mut bob = join(&registry, setup(&net, "attic", &["hall"]), "bob").await;
     sees(&mut ada, "bob").await;
@@ -237,7 +238,8 @@ async fn members_find_each_other_over_a_network_without_sockets() {
 
 #[tokio::test]
 async fn supervisors_share_a_transport_only_if_their_settings_match() {
-    let (net, registry) = (Arc::default(), Registry::<TestNetwork>::default());
+    let net = Arc::default();
+    let registry = Registry::<TestNetwork>::default();
     let hall = registry.transport(setup(&net, "hall", &[])).await.unwrap();
     let again = registry.transport(setup(&net, "hall", &[])).await.unwrap();
     assert!(Arc::ptr_eq(&hall, &again));

@@ -525,7 +525,8 @@ async fn bring_back<N: Network>(
         opened = open();
     }
     let (persister, restored) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
-    let (directory, took) = (directory.display(), clock.now().mono.since(began));
+    let directory = directory.display();
+    let took = clock.now().mono.since(began);
     tracing::info!(
         target: LOG,
         %directory,

@@ -122,7 +122,8 @@ mod tests {
         fn log_matches_a_full_scan(
             steps in vec((0..12_usize, option::weighted(0.7, (any::<bool>(), 1..9_u64))), 0..80),
         ) {
-            let (mut log, mut slots) = (Log::default(), Vec::new());
+            let mut log = Log::default();
+            let mut slots = Vec::new();
             for (index, change) in steps {
                 let index = index.min(slots.len());
                 if let Some((is_present, number)) = change {

@@ -22,14 +22,19 @@ const MEMBER_BYTES: usize = 32;
 
 /// Returns the changes after version `from`, split into one or more parts.
 pub(super) fn split(owner: PeerId, from: u64, replica: &Replica) -> Vec<Delta> {
-    let (to, proof) = (replica.at(), replica.proof());
+    let to = replica.at();
+    let proof = replica.proof();
     let empty = |part| {
-        let (members, proof) = (Vec::new(), proof.cloned());
+        let members = Vec::new();
+        let proof = proof.cloned();
         Delta { owner, from, to, part, more: false, members, proof }
     };
-    let (mut parts, mut last, mut size) = (Vec::new(), empty(0), 0);
+    let mut parts = Vec::new();
+    let mut last = empty(0);
+    let mut size = 0;
     for (key, slot) in replica.since(from) {
-        let (Member { scope, boot }, change) = (&*key.member, slot.to_change(key.key.clone()));
+        let Member { scope, boot } = &*key.member;
+        let change = slot.to_change(key.key.clone());
         let bytes = change_bytes(&change);
         if size + bytes > PART_BYTES && size > 0 {
             let next = empty(last.part + 1);
@@ -43,7 +48,8 @@ pub(super) fn split(owner: PeerId, from: u64, replica: &Replica) -> Vec<Delta> {
             }
             Some(_) | None => {
                 size += MEMBER_BYTES;
-                let (scope, boot) = (scope.clone(), *boot);
+                let scope = scope.clone();
+                let boot = *boot;
                 last.members.push(MemberChanges { scope, boot, changes: vec![change] });
             }
         }

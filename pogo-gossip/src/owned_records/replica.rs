@@ -164,7 +164,8 @@ impl Replica {
         updates.split_at_mut(dropped).1.sort_by(|(one, _), (other, _)| one.cmp(other));
         // The vector may sit in an event queue, so release excess capacity.
         updates.shrink_to(2 * updates.len());
-        (self.at, self.proof) = (to, proof);
+        self.at = to;
+        self.proof = proof;
         self.forget_removals();
         updates
     }

@@ -50,7 +50,9 @@ pub struct OwnedStore {
 impl OwnedStore {
     /// Creates an empty store.
     pub fn new(me: PeerId) -> Self {
-        let (mine, others, parts) = (Replica::default(), BTreeMap::new(), Parts::default());
+        let mine = Replica::default();
+        let others = BTreeMap::new();
+        let parts = Parts::default();
         Self { me, mine, others, parts, signer: None }
     }
 

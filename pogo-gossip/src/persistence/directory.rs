@@ -97,8 +97,8 @@ impl DataDir {
         });
         let mut dir = Self::of(path, cluster, log, lock);
         let repaired = extent.and_then(|it| {
-            let (end, damaged) =
-                (it.end + head, it.damaged + u64::from(head == CLUSTER_NAME_OFFSET));
+            let end = it.end + head;
+            let damaged = it.damaged + u64::from(head == CLUSTER_NAME_OFFSET);
             dir.repair(Extent { end, damaged, ..it }, &records)
         });
         repaired.map_err(system)?;
@@ -106,7 +106,8 @@ impl DataDir {
     }
 
     fn of(path: &Path, cluster: &ClusterName, log: File, lock: File) -> Self {
-        let (path, cluster) = (path.to_owned(), cluster.clone());
+        let path = path.to_owned();
+        let cluster = cluster.clone();
         Self { path, cluster, log, next: None, _lock: lock }
     }
 
@@ -153,7 +154,8 @@ impl DataDir {
         self.begin()?;
         let mut bytes = Vec::new();
         encode(&records.graves(), &mut bytes);
-        let (mut after, mut more) = (None, true);
+        let mut after = None;
+        let mut more = true;
         while more {
             let page = records.page(after.as_ref());
             more = page.more;
@@ -168,7 +170,8 @@ impl DataDir {
 
     /// Returns the saved peer addresses. They are only a hint, so an unreadable file yields none.
     pub(super) fn load_peers(&self) -> Vec<String> {
-        let (file, mut bytes) = (self.path.join("peers"), Vec::new());
+        let file = self.path.join("peers");
+        let mut bytes = Vec::new();
         let read =
             File::open(&file).and_then(|it| it.take(peers_file::MAX_BYTES).read_to_end(&mut bytes));
         let reason = match read.map(|_| peers_file::decode(&bytes)) {

@@ -184,7 +184,8 @@ impl<A: Address> Persister<A> {
             self.on_report(engine, now, report, &mut turn);
             let is_pending =
                 self.copying.is_some() || (self.durable < self.sent && self.failure.is_none());
-            (self.waits_since, self.is_stalled) = (is_pending.then_some(now), false);
+            self.waits_since = is_pending.then_some(now);
+            self.is_stalled = false;
         }
         if self.waits_since.is_some_and(|since| now.since(since) >= self.stall_timeout) {
             self.is_stalled = true;
@@ -296,7 +297,8 @@ impl<A: Address> Persister<A> {
     fn copy(&mut self, engine: &Engine<A>, now: Timestamp) {
         self.copies += 1;
         self.copying = Some(Compaction { number: self.copies, after: None });
-        let (copy, changes) = (self.copies, engine.graves());
+        let copy = self.copies;
+        let changes = engine.graves();
         self.submit(now, Job::Part { copy, position: Position::First, changes });
     }
 

@@ -132,7 +132,10 @@ impl<D: Disk + Send + 'static> Writer<D> {
                     self.part(copy, position, &frames);
                     frames.clear();
                 }
-                Job::Peers(addresses) => (self.peers, has_new_peers) = (Some(addresses), true),
+                Job::Peers(addresses) => {
+                    self.peers = Some(addresses);
+                    has_new_peers = true;
+                }
             }
         }
         self.write(&frames);
@@ -190,8 +193,10 @@ impl<D: Disk + Send + 'static> Writer<D> {
         }
         match self.disk.replace() {
             Ok(()) => {
-                (self.is_complete, self.copy) = (true, None);
-                (self.length, self.limit) = (self.next, limit(self.next));
+                self.is_complete = true;
+                self.copy = None;
+                self.length = self.next;
+                self.limit = limit(self.next);
                 self.report(Report::Replaced { copy, durable: self.last });
                 self.save_peers();
             }
@@ -222,7 +227,8 @@ impl<D: Disk + Send + 'static> Writer<D> {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        (self.is_complete, self.copy) = (false, None);
+        self.is_complete = false;
+        self.copy = None;
         self.disk.abandon();
         self.report(Report::Failed(error.to_string()));
     }

@@ -62,7 +62,8 @@ impl SharedStore {
 
     /// Returns the page of records that follows the key `after`.
     pub fn page(&self, after: Option<&ScopedKey>) -> Page {
-        let (mut size, mut page) = (0, Page::default());
+        let mut size = 0;
+        let mut page = Page::default();
         for (key, record) in self.after(after) {
             size += record_bytes(&key, record);
             if size > PAGE_BYTES && !page.records.is_empty() {

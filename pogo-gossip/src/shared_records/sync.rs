@@ -89,7 +89,8 @@ impl SharedStore {
             return Step::ignored(from, "invalid Merkle tree nodes");
         }
         let differing = nodes.iter().flat_map(|(index, theirs)| {
-            let (index, mine) = (*index, self.tree().below(depth, *index));
+            let index = *index;
+            let mine = self.tree().below(depth, index);
             mine.differing(*theirs).map(move |place| (index << 4) | place)
         });
         if depth + 1 == LEVELS {

@@ -61,7 +61,8 @@ impl<A: Address> Peers<A> {
 
     /// Stores a peer's state and updates the probe order.
     pub(super) fn store(&mut self, update: Update<A>, rng: &mut Rng) {
-        let (peer, life) = (update.peer, update.life);
+        let peer = update.peer;
+        let life = update.life;
         let before = self.held.insert(peer, update);
         let was_living = before.is_some_and(|before| is_living(before.life));
         match (was_living, is_living(life)) {

@@ -189,7 +189,8 @@ impl<A: Address> Swim<A> {
         }
         let held = self.peers.get(probe.target);
         if held.is_some_and(|held| held.refutation == probe.refutation && is_living(held.life)) {
-            let (asked, witnesses) = (probe.asked, probe.witnesses);
+            let asked = probe.asked;
+            let witnesses = probe.witnesses;
             self.suspect(now, probe.target, Evidence::Probe { asked, witnesses });
         }
     }
@@ -261,7 +262,8 @@ impl<A: Address> Swim<A> {
             }
             relay.nacked = true;
             relay.due = now + self.timing.probe_interval;
-            let (requester, probe) = (relay.requester.clone(), relay.number);
+            let requester = relay.requester.clone();
+            let probe = relay.number;
             self.send(requester, Body::Nack { probe }, false);
         }
     }

@@ -65,7 +65,8 @@ impl Evidence {
 
     /// Returns the suspicion timeout for this evidence.
     fn duration(self, timing: &Timing) -> Duration {
-        let (shortest, longest) = (timing.suspicion, timing.longest_suspicion());
+        let shortest = timing.suspicion;
+        let longest = timing.longest_suspicion();
         let Self::Probe { asked, witnesses } = self else { return longest };
         if witnesses >= asked {
             return shortest;

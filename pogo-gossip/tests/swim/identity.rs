@@ -206,7 +206,8 @@ fn unknown_prober_is_asked_to_identify_itself() {
 #[test]
 fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_is_declared_failed() {
     let mut network = Network::cluster(Timing::LAN, 5, 1);
-    let (old, addr) = (network.processes[2].id, network.processes[2].addr);
+    let old = network.processes[2].id;
+    let addr = network.processes[2].addr;
     network.kill(2);
     network.run(millis(500));
     let new = network.start_at(addr);
@@ -220,7 +221,8 @@ fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_is_declared_failed(
 #[test]
 fn address_change_reaches_all_peers() {
     let mut network = Network::cluster(Timing::LOCAL, 5, 1);
-    let (id, addr) = (network.processes[2].id, ([10, 9, 9, 9], 7946).into());
+    let id = network.processes[2].id;
+    let addr = ([10, 9, 9, 9], 7946).into();
     network.processes[2].addr = addr;
     network.input(2, |swim, now| swim.moved(now, addr));
     network.run(millis(10));

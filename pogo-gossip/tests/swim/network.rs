@@ -276,7 +276,8 @@ impl Network {
     fn views(&self) -> String {
         let view = |&process: &usize| {
             let count = |life| self.swim(process).peers().filter(|held| held.life == life).count();
-            let (alive, suspect) = (count(Life::Alive), count(Life::Suspect));
+            let alive = count(Life::Alive);
+            let suspect = count(Life::Suspect);
             format!("{process}: {alive} alive, {suspect} suspect, {} dead", count(Life::Dead))
         };
         self.running().iter().take(10).map(view).collect::<Vec<_>>().join("; ")

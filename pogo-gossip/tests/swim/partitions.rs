@@ -121,7 +121,8 @@ fn peer_that_receives_nothing_is_declared_failed_and_recovers() {
 #[test]
 fn flapping_partition_heals_and_false_failures_end_within_a_window() {
     let mut network = Network::cluster(Timing::LAN, 10, 9);
-    let (left, right) = ([0, 1, 2, 3, 4], [5, 6, 7, 8, 9]);
+    let left = [0, 1, 2, 3, 4];
+    let right = [5, 6, 7, 8, 9];
     for flap in 0..20 {
         network.split(&left, &right, flap % 2 == 0);
         network.run(secs(3));

@@ -74,7 +74,8 @@ pub(super) async fn store(
 ) -> Result<Json<Value>, ApiError> {
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let deploy = Deploy::parse(&body).map_err(|it| ApiError::bad_request("bad_json", it))?;
-    let (is_new, is_finished) = (deploy.id == 0, deploy.finished);
+    let is_new = deploy.id == 0;
+    let is_finished = deploy.finished;
     let id = writer::store(&api, deploy).await?;
     if !is_finished {
         heartbeat::renew(&api, id);
@@ -87,7 +88,8 @@ pub(super) async fn store(
 
 async fn read(supervisor: &Supervisor<()>) -> Result<(Vec<Option<Stamp>>, Vec<Slot>), ApiError> {
     if !supervisor.supports_deploy_records().await? {
-        let (feature, members) = (Feature::DeployRecords, supervisor.members().await?);
+        let feature = Feature::DeployRecords;
+        let members = supervisor.members().await?;
         if let Some(old) = members.into_iter().find(|it| !it.supports(feature)) {
             return Err(RequestError::NeedsUpgrade { feature, member: old.id.name }.into());
         }

@@ -32,11 +32,13 @@ pub(crate) struct Progress {
 
 impl Progress {
     pub(crate) async fn read(supervisor: &Supervisor<()>) -> Result<Self, ApiError> {
-        let (deploys, mut progress) = (all(supervisor).await?, Self::default());
+        let deploys = all(supervisor).await?;
+        let mut progress = Self::default();
         if deploys.is_empty() {
             return Ok(progress);
         }
-        let (active, specs) = (heartbeat::active(supervisor).await?, supervisor.specs().await?);
+        let active = heartbeat::active(supervisor).await?;
+        let specs = supervisor.specs().await?;
         let specs = specs.iter().map(|spec| (&spec.id, &**spec)).collect();
         for deploy in &deploys {
             progress.add(deploy, &specs, active.contains(&deploy.id));

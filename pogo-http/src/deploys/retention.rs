@@ -89,7 +89,8 @@ pub(super) fn plan(
     if new.id == 0 || new.id > next {
         new.id = next;
     }
-    let (id, own) = (new.id, slot_for(&slots, new.id));
+    let id = new.id;
+    let own = slot_for(&slots, new.id);
     let mut all = vec![(own, new.to_json().len(), new)];
     for (index, slot) in slots.into_iter().enumerate().filter(|(index, _)| *index != own) {
         if let Slot::Used { deploy, bytes } = slot {
@@ -97,9 +98,12 @@ pub(super) fn plan(
         }
     }
     all.sort_by_key(|(_, _, deploy)| Reverse(deploy.id));
-    let (mut writes, mut seen, mut total) = (Vec::new(), BTreeSet::new(), 0);
+    let mut writes = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut total = 0;
     for (age, (index, bytes, mut deploy)) in all.into_iter().enumerate() {
-        let (count, is_older) = (deploy.changes.len(), age > 0);
+        let count = deploy.changes.len();
+        let is_older = age > 0;
         let is_settled = is_older && deploy.finished;
         deploy.changes.retain(|id, change| {
             seen.insert(id.clone()) && (!is_settled || is_in_effect(change, specs.get(id).copied()))
@@ -154,7 +158,8 @@ mod tests {
         /// Creates the children, and records that under `id`, with a clock that does not advance.
         fn deploy(&mut self, id: u64, children: &[&str]) -> u64 {
             let mut deploy = Deploy::default();
-            (deploy.id, deploy.finished) = (id, true);
+            deploy.id = id;
+            deploy.finished = true;
             for child in children {
                 let spec = crate::text::spec(json!({"id": child, "kind": "idle"})).unwrap();
                 self.specs.insert(spec.id.clone(), spec.clone());
@@ -224,7 +229,8 @@ mod tests {
 
     #[test]
     fn deploy_that_was_deleted_for_its_age_is_not_lost() {
-        let (mut store, mut deploy) = (Store::new(), Deploy::default());
+        let mut store = Store::new();
+        let mut deploy = Deploy::default();
         for number in 0..=SLOTS {
             store.deploy(0, &[&number.to_string()]);
         }

@@ -90,7 +90,8 @@ async fn try_store(
     if is_repair && !retention::is_lost(&slots, &deploy) {
         return Ok(None);
     }
-    let (specs, ids) = (supervisor.specs().await?, id_source(supervisor).await?);
+    let specs = supervisor.specs().await?;
+    let ids = id_source(supervisor).await?;
     let plan = move || {
         let specs: BTreeMap<_, _> = specs.iter().map(|spec| (&spec.id, &**spec)).collect();
         let (id, writes) = retention::plan(slots, deploy, &specs, ids);

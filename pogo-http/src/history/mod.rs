@@ -224,8 +224,8 @@ impl Inner {
                 .filter_map(|it| Some((it.id.clone(), (it.member.clone()?, now))))
                 .collect();
             self.last.extend(children.iter().map(|child| {
-                let (seen, change) =
-                    (intern(&mut self.recent, child), self.ended.remove(&child.id));
+                let seen = intern(&mut self.recent, child);
+                let change = self.ended.remove(&child.id);
                 (child.id.clone(), Last { seen, change })
             }));
             return;
@@ -298,7 +298,8 @@ impl Inner {
 
 /// Measures the periods between runs in which no instance was running.
 fn gaps(changes: &[&Change]) -> DurationStats {
-    let (mut gaps, mut away) = (DurationStats::default(), None);
+    let mut gaps = DurationStats::default();
+    let mut away = None;
     for change in changes {
         if change.to.state() == "running" {
             if let Some(since) = away.take() {
@@ -318,7 +319,9 @@ pub(super) async fn show(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<ChildHistory>, ApiError> {
-    let (supervisor, history, child) = (api.supervisor()?, Arc::clone(api.history()), id.clone());
+    let supervisor = api.supervisor()?;
+    let history = Arc::clone(api.history());
+    let child = id.clone();
     let response = supervisor.beside_sieves(move || history.of_child(&child)).await;
     let response = response.unwrap_or_else(|_stopped| api.history().of_child(&id));
     if response.transitions.is_empty() && supervisor.lookup(&id).await?.is_none() {
@@ -347,7 +350,8 @@ mod tests {
 
     #[test]
     fn history_of_removed_child_is_kept_until_evicted() {
-        let (history, id) = (History::default(), ChildId::new("a").unwrap());
+        let history = History::default();
+        let id = ChildId::new("a").unwrap();
         let states =
             || history.of_child(&id).transitions.iter().map(|it| it.state).collect::<Vec<_>>();
         let running = child("m", &json!({"state": "running"}));
@@ -378,7 +382,8 @@ mod tests {
 
     #[test]
     fn gaps_between_runs_are_counted() {
-        let (history, id) = (History::default(), ChildId::new("a").unwrap());
+        let history = History::default();
+        let id = ChildId::new("a").unwrap();
         let running = json!({"state": "running"});
         came(&history, "m", &json!({"state": "starting"}));
         came(&history, "m", &running);
@@ -440,7 +445,8 @@ mod tests {
 
     #[test]
     fn overlap_lasts_until_the_superseded_instance_exits() {
-        let (history, id) = (History::default(), ChildId::new("a").unwrap());
+        let history = History::default();
+        let id = ChildId::new("a").unwrap();
         let by = MemberName::new("n").unwrap();
         history.note(&[Event::Superseded { id: id.clone(), by }]);
         assert_eq!(history.of_child(&id).overlaps.count, 0);

@@ -102,7 +102,8 @@ async fn tokens_apply_to_all_clients() {
     settings.tokens.read = Token::new("read".to_owned());
     let pogo = router(&member().await, settings);
     let app = Router::new().nest("/p", pogo.clone()).nest("/assets", pogo);
-    let (full, read) = (("authorization", "Bearer full"), ("authorization", "Bearer read"));
+    let full = ("authorization", "Bearer full");
+    let read = ("authorization", "Bearer read");
     for peer in [LOCAL, REMOTE] {
         for line in [CORDON, "GET /p/metrics", "GET /assets/v1/children"] {
             assert_eq!(send(&app, line, peer, &[]).await.unwrap_err(), "unauthorized");

@@ -19,7 +19,8 @@ pub(super) struct CallTransport {
 
 impl driver::CallTransport<SocketAddr> for CallTransport {
     fn open(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Stream>> {
-        let (security, time_limit) = (self.security.clone(), self.time_limit);
+        let security = self.security.clone();
+        let time_limit = self.time_limit;
         async move {
             let authenticated =
                 dial_peer(to, &security, time_limit, false).await.map_err(io::Error::other)?;

@@ -56,9 +56,11 @@ impl Listener {
 
     /// Authenticates an inbound connection and routes it to the engine or to a member.
     fn handshake(&self, tcp: TcpStream) -> impl Future<Output = ()> + Send + use<> {
-        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        let security = Arc::clone(&self.security);
+        let time_limit = self.time_limit;
         let ways = Arc::clone(&self.ways);
-        let (counters, arrivals) = (Arc::clone(&self.counters), self.arrivals.clone());
+        let counters = Arc::clone(&self.counters);
+        let arrivals = self.arrivals.clone();
         async move {
             let contexts = SecurityContexts { links: Some(&security), calls: &ways.security };
             match timeout(time_limit, accept_handshake(tcp, contexts)).await {

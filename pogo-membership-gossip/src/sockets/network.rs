@@ -197,7 +197,8 @@ impl Network for Sockets {
             let error = DialError::Rejected(format!("{address:?} is not a gossip address"));
             return self.inputs.push_back(Input::DialFailed { target, error });
         };
-        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        let security = Arc::clone(&self.security);
+        let time_limit = self.time_limit;
         self.spawn_dial(target, async move { dial(addr, &security, time_limit).await });
     }
 
@@ -247,7 +248,8 @@ impl Sockets {
         ways: Arc<CallTransport>,
         counters: Arc<Counters>,
     ) -> Self {
-        let (security, time_limit) = (Arc::new(security), ways.time_limit);
+        let security = Arc::new(security);
+        let time_limit = ways.time_limit;
         let (sender, arrivals) = mpsc::unbounded_channel();
         let mut calls = JoinSet::new();
         let listener = Listener {
@@ -390,7 +392,8 @@ impl Sockets {
     }
 
     fn dial_peer(&mut self, addr: SocketAddr, probe_udp: bool) {
-        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        let security = Arc::clone(&self.security);
+        let time_limit = self.time_limit;
         let dialling = async move { dial_peer(addr, &security, time_limit, probe_udp).await };
         self.spawn_dial(Target::Peer(addr), dialling);
     }
@@ -422,9 +425,11 @@ impl Sockets {
             return Err("the previous DNS lookup of this seed is still running");
         }
         let linked = self.dialled.values().copied().collect();
-        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        let security = Arc::clone(&self.security);
+        let time_limit = self.time_limit;
         let call = SeedDial { name, ours, linked, security, time_limit };
-        let (target, arrivals) = (Target::Seed(seed), self.shared.arrivals.clone());
+        let target = Target::Seed(seed);
+        let arrivals = self.shared.arrivals.clone();
         // Sending fails only after the network has shut down.
         let tell = move |task_event| drop(arrivals.send(task_event));
         let handle = self.spawn_task(async move {

@@ -60,7 +60,8 @@ async fn peer_of(security: SecurityContext, time_limit: Duration, seeds: Vec<Hos
     let time_limit = Timeouts { connect: time_limit, handshake: time_limit };
     let ways =
         CallTransport { security: security.for_calls(), time_limit, switchboard: Arc::default() };
-    let (ways, told) = (Arc::new(ways), Arc::clone(&counters));
+    let ways = Arc::new(ways);
+    let told = Arc::clone(&counters);
     let network = Sockets::listen(bound, security.clone(), seeds, ways, told);
     Peer { network, addr, counters, security }
 }
@@ -132,7 +133,8 @@ impl Peer {
 }
 
 async fn linked() -> (Peer, LinkId, Peer, LinkId) {
-    let (mut one, mut other) = (peer().await, peer().await);
+    let mut one = peer().await;
+    let mut other = peer().await;
     one.network.dial(Target::Peer(other.addr));
     let there = other.link().await;
     let here = one.link().await;
@@ -154,7 +156,8 @@ async fn assert_works(peer: &mut Peer) {
 
 #[tokio::test]
 async fn received_datagram_includes_its_sender() {
-    let (one, mut other) = (peer().await, peer().await);
+    let one = peer().await;
+    let mut other = peer().await;
     one.network.send_datagram(other.addr, &packet(5));
     let input = other.next().await;
     let Input::Datagram { from, packet: it } = input else { panic!("{input:?}") };
@@ -213,7 +216,8 @@ async fn dialled(
 /// An unresponsive first address must not delay the others.
 #[tokio::test]
 async fn silent_seed_address_does_not_block_the_others() {
-    let (one, other) = (peer().await, peer().await);
+    let one = peer().await;
+    let other = peer().await;
     let silent = TcpListener::bind(loopback(0)).await.unwrap();
     let silent = silent.local_addr().map(|addr| (silent, addr)).unwrap();
     let (answered, ended) = dialled(call(&[silent.1, one.addr, other.addr], &[])).await;

@@ -36,7 +36,8 @@ fn update(number: u16) -> Update {
 }
 
 fn packet() -> Packet {
-    let (from, to) = (PeerId::from_random(1), PeerId::from_random(u128::MAX));
+    let from = PeerId::from_random(1);
+    let to = PeerId::from_random(u128::MAX);
     Packet { from, body: Body::Ping { to, probe: 9 }, updates: (0..10).map(update).collect() }
 }
 

@@ -33,7 +33,8 @@ async fn three_members_share_records_and_see_what_each_publishes() {
     for member in [&mut one, &mut two] {
         let event = Event::Owned(three.session.me.clone(), vec![update.clone()]);
         member.wait_for_event("owned record", |it| *it == event).await;
-        let (id, keys) = (three.session.me.clone(), [update.key.clone()]);
+        let id = three.session.me.clone();
+        let keys = [update.key.clone()];
         let read = member.session.presence.owned(&id, &keys).await.unwrap();
         assert_eq!(read, std::slice::from_ref(&update.value));
     }

@@ -205,7 +205,8 @@ impl Cluster for Processes {
         }
         self.reset_if_all_stopped().await;
         let mut state = self.state.lock().unwrap();
-        let (addr, number) = (free_address()?, state.members.len());
+        let addr = free_address()?;
+        let number = state.members.len();
         let seeds = state.seeds.entry(process.cluster.clone()).or_default();
         let form = if seeds.is_empty() { Form::Alone } else { Form::Never };
         let config = GossipConfig::new(addr).seeds(seeds.iter().map(ToString::to_string))?;

@@ -30,7 +30,8 @@ impl Proxy {
     /// Starts forwarding from `tcp` and `udp` to `peer`.
     pub(super) fn to(peer: SocketAddr, tcp: TcpListener, udp: UdpSocket) -> Self {
         let tcp = TcpProxy::recording(tcp.into_std().unwrap(), peer, &Handle::current());
-        let (datagrams, udp) = (Datagrams::default(), Arc::new(udp));
+        let datagrams = Datagrams::default();
+        let udp = Arc::new(udp);
         let mut tasks = JoinSet::new();
         tasks.spawn(forward(Arc::clone(&udp), peer, Arc::clone(&datagrams)));
         Self { addr: tcp.address(), tcp, datagrams, udp, peer, _tasks: tasks }

@@ -122,7 +122,8 @@ impl AddressBook {
     /// Returns the direct address that is most likely to reach `peer`: preferably one with the IP
     /// and the transport of the last connection.
     pub(super) fn best_direct_address(&self, peer: Identity) -> Option<Multiaddr> {
-        let (met, used_quic) = (self.met.get(&peer).copied(), self.last_used_quic(peer));
+        let met = self.met.get(&peer).copied();
+        let used_quic = self.last_used_quic(peer);
         let (direct, _) = self.addrs(peer);
         direct.into_iter().min_by_key(|addr| (addr.ip_addr() != met, is_quic(addr) != used_quic))
     }

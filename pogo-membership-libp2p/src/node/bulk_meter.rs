@@ -66,7 +66,8 @@ impl<S> Metered<S> {
             drop(self.events.send(TaskEvent::BulkData(*source)));
         }
         if is_due || elapsed >= WINDOW {
-            (self.window_start, self.bytes) = (Instant::now(), 0);
+            self.window_start = Instant::now();
+            self.bytes = 0;
         }
     }
 }

@@ -244,7 +244,8 @@ impl Node {
         };
         let number = self.dials.begin(Some(target));
         if let Some(attempt) = self.dials.all.get_mut(&number) {
-            (attempt.saved, attempt.is_probed) = (Some(addr.clone()), is_quic(&addr));
+            attempt.saved = Some(addr.clone());
+            attempt.is_probed = is_quic(&addr);
         }
         let opts = DialOpts::unknown_peer_id().address(addr.clone());
         if is_quic(&addr) {
@@ -407,7 +408,8 @@ impl Node {
 
     /// Probes whether the ports at all of `addrs` are closed.
     fn probe_addresses(&mut self, number: u64, addrs: Vec<Multiaddr>) {
-        let (dial_timeout, arrivals) = (self.dial_timeout, self.shared.arrivals.clone());
+        let dial_timeout = self.dial_timeout;
+        let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             let is_port_closed = !addrs.is_empty() && {
                 let asked = join_all(addrs.iter().map(refuses));

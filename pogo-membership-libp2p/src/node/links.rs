@@ -65,7 +65,8 @@ impl Node {
             }
         };
         let admits = self.admits(peer);
-        let (me, security) = (self.me, Arc::clone(&self.security));
+        let me = self.me;
+        let security = Arc::clone(&self.security);
         let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             let mut stream = Box::new(stream.compat());

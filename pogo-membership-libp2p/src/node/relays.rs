@@ -99,7 +99,8 @@ impl Node {
         let Some(Relay { peer_address, reservation: None, .. }) = self.relays.all.get(relay) else {
             return;
         };
-        let (peer_address, arrivals) = (peer_address.clone(), self.shared.arrivals.clone());
+        let peer_address = peer_address.clone();
+        let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             let found = peer_address.find().await.map_err(|error| error.to_string());
             drop(arrivals.send(TaskEvent::RelayFound(relay, found)));
@@ -142,7 +143,8 @@ impl Node {
 
     fn reserve(&mut self, number: usize, connection: ConnectionId) {
         let Some(there) = self.connections.get(&connection) else { return };
-        let (peer, circuit) = (there.peer, there.addr_with_peer_id().with(Protocol::P2pCircuit));
+        let peer = there.peer;
+        let circuit = there.addr_with_peer_id().with(Protocol::P2pCircuit);
         // A second reservation at the same relay would replace the first.
         if self.relays.reservations().any(|it| it.peer == peer) {
             return self.on_relay_failed(number, &RelayError::Duplicate);

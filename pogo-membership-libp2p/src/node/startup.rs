@@ -87,7 +87,8 @@ pub(super) async fn open(
         },
     };
     let mut network = node(swarm, (key, me), config, cluster, (shared, arrivals)).await?;
-    let (published, ways) = (network.places.published.subscribe(), Arc::clone(&network.ways));
+    let published = network.places.published.subscribe();
+    let ways = Arc::clone(&network.ways);
     network.spawn(Arc::clone(&ways).accept_loop());
     network.begin_key_checks();
     Ok(Opened { network, engine, gauges: Gauges { identity: me, published, counters, ways } })

@@ -288,7 +288,8 @@ async fn read_message<T: DeserializeOwned>(
 pub(crate) fn assert_stable(payload: &[u8]) {
     fn again<T: Serialize + DeserializeOwned>(payload: &[u8]) {
         let Ok(message) = decode::<T>(payload) else { return };
-        let (mut once, mut twice) = (Vec::new(), Vec::new());
+        let mut once = Vec::new();
+        let mut twice = Vec::new();
         let written = encode(&message, &mut once);
         let read = decode::<T>(&once).and_then(|it| encode(&it, &mut twice));
         assert_eq!((written, read), (Ok(()), Ok(())));
@@ -331,7 +332,8 @@ mod tests {
         other: &SecurityContext,
         admits: bool,
     ) -> [Result<(), HandshakeError>; 2] {
-        let (me, you) = (peer(), peer());
+        let me = peer();
+        let you = peer();
         let (mut here, mut there): (DuplexStream, DuplexStream) = duplex(4096);
         let (one, other) = tokio::join!(
             run_handshake(&mut here, one, (me, you), admits),
@@ -374,7 +376,8 @@ mod tests {
     #[tokio::test]
     async fn replayed_hmac_is_rejected() {
         let security = security("blue", Some(7));
-        let (me, you) = (peer(), peer());
+        let me = peer();
+        let you = peer();
         let overheard = proof(&security, (you, &[1; 32]), (me, &[2; 32]));
         let (mut here, mut there) = duplex(4096);
         let handshake =

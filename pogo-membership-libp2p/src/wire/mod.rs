@@ -128,7 +128,8 @@ impl Encoder for Writer {
 
 impl<'a> Signatures<&'a [u8]> {
     fn of(delta: &'a Delta) -> Self {
-        let (mut all, mut of) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut of = Vec::new();
         let mut last: Option<(&RecordSignature, u32)> = None;
         let mut known: BTreeMap<&[u8], u32> = BTreeMap::new();
         let changes = delta.members.iter().flat_map(|it| &it.changes).map(|it| &it.proof);

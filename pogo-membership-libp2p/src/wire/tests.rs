@@ -25,7 +25,8 @@ fn frames_round_trip() {
     for message in messages() {
         assert_eq!(heard(speaker(), &message), Ok(Payload::Message(message)));
     }
-    let (mut frame, packet) = (Vec::new(), packet(Body::Gossip));
+    let mut frame = Vec::new();
+    let packet = packet(Body::Gossip);
     datagram(&packet, &mut frame).unwrap();
     assert_eq!(read(&frame[FRAME_HEADER..]), Ok(Payload::Datagram(packet)));
     let mut frame = Vec::new();
@@ -61,7 +62,10 @@ fn forwarded_records_require_the_owners_signature() {
     };
     let forgeries: [fn(&mut Delta); 9] = [
         // An empty delta to a version that the owner never reached.
-        |it| (it.to, it.members) = (u64::MAX, Vec::new()),
+        |it| {
+            it.to = u64::MAX;
+            it.members = Vec::new();
+        },
         |it| it.to += 1,
         |it| it.proof = None,
         |it| it.members[0].changes[1].value = Some(bytes::Bytes::from_static(b"stopped")),

@@ -54,7 +54,8 @@ impl Listener {
             return Ok(listener);
         }
         let listener = Arc::new(Self::start(config, cluster)?);
-        let (config, cluster) = (config.clone(), cluster.clone());
+        let config = config.clone();
+        let cluster = cluster.clone();
         open.push(Shared { config, cluster, listener: Arc::downgrade(&listener) });
         Ok(listener)
     }
@@ -112,7 +113,8 @@ async fn accept_loop(
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let security = Arc::new(security);
     let handshake = |tcp| {
-        let (security, board) = (Arc::clone(&security), Arc::clone(&board));
+        let security = Arc::clone(&security);
+        let board = Arc::clone(&board);
         async move {
             match timeout(
                 HANDSHAKE_TIMEOUT,

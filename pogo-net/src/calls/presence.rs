@@ -70,7 +70,8 @@ impl CallPresence {
         endpoint: CallEndpoint,
     ) -> Result<Arc<dyn Presence>, MembershipError> {
         let CallEndpoint { backend, listener } = endpoint;
-        let (mut watcher, mut open) = (None, None);
+        let mut watcher = None;
+        let mut open = None;
         if let Some((listener, set, servers)) = listener {
             let address = Address::of(listener.addr, set.as_ref(), &servers).await;
             if let Err(error) = publish_address(&*store, &address).await {
@@ -163,8 +164,9 @@ impl Presence for CallPresence {
                     .to_owned();
             return ready(Err(MembershipError::Misconfigured { backend, reason })).boxed();
         };
-        let (store, security, to) =
-            (Arc::downgrade(&self.store), listener.security.clone(), to.clone());
+        let store = Arc::downgrade(&self.store);
+        let security = listener.security.clone();
+        let to = to.clone();
         let cache = Arc::clone(&self.cache);
         async move {
             let unavailable =

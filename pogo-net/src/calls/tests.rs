@@ -141,7 +141,8 @@ async fn port_is_shared_until_its_last_member_is_dropped() {
     let free = pogo_conformance::free_address().unwrap();
     let config = CallsConfig::new(free, None).unwrap();
     for _ in 0..20 {
-        let (one, other) = (Calls::new("store"), Calls::new("store"));
+        let one = Calls::new("store");
+        let other = Calls::new("store");
         let first = one.open(Some(&config), &cluster(), &[]).await.unwrap();
         let second = other.open(Some(&config), &cluster(), &[]).await.unwrap();
         let elsewhere = ClusterName::new("elsewhere").unwrap();
@@ -154,7 +155,8 @@ async fn port_is_shared_until_its_last_member_is_dropped() {
 
 #[tokio::test]
 async fn stream_survives_a_rotation_and_the_old_key_is_rejected() {
-    let (store, file) = (MemoryBackend::isolated(), tempfile::NamedTempFile::new().unwrap());
+    let store = MemoryBackend::isolated();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let [old, new] = [1, 2].map(|byte| Key::from_bytes([byte; Key::BYTES]).to_text());
     std::fs::write(&file, &old).unwrap();
     let keys = KeyRing::watch(&file).unwrap();

@@ -102,7 +102,8 @@ impl SecurityContext {
     /// Derives the context for call connections. Its stream keys are independent of gossip's.
     #[must_use]
     pub fn for_calls(&self) -> Self {
-        let (cluster, ring) = (self.keys.cluster.clone(), self.keys.ring.clone());
+        let cluster = self.keys.cluster.clone();
+        let ring = self.keys.ring.clone();
         let keys = Keys { cluster, ring, is_for_calls: true, derived: Mutex::default() };
         Self { keys: Arc::new(keys), allows_legacy: self.allows_legacy }
     }

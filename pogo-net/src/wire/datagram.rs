@@ -51,7 +51,8 @@ impl SecurityContext {
         let (id, rest) = rest.split_first_chunk_mut::<KEY_ID>().ok_or(Refusal::Truncated)?;
         let (nonce, rest) = rest.split_first_chunk_mut::<NONCE>().ok_or(Refusal::Truncated)?;
         let (body, tag) = rest.split_last_chunk_mut::<TAG>().ok_or(Refusal::Truncated)?;
-        let (id, tag): (KeyId, Tag) = (*id, *tag);
+        let id: KeyId = *id;
+        let tag: Tag = *tag;
         self.find(id)?.datagrams.open(nonce, body, &tag)?;
         codec::decode(body)
     }

@@ -127,7 +127,8 @@ fn stop_leaves_a_prepared_run_to_the_successor() {
 
 #[test]
 fn changed_schedule_keeps_its_history_and_does_not_catch_up() {
-    let (old, changed) = (every(60), every(30).retry(true));
+    let old = every(60);
+    let changed = every(30).retry(true);
     let mut machine = new(&old);
     machine.start_at(60);
     let mut machine = resume(&changed, &machine.state(), 200);
@@ -287,7 +288,8 @@ fn history_is_bounded_and_keeps_the_latest_failure() {
 #[test]
 fn state_is_compatible_with_0_1_0() {
     let old = |due: u64, last: u64, outcome: &str| {
-        let (due, last) = (to_millis(at(due).wall), crate::record::rfc3339(at(last).wall));
+        let due = to_millis(at(due).wall);
+        let last = crate::record::rfc3339(at(last).wall);
         json!({"schedule": "* * * * * Some(\"UTC\")", "until": due, "begun": due,
             "last": {"due": last, "began": last, "took_ms": 0, "outcome": outcome}})
     };

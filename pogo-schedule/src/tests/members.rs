@@ -51,7 +51,8 @@ async fn join(cluster: &str, name: &str, weight: u16) -> Member {
 
 async fn start(member: &Member, behaviour: &str, restart: Restart) -> ChildId {
     let mut spec = ChildSpec::new::<Job>(behaviour, &behaviour.to_owned()).unwrap();
-    (spec.restart, spec.shutdown) = (restart, Shutdown::Immediate);
+    spec.restart = restart;
+    spec.shutdown = Shutdown::Immediate;
     member.start_child(spec.clone()).await.unwrap();
     spec.id
 }
@@ -65,7 +66,8 @@ async fn wait_until(member: &Member, id: &ChildId, condition: impl Fn(ChildInfo)
 
 #[tokio::test]
 async fn failure_of_a_triggered_run_stays_visible_across_a_move() {
-    let (first, client) = (join("move", "first", 1).await, join("move", "client", 0).await);
+    let first = join("move", "first", 1).await;
+    let client = join("move", "client", 0).await;
     let id = start(&client, "panics", Restart::Permanent).await;
     let run = trigger(&client, &id).await.unwrap().wait().await.unwrap();
     assert_eq!(

@@ -46,7 +46,8 @@ impl Child for Job {
     type State = ScheduleState;
 
     async fn run(&self, args: u64, cx: ChildContext<ScheduleState>) -> Exit {
-        let (start, ledger) = (*self.start.get_or_init(Instant::now), Arc::clone(&self.ledger));
+        let start = *self.start.get_or_init(Instant::now);
+        let ledger = Arc::clone(&self.ledger);
         let index = usize::try_from(args)?;
         let schedule = Schedule::new("@every 10s")?
             .missed([Missed::RunOnce, Missed::Skip][index % 2])

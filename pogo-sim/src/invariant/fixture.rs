@@ -111,7 +111,9 @@ impl<L: Law> World<L> {
     }
 
     fn told_of(&mut self, host: &str, other: &str, status: Option<MemberStatus>) {
-        let (host, boot, incarnation) = (name(host), boot(other), Incarnation::new(1));
+        let host = name(host);
+        let boot = boot(other);
+        let incarnation = Incarnation::new(1);
         self.see(&Fact::Sees { host, boot, incarnation, status }).unwrap();
     }
 
@@ -146,12 +148,16 @@ impl<L: Law> World<L> {
     }
 
     pub(super) fn stops(&mut self, host: &str, run: u64) -> Result<(), Violation> {
-        let (host, child, run) = (name(host), child(), RunId::new(run));
+        let host = name(host);
+        let child = child();
+        let run = RunId::new(run);
         self.see(&Fact::StopAsked { host, child, run, reason: "moving" })
     }
 
     pub(super) fn exits(&mut self, host: &str, run: u64) -> Result<(), Violation> {
-        let (host, child, run) = (name(host), child(), RunId::new(run));
+        let host = name(host);
+        let child = child();
+        let run = RunId::new(run);
         let how = "ended normally".to_owned();
         self.see(&Fact::Exited { host, child, run, how, exported: None })
     }
@@ -176,13 +182,17 @@ impl<L: Law> World<L> {
 
     /// Sends a change request to member `a`. `None` stops the child.
     pub(super) fn asks(&mut self, wanted: Option<ChildPlan>) -> Result<(), Violation> {
-        let (host, request, what) = (name("a"), RequestId::new(1), String::new());
+        let host = name("a");
+        let request = RequestId::new(1);
+        let what = String::new();
         self.see(&Fact::Asked { host, request, what, changes: vec![(child(), wanted)] })
     }
 
     /// Makes member `a` respond to the pending request.
     pub(super) fn answers(&mut self) -> Result<(), Violation> {
-        let (host, request, what) = (name("a"), RequestId::new(1), String::new());
+        let host = name("a");
+        let request = RequestId::new(1);
+        let what = String::new();
         self.see(&Fact::Replied { host, request, what })
     }
 
@@ -203,7 +213,8 @@ impl<L: Law> World<L> {
 
     pub(super) fn rests(&mut self) -> Result<(), Violation> {
         self.law.may_rest(self.now, &self.picture, &self.oracle)?;
-        let (nodes, claims) = (self.nodes.clone(), self.claims.clone());
+        let nodes = self.nodes.clone();
+        let claims = self.claims.clone();
         let rest = Rest { picture: &self.picture, oracle: &self.oracle, nodes, claims };
         self.law.at_rest(self.now, &rest)
     }

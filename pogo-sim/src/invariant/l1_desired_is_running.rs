@@ -293,7 +293,9 @@ mod tests {
                 let by = std::time::Duration::from_secs(jump);
                 world.see(&Fact::Jumped { host: name("a"), by }).unwrap();
                 world.starts("a", number).unwrap();
-                let (host, child, run) = (name("a"), child(), RunId::new(number));
+                let host = name("a");
+                let child = child();
+                let run = RunId::new(number);
                 world.see(&Fact::StopAsked { host, child, run, reason: "restarted" }).unwrap();
                 world.exits("a", number).unwrap();
             }

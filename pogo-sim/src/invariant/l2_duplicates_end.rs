@@ -314,7 +314,9 @@ mod tests {
     use super::{super::fixture::*, *};
 
     fn yields(world: &mut World<DuplicatesEnd>, host: &str) -> Result<(), Violation> {
-        let (host, child, run) = (name(host), child(), RunId::new(1));
+        let host = name(host);
+        let child = child();
+        let run = RunId::new(1);
         world.see(&Fact::StopAsked { host, child, run, reason: "superseded" })
     }
 
@@ -357,7 +359,9 @@ mod tests {
         world.exits("a", 1).unwrap();
         world.see(&Fact::Joined { host: name("a") }).unwrap();
         world.starts("a", 2).unwrap();
-        let (host, child, run) = (name("a"), child(), RunId::new(2));
+        let host = name("a");
+        let child = child();
+        let run = RunId::new(2);
         let again = Fact::StopAsked { host, child, run, reason: "superseded" };
         world.at(100);
         assert!(world.see(&again).is_err());

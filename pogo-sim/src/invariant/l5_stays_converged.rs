@@ -135,7 +135,8 @@ impl Quiet {
         self.effects.clear();
         self.causes.clear();
         self.moving.clear();
-        (self.moves_left, self.digests_may_change) = (0, false);
+        self.moves_left = 0;
+        self.digests_may_change = false;
     }
 
     /// Checks that no balanced child is about to be placed, to move or to complete, which changes
@@ -385,7 +386,8 @@ mod tests {
             let mut world = quiet(ChildPlan::default());
             world.see(&Fact::Healed).unwrap();
             world.at(second);
-            let (host, run) = (name("a"), pogo_core::id::RunId::new(1));
+            let host = name("a");
+            let run = pogo_core::id::RunId::new(1);
             let lost = Fact::StopAsked { host, child: child(), run, reason: "ownership lost" };
             assert_eq!(world.see(&lost).is_ok(), holds, "at {second}");
         }

@@ -88,7 +88,9 @@ mod tests {
     }
 
     fn replied(host: &str) -> Fact {
-        let (host, request, what) = (name(host), RequestId::new(1), String::new());
+        let host = name(host);
+        let request = RequestId::new(1);
+        let what = String::new();
         Fact::Replied { host, request, what }
     }
 

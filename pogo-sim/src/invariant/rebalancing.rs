@@ -59,7 +59,8 @@ pub(super) fn needless_offer<'a>(pass: &'a Pass, options: &Options) -> Option<&'
     });
     let Some(bound) = options.max_load else { return for_load.next() };
     let load = |member: &MemberName| placed.values().flatten().filter(|it| *it == member).count();
-    let (total, members) = (pass.open.iter().map(load).sum::<usize>(), pass.open.len() as u64);
+    let total = pass.open.iter().map(load).sum::<usize>();
+    let members = pass.open.len() as u64;
     let in_transit = placed.values().filter(|it| it.is_none()).count();
     let upper = bound.upper_limit(total, 1, members);
     let lower = bound.lower_limit(total + in_transit, 1, members);

@@ -54,8 +54,10 @@ impl Fencing {
         };
         let fresh = Tokens { granted: token, to: *boot, written: None };
         let last = self.tokens.entry(child.clone()).or_insert(fresh);
-        let (before, to) = (last.granted, last.to);
-        (last.granted, last.to) = (before.max(token), *boot);
+        let before = last.granted;
+        let to = last.to;
+        last.granted = before.max(token);
+        last.to = *boot;
         if token < before || (token == before && to != *boot) {
             return self.broken(
                 Some(child),

@@ -118,12 +118,16 @@ mod tests {
     }
 
     fn aborted(world: &mut World<SelfFence>) -> Result<(), Violation> {
-        let (host, child, run) = (name("a"), child(), RunId::new(1));
+        let host = name("a");
+        let child = child();
+        let run = RunId::new(1);
         world.see(&Fact::Exited { host, child, run, how: "aborted".to_owned(), exported: None })
     }
 
     fn told(world: &mut World<SelfFence>) {
-        let (host, child, run) = (name("a"), child(), RunId::new(1));
+        let host = name("a");
+        let child = child();
+        let run = RunId::new(1);
         world.see(&Fact::StopAsked { host, child, run, reason: "ownership lost" }).unwrap();
     }
 

@@ -349,7 +349,8 @@ mod tests {
                 Fact::Started(Started { exclusivity, ..World::<Overlap>::start_of(host, 1) })
             };
             world.at(20);
-            let (by, released_to) = (boot("b"), Some(boot(recipient)));
+            let by = boot("b");
+            let released_to = Some(boot(recipient));
             world
                 .observe(&Observation::BalancedReport { by, child: child(), released_to })
                 .unwrap();

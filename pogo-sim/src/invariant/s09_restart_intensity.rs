@@ -81,7 +81,9 @@ impl RestartIntensity {
     pub(super) fn new(policy: RestartPolicy, start_within: Duration, knowledge: Knowledge) -> Self {
         // Allow for clock drift.
         let start_within = start_within.mul_f64(1.01);
-        let (chains, due, quarantined) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let chains = BTreeMap::new();
+        let due = BTreeMap::new();
+        let quarantined = BTreeMap::new();
         Self { policy, start_within, knowledge, chains, due, quarantined }
     }
 
@@ -129,7 +131,8 @@ impl RestartIntensity {
         // The node counts failures, and a restart follows up to `longest_delay` later.
         let window = self.policy.window.saturating_sub(self.policy.longest_delay);
         chain.starts.retain(|at| now.since(*at) < window);
-        let (restarts, tries) = (chain.starts.len(), chain.tries);
+        let restarts = chain.starts.len();
+        let tries = chain.tries;
         if self.policy.intensity.is_some_and(|most| restarts > most as usize) {
             return self.broken(Some(child), format_args!("{restarts} restarts within {window:?}"));
         }

@@ -70,7 +70,8 @@ impl Law for BoundedWork {
         }
         second.inputs += 1;
         second.effects += *outputs as u64;
-        let (inputs, effects) = (second.inputs, second.effects);
+        let inputs = second.inputs;
+        let effects = second.effects;
         if effects > EFFECTS + EACH_INPUT * inputs + EACH_CHILD * self.children {
             let what = format_args!("{host} made {effects} outputs from {inputs} inputs in 1 s");
             return self.broken(None, what);

@@ -202,7 +202,9 @@ mod tests {
     }
 
     fn drained(moved: &[ChildId]) -> Fact {
-        let (moved, stopped, left_behind) = (moved.to_vec(), Vec::new(), Vec::new());
+        let moved = moved.to_vec();
+        let stopped = Vec::new();
+        let left_behind = Vec::new();
         Fact::Drained { host: name("a"), moved, stopped, left_behind }
     }
 

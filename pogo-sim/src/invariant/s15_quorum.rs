@@ -45,7 +45,8 @@ impl Quorum {
     /// Creates the invariant. A probe response is valid for `window`, and `slack` allows for
     /// message delays.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
-        let (ended_among, due) = (BTreeMap::new(), BTreeMap::new());
+        let ended_among = BTreeMap::new();
+        let due = BTreeMap::new();
         Self { window, slack, has_twins: false, elected: Timestamp::ZERO, ended_among, due }
     }
 
@@ -160,7 +161,8 @@ impl Law for Quorum {
                         && !self.is_early(started, one, now, picture)
                 });
                 if let Some(other) = other {
-                    let (host, there) = (&started.host, &other.host);
+                    let host = &started.host;
+                    let there = &other.host;
                     let what = format_args!("the child started on {host} while running on {there}");
                     return self.broken(Some(&started.child), what);
                 }

@@ -177,7 +177,8 @@ impl HandedOver {
     /// Records a stop request. A child that is started again afterwards has no state.
     fn on_termination(&mut self, now: Timestamp, child: ChildId) {
         let history = self.histories.entry(child).or_default();
-        (history.owed, history.terminated) = (None, Some(now));
+        history.owed = None;
+        history.terminated = Some(now);
         // A pruned child keeps only what has been stored (R34).
         history.states.iter_mut().for_each(|it| it.is_lost |= it.is_unstored);
     }
@@ -203,7 +204,8 @@ impl HandedOver {
             || told == "ownership lost"
             || (told == "terminated" && !history.is_pruned);
         let Some(number) = state.filter(|_| !kept_back) else { return };
-        let (by, began) = (ended.boot, ended.since);
+        let by = ended.boot;
+        let began = ended.since;
         // The member may already know that the child is stopped, and then writes no state.
         // A state that is too large exists only in its member's memory (R30).
         let is_unstored = ended.plan.huge;
@@ -271,13 +273,17 @@ impl Law for HandedOver {
         if let Observation::Restoring { child, revived: Some(_), .. } = observation {
             let history = self.histories.entry(child.clone()).or_default();
             history.owed = None;
-            history.states.iter_mut().for_each(|it| (it.is_lost, it.used) = (true, None));
+            history.states.iter_mut().for_each(|it| {
+                it.is_lost = true;
+                it.used = None;
+            });
         }
         if let Observation::CheckpointRequested(it) = observation {
             let history = self.histories.entry(it.child.clone()).or_default();
             history.has_checkpoints = true;
             // A start may inherit the checkpoint. S22 decides when it must.
-            let (number, by) = (it.state, it.boot);
+            let number = it.state;
+            let by = it.boot;
             history.states.push(State {
                 number,
                 at: now,
@@ -349,7 +355,9 @@ mod tests {
     /// Stops the instance for a move and hands over `state`.
     fn hands_over(world: &mut World<HandedOver>, host: &str, run: u64, state: u64) {
         world.stops(host, run).unwrap();
-        let (host, child, run) = (name(host), child(), pogo_core::id::RunId::new(run));
+        let host = name(host);
+        let child = child();
+        let run = pogo_core::id::RunId::new(run);
         let how = "ended normally".to_owned();
         world.see(&Fact::Exited { host, child, run, how, exported: Some(state) }).unwrap();
     }
@@ -409,7 +417,8 @@ mod tests {
             hands_over(&mut world, "a", 2, 8);
             world.at(40);
             world.exits("b", 1).unwrap();
-            let (inherited, decided) = (Some(7), Duration::from_secs(decided));
+            let inherited = Some(7);
+            let decided = Duration::from_secs(decided);
             let again = Started { inherited, decided, ..World::<HandedOver>::start_of("b", 2) };
             assert_eq!(world.see(&Fact::Started(again)).is_ok(), holds);
         }
@@ -556,7 +565,8 @@ mod tests {
     }
 
     fn ends_as(world: &mut World<HandedOver>, host: &str, reason: &'static str, state: u64) {
-        let (host, run) = (name(host), pogo_core::id::RunId::new(1));
+        let host = name(host);
+        let run = pogo_core::id::RunId::new(1);
         world.see(&Fact::StopAsked { host: host.clone(), child: child(), run, reason }).unwrap();
         let how = "ended normally".to_owned();
         world.see(&Fact::Exited { host, child: child(), run, how, exported: Some(state) }).unwrap();

@@ -189,7 +189,9 @@ mod tests {
     }
 
     fn told(reason: &'static str) -> Fact {
-        let (host, child, run) = (name("a"), child(), pogo_core::id::RunId::new(1));
+        let host = name("a");
+        let child = child();
+        let run = pogo_core::id::RunId::new(1);
         Fact::StopAsked { host, child, run, reason }
     }
 

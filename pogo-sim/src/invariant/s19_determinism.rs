@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn run_that_differs_is_a_violation_and_the_first_difference_is_named() {
-        let (a, b) = (run("a"), run("b"));
+        let a = run("a");
+        let b = run("b");
         same_run((a.0, &a.1), (a.0, &a.1)).unwrap();
         let broken = same_run((a.0, &a.1), (b.0, &b.1)).unwrap_err();
         assert!(broken.what.starts_with("fact 1 of"), "{broken}");

@@ -167,7 +167,8 @@ mod tests {
             world.starts(host, 1).unwrap();
             world.readies(host, 1).unwrap();
         }
-        let (host, run) = (name("a"), RunId::new(1));
+        let host = name("a");
+        let run = RunId::new(1);
         let reason = "superseded";
         world.see(&Fact::StopAsked { host: host.clone(), child: child(), run, reason }).unwrap();
         let how = "ended normally".to_owned();

@@ -172,7 +172,8 @@ impl Law for MassLoss {
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| one.boot != started.boot && one.is_running());
                 if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {
-                    let (sees, knew) = (host.sees.len(), back.knew);
+                    let sees = host.sees.len();
+                    let knew = back.knew;
                     let what = format_args!(
                         "{} took the child from {} while seeing only {sees} of {knew} members",
                         started.host, other.host

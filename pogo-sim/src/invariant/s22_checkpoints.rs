@@ -182,7 +182,8 @@ impl Checkpoints {
             if let Some((state, write)) =
                 newer.find(|(_, it)| self.is_visible(*boot, it, read, picture))
             {
-                let (by, at) = (&writer.host, write.at);
+                let by = &writer.host;
+                let at = write.at;
                 let what = format_args!(
                     "{host} inherited state {inherited:?}, but {by} checkpointed {state} at {at:?}"
                 );
@@ -208,7 +209,8 @@ impl Checkpoints {
             };
             let mut newer = other.acked.iter().filter(|(state, _)| is_newer(state));
             if newer.any(|(_, it)| self.is_visible(*boot, it, requested, picture)) {
-                let (old, new) = (&writer.host, &other.host);
+                let old = &writer.host;
+                let new = &other.host;
                 let what = format_args!("{old} overwrote a newer checkpoint from {new}");
                 return self.broken(Some(child), what);
             }

@@ -55,7 +55,8 @@ struct AlarmWrite {
 
 impl Alarms {
     pub(super) fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
-        let (children, clocks) = (BTreeMap::new(), BTreeMap::new());
+        let children = BTreeMap::new();
+        let clocks = BTreeMap::new();
         Self { knowledge, backend, children, clocks, has_outsider: false }
     }
 
@@ -141,7 +142,9 @@ impl Law for Alarms {
     ) -> Result<(), Violation> {
         match observation {
             Observation::AlarmRequested { child, boot, number, at } => {
-                let (by, number, at) = (*boot, *number, *at);
+                let by = *boot;
+                let number = *number;
+                let at = *at;
                 let write =
                     AlarmWrite { by, number, requested: now, at, acked: None, is_delivered: false };
                 self.on_request(child, write, picture);
@@ -201,7 +204,8 @@ mod tests {
         world.at(60);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
-        let (child, boot) = (child(), boot("a"));
+        let child = child();
+        let boot = boot("a");
         world
             .observe(&Observation::AlarmRequested { child, boot, number: 1, at: Some(DUE) })
             .unwrap();

@@ -49,7 +49,8 @@ impl Law for Revival {
             && started.inherited < Some(state)
             && self.knowledge.is_stable_since(at, picture)
         {
-            let (host, inherited) = (&started.host, started.inherited);
+            let host = &started.host;
+            let inherited = started.inherited;
             let what =
                 format_args!("{host} inherited state {inherited:?}, but the snapshot has {state}");
             return self.broken(Some(&started.child), what);

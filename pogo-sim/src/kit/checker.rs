@@ -195,7 +195,8 @@ impl Checker<'_> {
     }
 
     fn check_durability(&self, report: &mut FaultReport) -> Result<(), Violation> {
-        let (history, conditions) = (self.history, self.conditions);
+        let history = self.history;
+        let conditions = self.conditions;
         let may_fork = conditions.may_diverge || conditions.last_data_loss.is_some();
         for (number, write) in self.lasting_writes() {
             let Outcome::Acknowledged(at) = write.outcome else { continue };
@@ -277,7 +278,8 @@ mod tests {
             linearizable_until: Some(Duration::MAX),
             ..Conditions::default()
         };
-        let (child, mut model) = ("a/0".parse().unwrap(), Model::new("a"));
+        let child = "a/0".parse().unwrap();
+        let mut model = Model::new("a");
         change(&mut history, &mut conditions, &mut model);
         let checker =
             Checker { child: &child, model: &model, history: &history, conditions: &conditions };
@@ -303,7 +305,10 @@ mod tests {
     fn only_a_later_write_overwrites() {
         for (last, expected) in [(1, Some(DURABLE)), (2, None), (4, None)] {
             assert_eq!(
-                broken_by(|it, _, model| (it.last, model.overwrites) = (vec![last].into(), true)),
+                broken_by(|it, _, model| {
+                    it.last = vec![last].into();
+                    model.overwrites = true;
+                }),
                 expected
             );
         }
@@ -318,7 +323,8 @@ mod tests {
             (true, 2, 30, Some(DURABLE)),
         ] {
             let broken = broken_by(|it, conditions, _| {
-                (it.last, it.forks) = (vec![1].into(), vec![vec![fork].into()]);
+                it.last = vec![1].into();
+                it.forks = vec![vec![fork].into()];
                 it.last_report = Some(at(report));
                 conditions.may_diverge = !is_exclusive;
             });
@@ -333,8 +339,8 @@ mod tests {
         {
             let broken = broken_by(|it, conditions, _| {
                 it.last = Contents::default();
-                (conditions.last_data_loss, conditions.last_exit) =
-                    (Some(at(loss)), Some(at(exit)));
+                conditions.last_data_loss = Some(at(loss));
+                conditions.last_exit = Some(at(exit));
             });
             assert_eq!(broken, expected);
         }
@@ -431,7 +437,10 @@ mod tests {
         for (has_faults, expected) in [(true, None), (false, Some(AVAILABLE))] {
             let failures = vec!["timeout".to_owned()];
             assert_eq!(
-                broken_by(|it, run, _| (it.failures, run.has_faults) = (failures, has_faults)),
+                broken_by(|it, run, _| {
+                    it.failures = failures;
+                    run.has_faults = has_faults;
+                }),
                 expected
             );
         }

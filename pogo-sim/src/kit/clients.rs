@@ -113,7 +113,8 @@ impl Client {
 
     /// Writes and reads for `time`.
     pub(super) async fn run(mut self, target: Arc<Target>, time: Duration) {
-        let (until, max_writes) = (Instant::now() + time, target.model.max_writes);
+        let until = Instant::now() + time;
+        let max_writes = target.model.max_writes;
         loop {
             self.think(time / max_writes.max(1)).await;
             if Instant::now() >= until {
@@ -295,7 +296,8 @@ impl Client {
         time: Duration,
         may_pause: bool,
     ) {
-        let (until, mut snapshot) = (Instant::now() + time, None);
+        let until = Instant::now() + time;
+        let mut snapshot = None;
         let mut children = children.iter().cycle();
         while Instant::now() < until {
             let member = self.member().await;

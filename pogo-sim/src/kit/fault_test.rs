@@ -144,7 +144,9 @@ impl FaultTest {
             smaller.ops.remove(index);
             let mut next = FaultRun::new(self, &smaller)?;
             if let Some(same) = next.execute().err().filter(|it| it.law == violation.law) {
-                (plan, run, violation) = (smaller, next, same);
+                plan = smaller;
+                run = next;
+                violation = same;
             }
         }
         eprintln!("{}", run.describe(&violation));
@@ -222,7 +224,8 @@ impl FaultTest {
         let turn = usize::try_from(self.seed % kinds.len() as u64).unwrap_or_default();
         let (mode, backend) =
             kinds.get(turn).copied().unwrap_or((Mode::Available, BackendKind::Hub));
-        let (mode, nodes) = (mode.exclusivity(nodes), usize::try_from(nodes).unwrap_or_default());
+        let mode = mode.exclusivity(nodes);
+        let nodes = usize::try_from(nodes).unwrap_or_default();
         Shape { nodes, children: 0, mode, backend, seconds: FAULT_TIME.as_secs() }
     }
 }

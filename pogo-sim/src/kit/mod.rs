@@ -233,7 +233,8 @@ impl SimCluster {
     /// [`KitError::Refused`] if the request is rejected. See also [`run_for`](Self::run_for).
     pub fn start_child(&mut self, spec: ChildSpec) -> Result<(), KitError> {
         spec.validate()?;
-        let (id, restart) = (spec.id.clone(), spec.restart);
+        let id = spec.id.clone();
+        let restart = spec.restart;
         self.ask(Action::Spec(Box::new(spec), StartMode::StartOrReplace))?;
         self.wanted.remove(&id);
         if restart == Restart::Permanent {
@@ -340,7 +341,9 @@ impl SimCluster {
         id: &str,
         request: &C::Request,
     ) -> Result<C::Reply, KitError> {
-        let (asker, id, request) = (self.asker(via)?, ChildId::new(id)?, request.clone());
+        let asker = self.asker(via)?;
+        let id = ChildId::new(id)?;
+        let request = request.clone();
         let call = async move { asker.call::<C>(&id, &request, REQUEST_TIMEOUT).await };
         // The call's own timeout gives the more useful error, so it must expire first.
         Ok(self.complete(call, REQUEST_TIMEOUT * 2)??)
@@ -373,7 +376,8 @@ impl SimCluster {
         task: impl Future<Output = T> + Send + 'static,
         within: Duration,
     ) -> Result<T, KitError> {
-        let (task, deadline) = (self.spawn(task), self.world.time() + within);
+        let task = self.spawn(task);
+        let deadline = self.world.time() + within;
         while !task.0.is_finished() && self.world.time() < deadline {
             self.run_for(Duration::from_millis(1))?;
         }

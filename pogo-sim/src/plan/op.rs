@@ -378,7 +378,8 @@ impl FromStr for Op {
             "pause-child" => Self::PauseChild { via: words.id()?, child: words.id()? },
             "resume-child" => Self::ResumeChild { via: words.id()?, child: words.id()? },
             "apply" => {
-                let (via, revision) = (words.id()?, words.id()?);
+                let via = words.id()?;
+                let revision = words.id()?;
                 Self::Apply { via, revision, children: words.ids()?, plan: words.plan()? }
             }
             "unfit" => Self::Unfit { member: words.id()?, child: words.id()?, defect: words.id()? },

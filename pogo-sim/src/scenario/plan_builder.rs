@@ -62,7 +62,8 @@ impl PlanBuilder {
 
     /// Switches to an independent random stream labelled `purpose`.
     pub(super) const fn switch_random_stream(&mut self, purpose: &'static str) {
-        (self.purpose, self.drawn) = (purpose, 0);
+        self.purpose = purpose;
+        self.drawn = 0;
     }
 
     pub(super) fn chance(&mut self, per_mille: u64) -> bool {

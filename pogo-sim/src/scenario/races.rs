@@ -73,7 +73,8 @@ fn plan(seed: u64) -> Plan {
     let mut guests = members(3, PAIRS);
     for pair in 0..PAIRS {
         let ids = children(pair * CHILDREN, CHILDREN);
-        let (first, second) = (builder.pick(FIRST), builder.pick(SECOND));
+        let first = builder.pick(FIRST);
+        let second = builder.pick(SECOND);
         if let (Some(first), Some(second), Some(guest)) = (first, second, guests.pop()) {
             begin(&mut builder, first, (&hosts, &guest), &ids);
             follow(&mut builder, second, (&hosts, &guest), &ids);
@@ -137,7 +138,8 @@ fn follow(
 ) {
     builder.wait(0, 100);
     let Some(member) = builder.pick(hosts) else { return };
-    let (via, other) = (member.clone(), guest.clone());
+    let via = member.clone();
+    let other = guest.clone();
     match second {
         Second::Ask(change) => {
             for child in ids {

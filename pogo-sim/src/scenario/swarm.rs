@@ -123,8 +123,14 @@ fn child_plan(builder: &mut PlanBuilder) -> ChildPlan {
         0 => plan.start = Start::Fails(some),
         1 => plan.start = Start::Hangs,
         2 => plan.then = Then::Fails(some),
-        3 => (plan.then, plan.restart) = (Then::Ends(some), Restart::Transient),
-        4 => (plan.then, plan.restart) = (Then::Ends(some), Restart::Temporary),
+        3 => {
+            plan.then = Then::Ends(some);
+            plan.restart = Restart::Transient;
+        }
+        4 => {
+            plan.then = Then::Ends(some);
+            plan.restart = Restart::Temporary;
+        }
         5 => plan.stop = Stop::Ignored,
         6 => plan.start = Start::Ready(some),
         7 => plan.stop = Stop::After(some),

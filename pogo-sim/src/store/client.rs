@@ -237,7 +237,9 @@ impl Client {
     /// Translates a commit into events for this member.
     pub(super) fn receive(&mut self, commit: &Commit) -> CommitEffect {
         let mut events = Vec::new();
-        let (mut shared, mut owned, mut freed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut shared = Vec::new();
+        let mut owned = Vec::new();
+        let mut freed = Vec::new();
         let mut gone = Vec::new();
         for change in &commit.changes {
             let after = change.after.as_ref().map(|entry| &entry.value);

@@ -58,9 +58,11 @@ impl Server {
 
     /// Restores a backup under its original cluster ID, with a revision above all earlier ones.
     pub(super) fn restore_above(&mut self, at: Timestamp, backup: &Backup) {
-        let (revision, fence) = (self.revision.max(backup.at.revision) + BUMP, self.fence);
+        let revision = self.revision.max(backup.at.revision) + BUMP;
+        let fence = self.fence;
         self.restore(at, backup);
-        (self.revision, self.fence) = (revision, fence);
+        self.revision = revision;
+        self.fence = fence;
         self.shared = backup.shared;
         self.past.clone_from(&backup.past);
         self.past.push(backup.at);

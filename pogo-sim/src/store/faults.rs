@@ -190,7 +190,8 @@ impl StoreModel {
         let held = self.clients.iter_mut().filter(|(_, client)| whose(&client.id.name));
         let mut sessions = Vec::new();
         for (session, client) in held {
-            (client.due, client.last_due) = (None, now);
+            client.due = None;
+            client.last_due = now;
             sessions.push(*session);
         }
         for session in sessions {

@@ -55,8 +55,11 @@ impl StoreModel {
         process.joins += 1;
         let mut sampler = DelaySampler::new(name.clone(), boot, process.joins);
         let there = sampler.one_way(&timing);
-        let (wall, sent) = (now.wall, now.mono);
-        let (watched, awaits_name, is_paused) = (None, false, false);
+        let wall = now.wall;
+        let sent = now.mono;
+        let watched = None;
+        let awaits_name = false;
+        let is_paused = false;
         let joiner =
             Joiner { sampler, choice, metadata, wall, sent, watched, awaits_name, is_paused };
         self.joiners.insert(session, joiner);
@@ -97,7 +100,8 @@ impl StoreModel {
     pub(super) fn recheck_name(&mut self, at: Timestamp, session: SessionId) {
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let name = joiner.choice.wished();
-        let (name, boot) = (name.clone(), joiner.sampler.boot);
+        let name = name.clone();
+        let boot = joiner.sampler.boot;
         let Some((lease, renewals)) = joiner.watched else { return };
         let held = self.server.member(&name).filter(|(info, _)| info.id.boot != boot);
         let holder = held.and_then(|(_, lease)| lease);
@@ -161,7 +165,8 @@ impl StoreModel {
     }
 
     fn refuse_later(&mut self, at: Timestamp, session: SessionId, error: MembershipError) {
-        let (timing, request_timeout) = (self.timing, self.request_timeout());
+        let timing = self.timing;
+        let request_timeout = self.request_timeout();
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let wait = match error {
             MembershipError::Unavailable { .. } => request_timeout,
@@ -195,14 +200,16 @@ impl StoreModel {
     fn grant(&mut self, at: Timestamp, session: SessionId, name: MemberName) {
         let timing = self.timing;
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
-        let (boot, sent) = (joiner.sampler.boot, joiner.sent);
+        let boot = joiner.sampler.boot;
+        let sent = joiner.sent;
         joiner.awaits_name = false;
         let back = joiner.sampler.one_way(&timing);
         let is_lost = joiner.sampler.chance("store reply", &timing, self.config.lost_replies);
         // After waiting for a name, the lease counts from the grant, not from the first request.
         let sent = if joiner.watched.is_some() { at } else { sent };
-        let (sampler, wall, metadata) =
-            (joiner.sampler.clone(), joiner.wall, joiner.metadata.clone());
+        let sampler = joiner.sampler.clone();
+        let wall = joiner.wall;
+        let metadata = joiner.metadata.clone();
 
         self.raise_epoch(at, boot);
         if let Some((_, Some(former))) = self.server.member(&name) {

@@ -44,8 +44,9 @@ impl StoreModel {
         renewal_loop: u64,
         sent: Timestamp,
     ) {
-        let (timing, request_timeout, every) =
-            (self.timing, self.request_timeout(), self.config.lease_ttl / 4);
+        let timing = self.timing;
+        let request_timeout = self.request_timeout();
+        let every = self.config.lease_ttl / 4;
         let Some(client) = self.clients.get_mut(&session) else { return };
         // A paused client sends nothing. Resuming restarts its renewal loop.
         if client.renewal_loop != renewal_loop || client.has_left || client.is_paused {
@@ -205,7 +206,8 @@ impl StoreModel {
             client.generation = self.server.generation;
         }
         self.faults.leave_server(session);
-        let (there, back) = (client.sampler.one_way(&timing), client.sampler.one_way(&timing));
+        let there = client.sampler.one_way(&timing);
+        let back = client.sampler.one_way(&timing);
         if !self.server.renew(at, &client.id, session) {
             self.add(at + back, Step::LeaseGone(session));
             return;

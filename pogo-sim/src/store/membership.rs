@@ -88,7 +88,8 @@ impl StoreMembership {
                 sessions: 0,
                 requests: 0,
             };
-            let (shared, changed) = (Mutex::new(shared), Notify::new());
+            let shared = Mutex::new(shared);
+            let changed = Notify::new();
             Arc::new(ScopeStore { shared, changed, start: Instant::now() })
         });
         Arc::clone(store)

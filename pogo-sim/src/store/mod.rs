@@ -129,7 +129,9 @@ impl StoreConfig {
             Strength::Linearizable => (Guarantee::Linearizable, Durability::Disk),
             Strength::BestEffort => (Guarantee::BestEffort, Durability::Server),
         };
-        (it.claims, it.compare_and_set, it.durability) = (strength, strength, durability);
+        it.claims = strength;
+        it.compare_and_set = strength;
+        it.durability = durability;
         it
     }
 }

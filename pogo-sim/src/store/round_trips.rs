@@ -35,7 +35,8 @@ impl StoreModel {
         id: RequestId,
         request: MembershipRequest,
     ) {
-        let (timing, request_timeout) = (self.timing, self.request_timeout());
+        let timing = self.timing;
+        let request_timeout = self.request_timeout();
         let refused = self.check_size(&request);
         let Some(client) = self.clients.get_mut(&session) else {
             self.answer(session, id, MembershipError::SessionEnded);
@@ -64,7 +65,9 @@ impl StoreModel {
             .insert(id, PendingRequest { sent: now, is_leave, shows: SeenCommits::default() });
         let arrival = (now + client.sampler.one_way(&timing)).max(client.last_arrival);
         client.last_arrival = arrival;
-        let (link, generation, member) = (client.link, client.generation, client.id.clone());
+        let link = client.link;
+        let generation = client.generation;
+        let member = client.id.clone();
         let call = Call { session, link, generation, member, id, request };
         self.add(arrival, Step::Arrive(Box::new(call)));
         if arrival >= now + request_timeout {
@@ -82,15 +85,18 @@ impl StoreModel {
             }
             _ => None,
         };
-        let (len, max) = (largest.unwrap_or_default(), self.config.max_value_bytes);
+        let len = largest.unwrap_or_default();
+        let max = self.config.max_value_bytes;
         (len > max).then_some(MembershipError::TooLarge { len, max })
     }
 
     /// Handles a request's arrival at the server, even if its sender has since crashed.
     pub(super) fn arrive(&mut self, at: Timestamp, call: &Call) {
         let Call { session, link, generation, member, id, request } = call;
-        let (session, id) = (*session, *id);
-        let (timing, request_timeout) = (self.timing, self.request_timeout());
+        let session = *session;
+        let id = *id;
+        let timing = self.timing;
+        let request_timeout = self.request_timeout();
         let is_connected = self.clients.get(&session).is_none_or(|client| client.link == *link);
         // A server that restarted with different data has dropped all earlier connections.
         let arrives = is_connected && self.server.generation == *generation;

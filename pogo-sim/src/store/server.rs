@@ -232,7 +232,8 @@ impl Server {
     }
 
     pub(super) fn grant(&mut self, at: Timestamp, session: SessionId) {
-        let (until, generation) = (at + self.ttl, self.generation);
+        let until = at + self.ttl;
+        let generation = self.generation;
         self.leases
             .insert(session, Lease { until, renewals: 0, generation, paths: BTreeSet::new() });
     }
@@ -329,7 +330,8 @@ impl Server {
     }
 
     pub(super) fn backup(&self) -> Backup {
-        let (past, keys) = (self.past.clone(), self.keys.clone());
+        let past = self.past.clone();
+        let keys = self.keys.clone();
         Backup { at: self.last(), past, shared: self.shared, keys }
     }
 

@@ -86,7 +86,8 @@ impl StoreModel {
         client.reads += 1;
         client.reading = Some(client.reads);
         client.due = None;
-        let (at, reads) = (now + client.sampler.one_way(&timing), client.reads);
+        let at = now + client.sampler.one_way(&timing);
+        let reads = client.reads;
         self.add(at, Step::Read(session, reads));
     }
 

@@ -67,7 +67,9 @@ impl World {
     ) {
         // Real children manage their own alarms.
         let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
-        let (boot, host, child) = (up.boot, &process.host, child.clone());
+        let boot = up.boot;
+        let host = &process.host;
+        let child = child.clone();
         if let AlarmStep::Handled(number) = step {
             return self.handle(
                 host,
@@ -134,7 +136,8 @@ impl World {
     /// Returns whether an alarm must wake `child` without a call: every member considers it due and knows an owner.
     pub(super) fn must_wake_by_alarm(&self, child: &ChildId) -> bool {
         self.expected_hosts().filter_map(|host| self.process(host)).all(|(_, up)| {
-            let (node, wall) = (up.node.inspect(), up.clock.read(self.now).wall);
+            let node = up.node.inspect();
+            let wall = up.clock.read(self.now).wall;
             node.is_ready()
                 && node.owner(child).is_some()
                 && node.alarm(child).is_some_and(|at| at <= wall)

@@ -222,7 +222,9 @@ struct Dialer {
 
 impl Dialer {
     fn open(&self, to: &MemberName) -> PendingStream {
-        let (net, from, to) = (self.net.clone(), self.process.clone(), to.clone());
+        let net = self.net.clone();
+        let from = self.process.clone();
+        let to = to.clone();
         Box::pin(async move {
             let unavailable = || MembershipError::Unavailable {
                 backend: "the simulated cluster",
@@ -240,12 +242,11 @@ impl Dialer {
             let (far, theirs) = duplex(BUFFER_BYTES);
             let take_up = Box::new(move || Ok(Box::new(theirs) as Stream));
             there.try_send(take_up).map_err(|_gone| unavailable())?;
-            let ((near_in, near_out), (far_in, far_out)) = (split(near), split(far));
+            let (near_in, near_out) = split(near);
+            let (far_in, far_out) = split(far);
             // A failure in either direction closes the whole connection.
-            let (forth, back) = (
-                net.clone().forward(near_in, far_out, pair.clone()),
-                net.clone().forward(far_in, near_out, pair.clone()),
-            );
+            let forth = net.clone().forward(near_in, far_out, pair.clone());
+            let back = net.clone().forward(far_in, near_out, pair.clone());
             net.1.spawn(async move {
                 tokio::select! {
                     biased;

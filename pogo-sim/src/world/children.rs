@@ -203,7 +203,8 @@ impl World {
             | ChildStep::Unfit(_)
                 if is_blocked => {}
             ChildStep::Merged => {
-                let (child, usage) = (child.clone(), StateUsage::Merged);
+                let child = child.clone();
+                let usage = StateUsage::Merged;
                 self.handle(
                     &process.host,
                     "uses state",

@@ -208,7 +208,8 @@ impl World {
         let kind = Kind::new(KIND).ok()?;
         let request = ask.action.request(host, &kind, &self.options)?;
         let id = self.clients.next_request();
-        let (mut requested, mut changes) = (Vec::new(), Vec::new());
+        let mut requested = Vec::new();
+        let mut changes = Vec::new();
         let what = if let Action::Forwarded(_, request) = &ask.action {
             for action in self.equivalent_actions(host, request) {
                 requested.extend(self.note_changes(host, boot, &action, &mut changes));
@@ -371,7 +372,8 @@ impl World {
         let is_expected = self.hosts.get(host).is_some_and(|it| !it.is_abandoned);
         let Some(call) = self.clients.calls.remove(&id).filter(|_| is_expected) else { return };
         if let Reply::Drained(drained) = reply {
-            let (moved, stopped) = (drained.moved.clone(), drained.stopped.clone());
+            let moved = drained.moved.clone();
+            let stopped = drained.stopped.clone();
             let left_behind = drained.left_behind.clone();
             self.record(Fact::Drained { host: host.clone(), moved, stopped, left_behind });
         }

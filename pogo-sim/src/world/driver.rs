@@ -151,7 +151,8 @@ impl World {
 
     /// Records a failed join and schedules a retry.
     fn refused(&mut self, process: &Process, error: &MembershipError) {
-        let (host, why) = (process.host.clone(), error.to_string());
+        let host = process.host.clone();
+        let why = error.to_string();
         self.record(Fact::Refused { host, why });
         if matches!(error, MembershipError::NameTaken { .. }) {
             self.handle(&process.host, "name taken", Input::NameTaken);
@@ -178,12 +179,14 @@ impl World {
             Event::Reset { .. } => self.record(Fact::SnapshotBegan { host }),
             Event::Synced => self.record(Fact::Synced { host }),
             Event::MemberUp(member) => {
-                let (boot, incarnation) = (member.id.boot, member.id.incarnation);
+                let boot = member.id.boot;
+                let incarnation = member.id.incarnation;
                 let status = Some(member.status);
                 self.record(Fact::Sees { host, boot, incarnation, status });
             }
             Event::MemberDown(member, _) => {
-                let (boot, incarnation) = (member.boot, member.incarnation);
+                let boot = member.boot;
+                let incarnation = member.incarnation;
                 self.record(Fact::Sees { host, boot, incarnation, status: None });
             }
             Event::SharedGone(keys) if keys.iter().any(|it| spec_child(it).is_some()) => {
@@ -214,8 +217,8 @@ impl World {
         }
         let clock = self.clock(name);
         let now = self.now;
-        let (kept, is_timeout) =
-            (self.kept_before_pass(name, clock), matches!(input, Input::Timeout));
+        let kept = self.kept_before_pass(name, clock);
+        let is_timeout = matches!(input, Input::Timeout);
         if Watch::heeds(&input)
             && let Some(up) = self.hosts.get(name).and_then(|host| host.up.as_ref())
         {
@@ -238,7 +241,8 @@ impl World {
             self.queue.add(at, SimEvent::Wake(Process { host: name.clone(), start: *starts }));
         }
         self.stats.inputs += 1;
-        let (host, count) = (name.clone(), outputs.len());
+        let host = name.clone();
+        let count = outputs.len();
         self.record(Fact::Handled { host, input: label, outputs: count, next });
         if drain.is_some() {
             self.begin_leaving(name, drain);
@@ -292,7 +296,9 @@ impl World {
     fn carry_out(&mut self, name: &MemberName, output: Output) {
         self.watch.give(name, &output);
         if let Output::StopChild { child, run, reason, .. } = &output {
-            let (host, child, reason) = (name.clone(), child.clone(), stop_reason(reason));
+            let host = name.clone();
+            let child = child.clone();
+            let reason = stop_reason(reason);
             self.record(Fact::StopAsked { host, child, run: *run, reason });
         }
         let Some(output) = self.execute_real(name, output) else { return };
@@ -350,7 +356,8 @@ impl World {
             if self.options.balances(&child)
                 && let Some((_, up)) = self.process(name)
             {
-                let (by, released_to) = (up.boot, up.node.inspect().released_to(&child));
+                let by = up.boot;
+                let released_to = up.node.inspect().released_to(&child);
                 self.observe(&Observation::BalancedReport { by, child, released_to });
             }
         }
@@ -448,7 +455,8 @@ impl World {
 
     /// Returns when a request has left its member. Large writes share the bandwidth, and small ones overtake them.
     fn transmit(&mut self, name: &MemberName, request: &MembershipRequest) -> Timestamp {
-        let (now, bytes) = (self.now, written_bytes(request));
+        let now = self.now;
+        let bytes = written_bytes(request);
         let lasts = self.options.transfer_time(bytes);
         // The gossip network limits each of its links instead.
         let is_slow = bytes > SMALL_WRITE && self.options.backend != BackendKind::Gossip;

@@ -88,7 +88,8 @@ impl World {
         match what {
             BackendOutput::Joined(..) => self.end_twin(&process.host),
             BackendOutput::Refused(error) => {
-                let (host, why) = (process.host.clone(), error.to_string());
+                let host = process.host.clone();
+                let why = error.to_string();
                 self.record(Fact::Refused { host, why });
                 self.queue.add(self.now + JOIN_PAUSE, SimEvent::TwinJoins(process.clone()));
             }

@@ -114,7 +114,8 @@ impl HostClock {
 
     /// Returns the clock for a process that starts at `now`.
     pub(super) fn starting(self, now: Timestamp) -> Self {
-        let (skew_millis, drift) = (self.skew_millis, self.drift);
+        let skew_millis = self.skew_millis;
+        let drift = self.drift;
         Self { skew_millis, drift, started: now, ..Self::default() }
     }
 

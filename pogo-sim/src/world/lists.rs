@@ -76,7 +76,8 @@ impl World {
     }
 
     fn begin_list(&mut self, via: &MemberName, revision: u32) -> Option<()> {
-        let (host, kind) = (self.live_from(via)?, Kind::new(KIND).ok()?);
+        let host = self.live_from(via)?;
+        let kind = Kind::new(KIND).ok()?;
         let (children, plan) = self.lists.revisions.get(&revision)?;
         let spec = |id: &ChildId| self.options.with_rule(plan.spec(id.clone(), kind.clone()));
         let specs: Vec<_> = children.iter().map(spec).collect();

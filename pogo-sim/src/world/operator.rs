@@ -33,7 +33,9 @@ impl World {
             return;
         }
         self.observe(&Observation::StartedEmpty(child.clone()));
-        let (host, child, id) = (process.host.clone(), child.clone(), child.clone());
+        let host = process.host.clone();
+        let child = child.clone();
+        let id = child.clone();
         let choose = async move |member: Supervisor<()>| {
             let has_older = member.child_state(&id).await.is_ok_and(|it| !it.is_missing);
             let choice = if has_older { StateChoice::Current } else { StateChoice::Empty };

@@ -130,7 +130,8 @@ impl World {
             .filter_map(|(n, name)| Some((name.clone(), ChildId::new(format!("fresh-{n}")).ok()?)))
             .collect();
         for (via, child) in &fresh {
-            let (children, plan) = (vec![child.clone()], ChildPlan::default());
+            let children = vec![child.clone()];
+            let plan = ChildPlan::default();
             self.submit(via.clone(), Action::Start { children, plan, mode: StartMode::Start });
         }
         if !self.settle() {

@@ -81,7 +81,8 @@ impl World {
                 self.submit(via, Action::Start { children, plan, mode: StartMode::Start });
             }
             Op::Replace { via, child, plan } => {
-                let (children, mode) = (vec![child], StartMode::StartOrReplace);
+                let children = vec![child];
+                let mode = StartMode::StartOrReplace;
                 self.submit(via, Action::Start { children, plan, mode });
             }
             Op::Update { via, child, plan } => {

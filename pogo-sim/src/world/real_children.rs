@@ -61,7 +61,8 @@ impl Application {
     ) -> (ChildRunner, Handles) {
         // The test kit has validated the kinds and the lists.
         let kinds = (self.kinds)().unwrap_or_default();
-        (config.missing_state, config.check_moves) = (kinds.missing_state(), true);
+        config.missing_state = kinds.missing_state();
+        config.check_moves = true;
         config.entities = kinds.entities();
         let clock = Arc::new(SharedClock::since(self.began, clock));
         let mut runner = ChildRunner::new(kinds, self.runtime.clone())
@@ -138,7 +139,8 @@ impl World {
                 && !up.stall.is_paused()
                 && (real.poll(context).is_ready() || handles.driver.poll(context).is_ready())
             {
-                (up.has_changed, poll) = (true, Poll::Ready(()));
+                up.has_changed = true;
+                poll = Poll::Ready(());
             }
         }
         poll
@@ -168,7 +170,8 @@ impl World {
     fn renew_real(&mut self, host: &MemberName) {
         let now = self.now;
         let Some(up) = self.up(host) else { return };
-        let (clock, joins) = (up.clock, up.joins);
+        let clock = up.clock;
+        let joins = up.joins;
         let Some(session) = up.session else { return };
         let lease = self.backend.contact(now, session, clock).lease;
         if let Some((lease, real)) = lease.zip(self.real(host)) {

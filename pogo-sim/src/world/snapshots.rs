@@ -60,8 +60,10 @@ impl World {
         if self.restores(&host).is_some_and(|it| it.current.is_some()) {
             return;
         }
-        let (mut options, current) = (RestoreOptions::default(), (Rc::clone(&snapshot), revive));
-        (options.revive, options.allow_pending) = (revive, true);
+        let mut options = RestoreOptions::default();
+        let current = (Rc::clone(&snapshot), revive);
+        options.revive = revive;
+        options.allow_pending = true;
         let restore = async move |member: Supervisor<()>| {
             member.restore_snapshot(&snapshot, options, |_| {}).await
         };
@@ -109,7 +111,8 @@ impl World {
     }
 
     fn note_restored_spec(&mut self, host: &MemberName, child: ChildId, put: &Put) -> Option<()> {
-        let (stamp, record) = (put.record.stamp, (put.key.clone(), put.record.stamp));
+        let stamp = put.record.stamp;
+        let record = (put.key.clone(), put.record.stamp);
         let restores = self.restores(host).filter(|it| !it.revivals.contains_key(&record))?;
         let (snapshot, revive) = restores.current.clone().unzip();
         let is_stopped =
@@ -177,7 +180,8 @@ impl World {
         plan: ChildPlan,
         stamp: Option<Stamp>,
     ) -> Option<Revival> {
-        let (boot, heard) = (self.process(host)?.1.boot, self.heard_by(host, child));
+        let boot = self.process(host)?.1.boot;
+        let heard = self.heard_by(host, child);
         // A restore does not queue behind its member's other changes, so one of those may still follow it.
         let is_settled = self.oracle.changes(child).iter().all(|it| it.outcome != Outcome::Unknown);
         let change = self.oracle.asked(self.now, child, boot, Some(plan));
@@ -191,7 +195,8 @@ impl World {
     /// Records a request that is answered at once, because a restore is not bound by the request timeout.
     fn record_revival(&mut self, host: &MemberName, child: &ChildId, plan: ChildPlan) {
         let request = self.clients.next_request();
-        let (what, changes) = (format!("Restore({child:?})"), vec![(child.clone(), Some(plan))]);
+        let what = format!("Restore({child:?})");
+        let changes = vec![(child.clone(), Some(plan))];
         self.record(Fact::Asked { host: host.clone(), request, what, changes });
         self.record(Fact::Replied { host: host.clone(), request, what: "restoring".to_owned() });
     }

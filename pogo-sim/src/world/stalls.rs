@@ -101,7 +101,8 @@ impl World {
     }
 
     pub(super) fn pause(&mut self, name: &MemberName, lasts: Duration) {
-        let (now, clock) = (self.now, self.true_clock());
+        let now = self.now;
+        let clock = self.true_clock();
         let Some((process, up)) = self.process_mut(name) else { return };
         let until = now + lasts;
         let was_paused = up.stall.is_paused();
@@ -273,7 +274,8 @@ impl World {
             // Real children check the lease on every poll.
             return;
         }
-        let (clock, session) = (up.clock, up.session);
+        let clock = up.clock;
+        let session = up.session;
         // An instance that blocks its thread cannot be aborted.
         let strict: Vec<_> = up
             .runs

@@ -114,7 +114,8 @@ impl World {
     }
 
     fn poll_tasks(&mut self, host: &MemberName) {
-        let (now, mut finished) = (self.now, Vec::new());
+        let now = self.now;
+        let mut finished = Vec::new();
         let Some(handles) = self.handles(host) else { return };
         for (_, sleeper) in handles.sleeps.extract_if(.., |(until, _)| *until <= now) {
             let _sent = sleeper.send(());

@@ -49,7 +49,8 @@ impl World {
         defect: Defect,
     ) {
         if defect == Defect::State {
-            let (child, usage) = (child.clone(), StateUsage::Undecodable);
+            let child = child.clone();
+            let usage = StateUsage::Undecodable;
             self.handle(&process.host, "uses state", Input::ChildUsesState { child, run, usage });
         }
         let reason = match defect {

@@ -98,7 +98,8 @@ impl Model {
         let kind = Kind::new("k").unwrap();
         let args = Args::from_value(&serde_json::Value::Null);
         let spec = ChildSpec::of_kind(model.child.clone(), kind, args).exclusivity(exclusivity);
-        let (mode, all_or_nothing) = (StartMode::Start, false);
+        let mode = StartMode::Start;
+        let all_or_nothing = false;
         model.ask(0, Request::Start { specs: vec![spec], mode, all_or_nothing }).unwrap();
         model.run_out().unwrap();
         model.clone().rest().unwrap();

@@ -86,7 +86,8 @@ fn rolling_restart_moves_most_children_once() {
         writeln!(plan, "{at} drain m{member} 10000ms\n{} boot m{member}", at + 1_000).unwrap();
     }
     let outcome = run(&plan);
-    let (loads, moves) = (loads(&outcome), starts(&outcome) - 200);
+    let loads = loads(&outcome);
+    let moves = starts(&outcome) - 200;
     assert!(loads.len() == 10 && loads.iter().all(|load| (16..=25).contains(load)), "{loads:?}");
     assert!((200..=260).contains(&moves), "{moves}");
 }

@@ -128,8 +128,10 @@ impl Child for Ledger {
 fn checkpoints_survive_member_crashes() {
     for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
         for seed in 0..by_tier(3, 20) {
-            let (kept, forgetful) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
-            let (in_kept, in_forgetful) = (Arc::clone(&kept), Arc::clone(&forgetful));
+            let kept = Arc::<AtomicU64>::default();
+            let forgetful = Arc::<AtomicU64>::default();
+            let in_kept = Arc::clone(&kept);
+            let in_forgetful = Arc::clone(&forgetful);
             let ledger =
                 move || Ledger { kept: Arc::clone(&in_kept), forgetful: Arc::clone(&in_forgetful) };
             let kinds = move || ChildKinds::default().kind(ledger());

@@ -87,7 +87,8 @@ fn visit(cluster: &mut SimCluster, via: &str, write: Option<&str>) -> String {
 }
 
 fn status(cluster: &mut SimCluster, via: &str) -> Option<Status> {
-    let (supervisor, id) = (cluster.supervisor(via).unwrap(), ChildId::new(ID).unwrap());
+    let supervisor = cluster.supervisor(via).unwrap();
+    let id = ChildId::new(ID).unwrap();
     let child = cluster.block_on(async move { supervisor.lookup(&id).await });
     child.unwrap().unwrap().map(|it| it.status)
 }
@@ -119,7 +120,8 @@ fn session_goes_idle_survives_a_crash_and_expires_by_its_alarm() {
 fn outlive_holder(backend: BackendKind, fault: impl Fn(&mut SimCluster, &str, &[&str])) {
     let mut cluster = cluster(backend);
     visit(&mut cluster, "m0", Some(BRIEF));
-    let (holder, members) = (cluster.holders(ID).unwrap().remove(0), cluster.members());
+    let holder = cluster.holders(ID).unwrap().remove(0);
+    let members = cluster.members();
     let others: Vec<_> =
         members.iter().filter(|it| **it != holder).map(MemberName::as_str).collect();
     fault(&mut cluster, holder.as_str(), &others);
@@ -214,7 +216,8 @@ fn cluster_settles_with_a_paused_child() {
     let mut cluster = cluster(BackendKind::Hub);
     cluster.start_child(ChildSpec::new::<Session>("a", &()).unwrap()).unwrap();
     cluster.settle().unwrap();
-    let (supervisor, id) = (cluster.supervisor("m1").unwrap(), ChildId::new(ID).unwrap());
+    let supervisor = cluster.supervisor("m1").unwrap();
+    let id = ChildId::new(ID).unwrap();
     let paused = cluster.block_on(async move { supervisor.pause_child(&id).await });
     assert!(paused.unwrap().unwrap());
     cluster.settle().unwrap();

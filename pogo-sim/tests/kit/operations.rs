@@ -51,7 +51,8 @@ fn snapshot_revives_a_child_and_fills_another_cluster() {
         cluster.terminate_child("counter/1").unwrap();
         for mut cluster in [cluster, other] {
             assert!(running(&mut cluster).is_empty());
-            let (member, snapshot) = (cluster.supervisor("m2").unwrap(), snapshot.clone());
+            let member = cluster.supervisor("m2").unwrap();
+            let snapshot = snapshot.clone();
             let mut options = RestoreOptions::default();
             options.revive = true;
             let restore = async move { member.restore_snapshot(&snapshot, options, |_| {}).await };

@@ -41,7 +41,8 @@ fn strict_child_of_a_paused_member_never_overlaps_its_successor() {
             cluster.settle().unwrap();
             cluster.run_for(Duration::from_secs(2)).unwrap();
             let holder = cluster.holders("actor/1").unwrap().pop().unwrap();
-            let (before, lasts) = (acts.lock().unwrap().len(), Duration::from_secs(60));
+            let before = acts.lock().unwrap().len();
+            let lasts = Duration::from_secs(60);
             cluster.pause(holder.as_str(), lasts).unwrap();
             cluster.run_for(lasts + Duration::from_secs(10)).unwrap();
             cluster.settle().unwrap();

@@ -49,7 +49,8 @@ fn starts_of(name: &str) -> u64 {
 fn corpus_plans_violate_no_invariant() {
     let files: Vec<_> = fs::read_dir(corpus()).unwrap().map(|it| it.unwrap().path()).collect();
     assert!(!files.is_empty());
-    let (queue, failures) = (Mutex::new(files), Mutex::new(Vec::new()));
+    let queue = Mutex::new(files);
+    let failures = Mutex::new(Vec::new());
     let next = || queue.lock().unwrap().pop();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().unwrap().get() {
@@ -94,7 +95,8 @@ fn healthy_children_leave_shared_quarantine() {
     assert!(crashes.count() > 10);
     assert_eq!(outcome.running.len(), 8, "{:?}", outcome.running);
     // Three crashes quarantine all children. The fourth clears all but those being retried then.
-    let (mut deaths, mut tried) = (0, std::collections::BTreeSet::new());
+    let mut deaths = 0;
+    let mut tried = std::collections::BTreeSet::new();
     for (_, fact) in &outcome.trace {
         deaths += u32::from(matches!(fact, Fact::Crashed { .. }));
         if let Fact::Started(started) = fact

@@ -21,7 +21,9 @@ pub(crate) fn member_urls(scheme: &str, url: &str) -> Outcome<[String; 3]> {
     };
     let query = url.split_once('?').map(|(_, query)| format!("&{query}")).unwrap_or_default();
     let bind = || std::net::TcpListener::bind("127.0.0.1:0");
-    let (a, b, c) = (bind()?, bind()?, bind()?);
+    let a = bind()?;
+    let b = bind()?;
+    let c = bind()?;
     let seed = a.local_addr()?;
     Ok([seed, b.local_addr()?, c.local_addr()?]
         .map(|address| format!("{scheme}://{address}?{parameter}={seed}{query}")))

@@ -10,7 +10,8 @@ use crate::{WITHIN, member};
 #[tokio::test(flavor = "multi_thread")]
 async fn assigned_name_is_available_before_the_member_is_ready() {
     let url = "memory://facade-suffix?name=a";
-    let (first, second) = (member(url).start().await.unwrap(), member(url).start().await.unwrap());
+    let first = member(url).start().await.unwrap();
+    let second = member(url).start().await.unwrap();
     assert_eq!(first.me().await.unwrap().id.name.as_str(), "a");
     let me = second.me().await.unwrap();
     assert!(me.is_me && me.id.name.as_str() == "a-2", "{me:?}");
@@ -60,7 +61,8 @@ impl Backends for Home {
     fn open(url: &str) -> Result<Backend, BackendError> {
         let parsed = BackendUrl::parse(url)?;
         if parsed.scheme() != "home" {
-            let (scheme, known) = (parsed.scheme().to_owned(), "home".to_owned());
+            let scheme = parsed.scheme().to_owned();
+            let known = "home".to_owned();
             return Err(BackendError::UnknownScheme { scheme, known });
         }
         let backend = MemoryOnly::open("memory://facade-home")?;

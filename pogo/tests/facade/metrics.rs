@@ -46,7 +46,8 @@ async fn failed_member_counts_as_missing_until_it_rejoins() {
         let membership = std::sync::Arc::new(backend.clone());
         Supervisor::builder("test").name(name).membership(membership).start()
     };
-    let (a, b) = (start("a").await.unwrap(), start("b").await.unwrap());
+    let a = start("a").await.unwrap();
+    let b = start("b").await.unwrap();
     let sees = async |members: u64, missing: u64| {
         let mut events = a.events();
         loop {

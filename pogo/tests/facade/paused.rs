@@ -49,7 +49,8 @@ async fn waiting_for_a_child_does_not_time_out_when_a_paused_clock_advances() {
 async fn wait_times_out_in_real_time_while_the_clock_is_paused() {
     let builder = Supervisor::builder("test").backend("memory://facade-in-vain");
     let member = builder.start().await.unwrap();
-    let (id, before) = ("nobody".parse().unwrap(), Instant::now());
+    let id = "nobody".parse().unwrap();
+    let before = Instant::now();
     let error = member.wait_running(&id, Duration::from_millis(20)).await.unwrap_err();
     assert!(matches!(error, WaitError::Timeout { last: None, .. }), "{error:?}");
     assert_eq!(before.elapsed(), Duration::ZERO, "the paused clock should not advance");
@@ -79,8 +80,10 @@ async fn partition_is_detected_after_days_of_paused_time() {
         let builder = Supervisor::builder("test").name(name).membership(membership);
         builder.kind_fn("daily", daily).start()
     };
-    let (a, b) = (start("a").await.unwrap(), start("b").await.unwrap());
-    let (usual, strict) = (spec("x"), spec("y").exclusivity(Exclusivity::Strict));
+    let a = start("a").await.unwrap();
+    let b = start("b").await.unwrap();
+    let usual = spec("x");
+    let strict = spec("y").exclusivity(Exclusivity::Strict);
     let ids = [usual.id.clone(), strict.id.clone()];
     a.start_child(usual).await.unwrap();
     a.start_child(strict).await.unwrap();

@@ -44,9 +44,11 @@ pub(crate) fn run(children: usize, results: &mut Results) -> Result<(), BenchErr
 
     // Measure the minimum data that any member needs. Keep it allocated so that the node cannot
     // reuse the memory.
-    let (before, mut specs) = (resident(), Vec::with_capacity(children));
+    let before = resident();
+    let mut specs = Vec::with_capacity(children);
     for number in 0..children {
-        let (spec, version) = (Arc::new(spec(number)?), Version::of(1, boot, None));
+        let spec = Arc::new(spec(number)?);
+        let version = Version::of(1, boot, None);
         specs.push((spec.id.clone(), version, Generation::new(1), spec));
     }
     let of_specs = (resident() - before) / count(black_box(&specs).len());
@@ -65,7 +67,8 @@ pub(crate) fn run(children: usize, results: &mut Results) -> Result<(), BenchErr
     results.add(children, "memory, its spec included", "B/child", memory);
     results.add(children, "memory beside id, version and spec", "B/child", memory - of_specs);
 
-    let (mut joins, mut deaths) = (Vec::new(), Vec::new());
+    let mut joins = Vec::new();
+    let mut deaths = Vec::new();
     for number in 1..=SAMPLES {
         joins.push(deliver(&mut node, Event::MemberUp(member(MEMBERS + number)?)));
     }

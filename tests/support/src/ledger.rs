@@ -65,7 +65,8 @@ impl fmt::Debug for Run {
             wrote,
             orders: _,
         } = self;
-        let (began, ended) = (at(*began), ended.map(at));
+        let began = at(*began);
+        let ended = ended.map(at);
         write!(f, "{id}({args}) on {member}, token {token:?}, {began} to {ended:?}, ")?;
         write!(f, "{stop_reason:?}, valid until {}, wrote {:?}", at(*valid_until), wrote.map(at))
     }
@@ -99,7 +100,8 @@ impl Ledger {
     pub fn open<S>(&self, cx: &ChildContext<S>, args: u32) -> Span {
         let (sender, orders) = mpsc::unbounded_channel();
         let mut runs = self.lock();
-        let (at, began) = (runs.len(), Instant::now());
+        let at = runs.len();
+        let began = Instant::now();
         runs.push(Run {
             id: cx.id().clone(),
             member: cx.member().clone(),

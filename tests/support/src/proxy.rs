@@ -209,7 +209,9 @@ async fn accept(
         let mut gate = gates.subscribe();
         let generation = gate.borrow_and_update().generation;
         let is_broken = gates.subscribe();
-        let (target, budget, recorder) = (target.clone(), budget.clone(), recorder.clone());
+        let target = target.clone();
+        let budget = budget.clone();
+        let recorder = recorder.clone();
         tokio::spawn(async move {
             // Check for closure first, so that stalled data is discarded instead of delivered.
             tokio::select! {

@@ -24,7 +24,8 @@ pub async fn eventually_every<T, S: Debug, F: Future<Output = Result<T, S>>>(
     mut poll: impl FnMut() -> F,
 ) -> T {
     // Calling `retry` would keep the compiler from proving that this future is `Send`.
-    let (deadline, mut ticks) = (Instant::now() + within, interval(tick));
+    let deadline = Instant::now() + within;
+    let mut ticks = interval(tick);
     loop {
         ticks.tick().await;
         match poll().await {
@@ -44,7 +45,8 @@ pub async fn retry<T, S>(
     within: Duration,
     mut poll: impl AsyncFnMut() -> Result<T, S>,
 ) -> Result<T, S> {
-    let (deadline, mut ticks) = (Instant::now() + within, interval(tick));
+    let deadline = Instant::now() + within;
+    let mut ticks = interval(tick);
     loop {
         ticks.tick().await;
         let result = poll().await;
@@ -71,7 +73,8 @@ pub async fn throughout<S: Debug>(
     duration: Duration,
     mut poll: impl FnMut() -> Result<(), S>,
 ) {
-    let (end, mut ticks) = (Instant::now() + duration, interval(TICK));
+    let end = Instant::now() + duration;
+    let mut ticks = interval(TICK);
     while Instant::now() < end {
         ticks.tick().await;
         assert_holds(what, poll());

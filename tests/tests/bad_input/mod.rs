@@ -169,7 +169,8 @@ async fn oversized_args_and_labels_are_refused_and_change_nothing() {
     let text = |bytes: usize| Args::new(&"x".repeat(bytes - 2)).expect("valid args");
     let big =
         |bytes| ChildSpec::of_kind(id.clone(), "nobody".parse().expect("valid kind"), text(bytes));
-    let (len, max) = (64 * 1024 + 1, 64 * 1024);
+    let len = 64 * 1024 + 1;
+    let max = 64 * 1024;
     fixture
         .refuses(&big(len), |refusal| {
             let error = spec_error(refusal)?;

@@ -60,7 +60,8 @@ async fn invalid_backend_urls_are_rejected_with_the_valid_options() {
 async fn invalid_settings_are_rejected_before_joining() {
     let cluster = Cluster::new("settings");
     let a = cluster.member("a").await;
-    let (before, mut events) = (cluster_state(&a).await, listen(&a).await);
+    let before = cluster_state(&a).await;
+    let mut events = listen(&a).await;
     rejects_invalid_strings(&cluster).await;
     refuses_values(&cluster).await;
 
@@ -141,7 +142,8 @@ async fn refuses_values(cluster: &Cluster) {
 async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     let cluster = Cluster::new("name");
     let a = cluster.killable("a").await;
-    let (before, name) = (cluster_state(&a).await, "a".parse::<MemberName>().expect("valid name"));
+    let before = cluster_state(&a).await;
+    let name = "a".parse::<MemberName>().expect("valid name");
     let (error, text) = not_started(cluster.directly(cluster.builder("a"))).await;
     let StartError::Join { backend: "memory", source: MembershipError::NameTaken { name: taken } } =
         error

@@ -68,7 +68,8 @@ async fn takes_effect(member: &Supervisor, release: &str, consumer: &Consumer) {
 
 /// `url` returns the backend URL of the next process.
 pub(super) async fn update_and_rollback(mut url: impl FnMut() -> String) {
-    let (consumer, mut members) = (Consumer::default(), VecDeque::<Supervisor>::new());
+    let consumer = Consumer::default();
+    let mut members = VecDeque::<Supervisor>::new();
     for (round, release) in ["v1", "v2", "v1"].into_iter().enumerate() {
         for number in 0..MEMBERS {
             if members.len() == MEMBERS {

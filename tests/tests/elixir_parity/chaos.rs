@@ -41,7 +41,8 @@ impl Chaos {
     /// Terminates `count` children, spreading the requests over all members.
     async fn terminate(&mut self, count: usize) {
         // Pick from both ends, so that both old and new children are terminated.
-        let (old, new) = (self.wanted.iter().step_by(2), self.wanted.iter().skip(1).step_by(2));
+        let old = self.wanted.iter().step_by(2);
+        let new = self.wanted.iter().skip(1).step_by(2);
         let ids: Vec<_> = old.chain(new.rev()).take(count).cloned().collect();
         let clients = self.members.values().cycle();
         let ended =

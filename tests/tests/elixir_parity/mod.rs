@@ -65,7 +65,8 @@ async fn t02_either_member_terminates_a_child_of_the_other_and_the_rest_stay(on:
     let [a, b] = cluster.members(["a", "b"]).await;
     let asked_on_a = owned_by("a", &["a", "b"], 1).remove(0);
     let mut of_b = owned_by("b", &["a", "b"], 2);
-    let (runs_on_b, stays) = (of_b.remove(0), of_b.remove(0));
+    let runs_on_b = of_b.remove(0);
+    let stays = of_b.remove(0);
     accepted(&a, [asked_on_a.clone()]).await;
     accepted(&b, [runs_on_b.clone(), stays.clone()]).await;
     let all = [asked_on_a.id.clone(), runs_on_b.id.clone(), stays.id.clone()];

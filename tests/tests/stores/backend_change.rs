@@ -83,7 +83,9 @@ async fn counters_survive_all_backends_and_no_job_runs_again() {
         // The epoch must also pass through a backend that has no tokens.
         format!("redis://{}/third", redis.endpoint()),
     ];
-    let (runs, mut file, mut tokens) = (Runs::default(), Vec::new(), Vec::new());
+    let runs = Runs::default();
+    let mut file = Vec::new();
+    let mut tokens = Vec::new();
     let runs_of = |id: &str| runs.lock().unwrap().get(&id.parse::<ChildId>().unwrap()).cloned();
     for (round, url) in (0..).zip(&urls) {
         let observer = program(url, 0, &runs).await;

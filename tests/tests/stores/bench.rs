@@ -62,7 +62,8 @@ async fn loses_none(server: &str) {
 
 #[tokio::test]
 async fn rolling_restart_with_large_states_loses_nothing_on_any_backend() {
-    let (etcd, redis) = (EtcdServer::start().await, RedisServer::start().await);
+    let etcd = EtcdServer::start().await;
+    let redis = RedisServer::start().await;
     let urls = [
         "gossip://127.0.0.1:0?preset=lan".to_owned(),
         "libp2p://127.0.0.1:0?preset=lan".to_owned(),
@@ -86,7 +87,8 @@ async fn rolling_restart_with_large_states_loses_nothing_on_any_backend() {
 
 #[tokio::test]
 async fn idle_agents_are_measured_by_their_servers() {
-    let (etcd, redis) = (EtcdServer::start().await, RedisServer::start().await);
+    let etcd = EtcdServer::start().await;
+    let redis = RedisServer::start().await;
     let urls = [
         format!("etcd://{}/bench?new=yes", etcd.endpoint()),
         format!("redis://{}/bench?new=yes", redis.endpoint()),

@@ -36,9 +36,11 @@ struct Cluster {
 impl Cluster {
     fn start(&self, at: usize) -> Process {
         let [endpoint] = self.routes[at].endpoints().try_into().expect("one server");
-        let (scheme, ttl) = (self.scheme, TTL.as_secs());
+        let scheme = self.scheme;
+        let ttl = TTL.as_secs();
         let url = format!("{scheme}://{endpoint}/counters?new=yes&ttl={ttl}s&calls=127.0.0.1:0");
-        let (name, clients) = (format!("m{at}"), CALLING_MEMBERS.to_string());
+        let name = format!("m{at}");
+        let clients = CALLING_MEMBERS.to_string();
         let reports = self.reports.path().to_str().expect("a path in UTF-8");
         let asks = if at < CALLING_MEMBERS { &[reports, &clients][..] } else { &[] };
         Process::start("counting_member", &[&[url.as_str(), &name, "strict"][..], asks].concat())

@@ -51,7 +51,8 @@ impl Service {
 
     /// Returns the body of a successful response, or else the whole response.
     async fn send(&self, line: &str, body: &str) -> Result<String, String> {
-        let (mut stream, mut response) = (self.open(line, body).await, String::new());
+        let mut stream = self.open(line, body).await;
+        let mut response = String::new();
         timeout(WITHIN, stream.read_to_string(&mut response)).await.unwrap().unwrap();
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         if head.starts_with("HTTP/1.0 2") { Ok(body.to_owned()) } else { Err(response) }

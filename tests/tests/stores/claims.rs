@@ -73,7 +73,8 @@ async fn stopped_as(events: &mut pogo::Events, child: &ChildId) -> StopReason {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_higher_token() {
     let server = EtcdServer::start().await;
-    let (cluster, ledger) = ("deleted", Ledger::default());
+    let cluster = "deleted";
+    let ledger = Ledger::default();
     let [ash, birch] = ["ash", "birch"].map(|name| {
         let builder = member(&[server.endpoint()], cluster, name, &ledger);
         started(builder.exclusivity(Exclusivity::Strict))
@@ -101,7 +102,8 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_deleted_while_its_holder_is_disconnected_stops_the_child_on_reconnect() {
     let server = EtcdServer::start().await;
-    let (cluster, ledger) = ("away", Ledger::default());
+    let cluster = "away";
+    let ledger = Ledger::default();
     let route = server.route().await;
     let builder = member(&route.endpoints(), cluster, "ash", &ledger);
     let ash = started(builder.exclusivity(Exclusivity::Strict)).await;
@@ -124,7 +126,8 @@ async fn claim_deleted_while_its_holder_is_disconnected_stops_the_child_on_recon
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_runs() {
     let server = EtcdServer::start().await;
-    let (cluster, ledger) = ("modes", Ledger::default());
+    let cluster = "modes";
+    let ledger = Ledger::default();
     let endpoints = [server.endpoint()];
     let [ash, birch, cedar] = NAMES.map(|name| started(member(&endpoints, cluster, name, &ledger)));
     let (ash, birch, cedar) = tokio::join!(ash, birch, cedar);
@@ -181,7 +184,8 @@ async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_run
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves() {
     let server = EtcdServer::start().await;
-    let (cluster, ledger) = ("leaving", Ledger::default());
+    let cluster = "leaving";
+    let ledger = Ledger::default();
     let endpoints = [server.endpoint()];
     let [ash, birch] =
         ["ash", "birch"].map(|name| started(member(&endpoints, cluster, name, &ledger)));

@@ -91,7 +91,8 @@ async fn credentials_are_rejected_if_authentication_is_disabled() {
 async fn auth_token_is_renewed_after_a_server_restart() {
     let server = with_login().await;
     let config = |endpoints: &[String]| config(endpoints).credentials(USER, PASSWORD);
-    let (one, two) = (server.route().await, server.route().await);
+    let one = server.route().await;
+    let two = server.route().await;
     let one = process(config(&one.endpoints()));
     let two = process(config(&two.endpoints()));
     let members =
@@ -131,7 +132,8 @@ async fn members_connect_over_tls_with_credentials() {
         let tls = Tls::new().ca_pem(authority.pem.clone());
         config(&[server.endpoint()]).credentials(USER, PASSWORD).tls(tls)
     };
-    let (one, two) = (process(config()), process(config()));
+    let one = process(config());
+    let two = process(config());
     let members = [Member::join(&one, "tls", "one").await, Member::join(&two, "tls", "two").await];
     all_recover(&members).await;
 }

@@ -42,7 +42,8 @@ async fn expiring_auth_tokens_cause_no_disruption() {
     wait_for_members(&members).await;
     let observed = Arc::<Mutex<Vec<Health>>>::default();
     for member in &members {
-        let (mut events, observed) = (listen(member).await, Arc::clone(&observed));
+        let mut events = listen(member).await;
+        let observed = Arc::clone(&observed);
         tokio::spawn(async move {
             while let Some(item) = events.next().await {
                 if let EventItem::Event(Event::Health { health }) = item {

@@ -168,7 +168,8 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
     let ledger = ledger.clone();
     let builder = bare(&route.endpoints(), cluster, "ash").exclusivity(Exclusivity::Strict);
     let builder = builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
-        let (held, ledger) = (Arc::clone(&held), ledger.clone());
+        let held = Arc::clone(&held);
+        let ledger = ledger.clone();
         async move {
             let span = ledger.open(&cx, 0);
             cx.ready();
@@ -186,7 +187,8 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
 async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId) {
     let mut events = listen(ash).await;
     route.cut_off();
-    let (mut is_away, mut stop_reason) = (false, None);
+    let mut is_away = false;
+    let mut stop_reason = None;
     let stuck = loop {
         match next(&mut events, "its child is stuck", |event| Some(event.clone())).await {
             Event::Health { health } => is_away = health != Health::Healthy,
@@ -207,7 +209,8 @@ async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_
     let server = EtcdServer::start().await;
     let cluster = "goes-on";
     let [child] = owned_by("ash", &NAMES);
-    let (route, here) = (server.route().await, Ledger::default());
+    let route = server.route().await;
+    let here = Ledger::default();
     let (builder, let_go) = blocking(&route, cluster, &here);
     let ash = started(builder).await;
     ash.start_child(spec(&child)).await.expect("start_child failed");

@@ -145,7 +145,8 @@ async fn restore_keeps_the_cluster_id_and_bumps_the_revision_only_if_requested()
     source.back_up().await;
     for restored in Restored::ALL {
         source.put("a", "new").await;
-        let (id, revision) = (source.cluster_id().await, source.revision().await);
+        let id = source.cluster_id().await;
+        let revision = source.revision().await;
         cluster.restore_as(&source, restored).await;
         for server in cluster.servers() {
             assert_eq!(server.get("a").await, "old", "{restored:?}");
@@ -279,7 +280,8 @@ async fn proxy_enforces_its_rate_limit() {
     let mut stream = TcpStream::connect(address).await.expect("connect failed");
     let (mut from, mut to) = stream.split();
     let begun = Instant::now();
-    let (mut bytes, all) = (vec![0; 1_000_000], vec![1; 1_000_000]);
+    let mut bytes = vec![0; 1_000_000];
+    let all = vec![1; 1_000_000];
     let (sent, read) = tokio::join!(to.write_all(&all), from.read_exact(&mut bytes));
     sent.expect("write failed");
     read.expect("read failed");

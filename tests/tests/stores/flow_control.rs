@@ -113,11 +113,13 @@ impl Jobs {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_due_together_restart_no_strict_child_on_etcd() {
-    let (server, table) = (EtcdServer::start().await, Table::default());
+    let server = EtcdServer::start().await;
+    let table = Table::default();
     let jobs = Jobs::default();
     let member = |name| {
         let url = format!("etcd://{}/jobs?new=yes", server.endpoint());
-        let (member, jobs) = (Supervisor::builder("jobs").backend(&url).name(name), jobs.clone());
+        let member = Supervisor::builder("jobs").backend(&url).name(name);
+        let jobs = jobs.clone();
         started(with_writers(member, &table).kind_fn("job", move |(): (), cx| jobs.clone().run(cx)))
     };
     let members = [member("ash").await, member("elm").await, member("oak").await];

@@ -23,7 +23,8 @@ const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
 async fn leases_survive_reconnects_to_a_full_store() {
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
     let cluster = EtcdCluster::start_with(settings).await;
-    let (name, table) = ("full", Table::default());
+    let name = "full";
+    let table = Table::default();
     let routes = [cluster.route().await, cluster.route().await, cluster.route().await];
     let members = NAMES.iter().zip(&routes);
     let members = members.map(|(it, route)| started(writing(&route.endpoints(), name, it, &table)));
@@ -70,7 +71,8 @@ async fn leases_survive_reconnects_to_a_full_store() {
 async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
     const CHECKPOINT: u32 = 7;
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
-    let (server, ledger) = (EtcdServer::start_with(settings).await, Ledger::default());
+    let server = EtcdServer::start_with(settings).await;
+    let ledger = Ledger::default();
     let member = |endpoints: &[String], name: &str| {
         let ledger = ledger.clone();
         let child = move |(): (), cx: ChildContext<u32>| {
@@ -113,7 +115,8 @@ async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
 async fn filling_store_is_reported_and_compacted_only_on_request() {
     // Newer servers report their quota, so the URL must give the same one.
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
-    let (server, ledger) = (EtcdServer::start_with(settings).await, Ledger::default());
+    let server = EtcdServer::start_with(settings).await;
+    let ledger = Ledger::default();
     let url = format!("etcd://{}/filling?ttl=3s&quota=16MiB", server.endpoint());
     let ash = started(member_at(&url, "ash", &ledger)).await;
     let measure = async || {

@@ -24,7 +24,8 @@ const RECOVERED_WITHIN: Duration = Duration::from_secs(45);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strict_child_runs_once_while_its_member_uses_a_leader_with_a_hung_disk() {
     let cluster = EtcdCluster::start().await;
-    let (name, table) = ("hung-disk", Table::default());
+    let name = "hung-disk";
+    let table = Table::default();
     let leader = cluster.leader().await;
     let route = cluster.route().await;
     // Block the other servers so that `ash` connects to the leader.

@@ -16,7 +16,8 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_renewal_response_stops_no_strict_child() {
     let server = EtcdServer::start().await;
-    let (route, table) = (server.route().await, Table::default());
+    let route = server.route().await;
+    let table = Table::default();
     let ash = writing(&route.endpoints(), "renewal", "ash", &table);
     children_run_on(ash, &route, &table).await;
 }
@@ -24,7 +25,8 @@ async fn lost_renewal_response_stops_no_strict_child() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_renewal_response_from_redis_stops_no_strict_child() {
     let server = RedisServer::start().await;
-    let (route, table) = (server.route().await, Table::default());
+    let route = server.route().await;
+    let table = Table::default();
     let ash = writing(&route.endpoints(), "renewal", "ash", &table);
     let ash = ash.membership(redis::process(&route.endpoints())).accept_best_effort_claims();
     children_run_on(ash, &route, &table).await;

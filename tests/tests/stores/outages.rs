@@ -101,7 +101,8 @@ async fn members_degrade_and_recover_after_a_long_pause_of_the_only_server() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     let server = EtcdServer::start().await;
-    let (endpoints, ledger) = ([server.endpoint()], Ledger::default());
+    let endpoints = [server.endpoint()];
+    let ledger = Ledger::default();
     let names = ["ash", "birch", "cedar", "elm", "fir"];
     let members = names.map(|name| started(member(&endpoints, "mass", name, &ledger)));
     let members = join_all(members).await;

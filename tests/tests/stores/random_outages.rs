@@ -93,7 +93,8 @@ impl Plan {
     async fn begin(seed: u64, count: usize) -> Self {
         let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
         let cluster = EtcdCluster::start_with(settings).await;
-        let (name, table) = (format!("plan-{seed}"), Table::default());
+        let name = format!("plan-{seed}");
+        let table = Table::default();
         let mut routes = Vec::new();
         for _ in 0..count {
             routes.push(cluster.route().await);

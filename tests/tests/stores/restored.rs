@@ -32,7 +32,8 @@ async fn all_list(members: &[&Supervisor], ids: &[ChildId]) -> Result<(), String
 /// back.
 async fn children_outlive(restored: Restored) {
     let cluster = EtcdCluster::start().await;
-    let (name, table) = ("restored", Table::default());
+    let name = "restored";
+    let table = Table::default();
     let members = NAMES.map(|it| started(writing(&cluster.endpoints(), name, it, &table)));
     let members: [Supervisor; 3] = futures_util::future::join_all(members)
         .await

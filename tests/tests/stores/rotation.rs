@@ -40,12 +40,14 @@ impl Files {
 
 #[tokio::test]
 async fn redis_member_reconnects_with_rotated_files() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let tls = Some((old.issue("redis"), old.pem.clone()));
     let lines = vec!["user ann on >first ~* +@all".to_owned()];
     let server =
         RedisServer::start_with(redis::Settings { tls, lines, ..Default::default() }).await;
-    let (route, files) = (server.route().await, Files::new("first", &old));
+    let route = server.route().await;
+    let files = Files::new("first", &old);
     let url = files.url("rediss", &route.endpoints()[0], "ann");
     let (config, _) = RedisConfig::from_url(&url).expect("a valid URL");
     let member = Member::join(&Arc::new(RedisMembership::new(config)), "rotation", "a").await;
@@ -60,7 +62,8 @@ async fn redis_member_reconnects_with_rotated_files() {
 
 #[tokio::test]
 async fn etcd_member_reconnects_with_rotated_files() {
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let old = Authority::new("old");
+    let new = Authority::new("new");
     let tls = Some(new.server(true));
     let server = EtcdServer::start_with(etcd::Settings { tls, ..Default::default() }).await;
     server.enable_login().await;

@@ -164,7 +164,8 @@ async fn join_finishes_under_writes<M: Membership>(
     let frugal = routed.join(joining(CLUSTER, "frugal")).await;
     drop(frugal.expect("a join should receive less than half of the state"));
 
-    let (has_joined, written) = (Cell::new(false), Cell::new(0));
+    let has_joined = Cell::new(false);
+    let written = Cell::new(0);
     let write = async || {
         while !has_joined.get() {
             let number = written.replace(written.get() + 1);

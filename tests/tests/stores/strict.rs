@@ -122,7 +122,8 @@ async fn members(url: &str, database: &str) -> [Process; 2] {
 /// Waits for a stable writer. Returns it and the other member.
 async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
     let is_ash = eventually("one member has written for a while", WITHIN, || async {
-        let (ash, birch) = (ash.writes(), birch.writes());
+        let ash = ash.writes();
+        let birch = birch.writes();
         let (last, first) = ash.max(birch).ok_or("nobody has written")?;
         if last.duration_since(first) > SETTLED { Ok(ash > birch) } else { Err("it has begun") }
     })
@@ -151,7 +152,8 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     old.signal(Signal::STOP);
     let stopped = Instant::now();
     let (polled, line) = old.last("polled").expect("the writer should have been polled");
-    let (stale, deadline) = (token(&line), polled + valid_for(&line));
+    let stale = token(&line);
+    let deadline = polled + valid_for(&line);
     let (taken, line) = eventually("another member takes over", WITHIN, || async {
         let lines = new.since(Some(stopped));
         lines.into_iter().find(|(_, line)| line.contains("polled")).ok_or("nobody takes over")
@@ -228,7 +230,8 @@ async fn frozen_writer_is_fenced_and_dropped_when_it_resumes() {
 /// The same binary must work on every backend, selected only by URL.
 #[tokio::test]
 async fn service_monitor_runs_on_every_backend_selected_by_url() {
-    let (server, other) = (EtcdServer::start().await, RedisServer::start().await);
+    let server = EtcdServer::start().await;
+    let other = RedisServer::start().await;
     let [gossip, libp2p] = ["gossip", "libp2p"].map(|scheme| {
         let all @ [seed, ..] = [(); 3].map(|()| free_address().expect("a free port"));
         all.map(|address| format!("{scheme}://{address}?seeds={seed}"))

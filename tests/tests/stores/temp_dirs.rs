@@ -21,7 +21,8 @@ const MEMORY: &str = "/dev/shm";
 const MIN_FREE_BYTES: u64 = 6 << 30;
 
 static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
-    let (memory, disk) = (PathBuf::from(MEMORY), env::temp_dir());
+    let memory = PathBuf::from(MEMORY);
+    let disk = env::temp_dir();
     remove_old(&memory);
     remove_old(&disk);
     let free_bytes = rustix::fs::statvfs(&memory).map_or(0, |it| it.f_bavail * it.f_frsize);

@@ -31,7 +31,8 @@ async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     let server = EtcdServer::start().await;
-    let (cluster, table) = ("wiped", Table::default());
+    let cluster = "wiped";
+    let table = Table::default();
     Box::pin(begin_yesterday(&server, cluster)).await;
     let route = server.route().await;
     let ash = started(writing(&route.endpoints(), cluster, "ash", &table)).await;

@@ -92,7 +92,8 @@ fn number_point(series: &Metric, value: f64, [began, now]: &[String; 2]) -> Valu
 /// Converts cumulative buckets to a count per bucket. The last count has no upper bound.
 fn histogram_point(series: &Metric, [began, now]: &[String; 2]) -> Value {
     let histogram = series.get_histogram();
-    let (buckets, count) = (histogram.get_bucket(), histogram.get_sample_count());
+    let buckets = histogram.get_bucket();
+    let count = histogram.get_sample_count();
     let bounds: Value = buckets.iter().map(Bucket::upper_bound).collect();
     let totals = buckets.iter().map(Bucket::cumulative_count).chain([count]);
     let previous = std::iter::once(0).chain(totals.clone());
@@ -123,7 +124,8 @@ mod tests {
 
     #[test]
     fn labels_units_and_histograms_are_converted() {
-        let (registry, mut times) = (MetricsRegistry::default(), Histogram::default());
+        let registry = MetricsRegistry::default();
+        let mut times = Histogram::default();
         for millis in [0, 0, 1, 999_999] {
             times.take(Duration::from_millis(millis));
         }

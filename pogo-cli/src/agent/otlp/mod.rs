@@ -34,7 +34,8 @@ pub(super) async fn export(supervisor: Supervisor, extra: AgentMetrics) {
 async fn run(config: &Config, supervisor: &Supervisor, extra: &AgentMetrics) {
     let mut ticks = interval(config.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (began, mut is_ok) = (SystemTime::now(), true);
+    let began = SystemTime::now();
+    let mut is_ok = true;
     loop {
         ticks.tick().await;
         let (Ok(metrics), Ok(me)) = (supervisor.metrics().await, supervisor.me().await) else {
@@ -42,7 +43,8 @@ async fn run(config: &Config, supervisor: &Supervisor, extra: &AgentMetrics) {
         };
         let registry = extra.collect().await;
         metrics.register(&registry);
-        let (member, period) = (me.id.name.as_str(), [began, SystemTime::now()]);
+        let member = me.id.name.as_str();
+        let period = [began, SystemTime::now()];
         let body =
             encoding::request(&registry.gather(), &config.service, member, period).to_string();
         let exported = timeout(EXPORT_TIMEOUT, post(config, body)).await;

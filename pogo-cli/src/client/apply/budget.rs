@@ -119,8 +119,10 @@ impl Groups {
         let ready = |id: &ChildId| children.get(id).filter(|child| is_ready(child));
         // Among the ready children, stopping those that have crashed before costs the least.
         candidates.sort_by_cached_key(|id| ready(id).map(|child| child.restarts == 0));
-        let (mut tallies, held) = (self.tally(children, |_| true), self.siblings(broken));
-        let (mut batch, mut waiting) = (Vec::new(), Vec::new());
+        let mut tallies = self.tally(children, |_| true);
+        let held = self.siblings(broken);
+        let mut batch = Vec::new();
+        let mut waiting = Vec::new();
         for id in candidates {
             let child = ready(&id);
             if batch.len() >= limits.size && (child.is_some() || !limits.takes_all_down) {
@@ -197,7 +199,8 @@ mod tests {
     /// Parses groups such as `rs rb`: a letter for each replica that is ready, starting, in backoff, paused or busy
     /// with a job. The groups are named `a`, `b` and so on.
     fn cluster(text: &str) -> (Groups, Children) {
-        let (mut specs, mut children) = (Vec::new(), Children::new());
+        let mut specs = Vec::new();
+        let mut children = Children::new();
         for (group, states) in ('a'..).zip(text.split(' ')) {
             for (index, state) in states.chars().enumerate() {
                 let id = format!("{group}{index}");
@@ -257,7 +260,8 @@ mod tests {
             ("rp", "", None),
             ("j", "", Some(Obstacle::ScheduledRun)),
         ] {
-            let ((groups, children), broken) = (cluster(states), ids(broken).into_iter().collect());
+            let (groups, children) = cluster(states);
+            let broken = ids(broken).into_iter().collect();
             let (_, waiting) = groups.next_batch(ids("a0"), &children, &broken, THREE);
             assert_eq!(waiting.first().map(|(_, it)| *it), expected, "{states}");
         }

@@ -75,7 +75,8 @@ mod tests {
 
     fn lines(old: Value, new: Value) -> Vec<String> {
         let [old, new] = [old, new].map(|mut spec| {
-            (spec["id"], spec["kind"]) = (json!("a"), json!("command"));
+            spec["id"] = json!("a");
+            spec["kind"] = json!("command");
             crate::text::spec(spec).unwrap()
         });
         between(&old, &new).iter().map(ToString::to_string).collect()

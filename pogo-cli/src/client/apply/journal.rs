@@ -57,13 +57,15 @@ impl Journal {
         children: &Children,
     ) -> Changes {
         let change = |id: &ChildId| {
-            let (entry, spec) = (self.entries.get(id)?, *specs.get(id)?);
+            let entry = self.entries.get(id)?;
+            let spec = *specs.get(id)?;
             // An entry is obsolete if the child has been changed again since. A service that has exited is not listed.
             let expected = entry.generation.unwrap_or_default().next();
             let is_current = children
                 .get(id)
                 .map_or_else(|| Role::of(spec) == Role::Service, |it| it.generation == expected);
-            let (previous, applied) = (entry.previous.clone(), Some(spec.clone()));
+            let previous = entry.previous.clone();
+            let applied = Some(spec.clone());
             is_current.then(|| (id.clone(), Change { previous, applied, member: None, set: None }))
         };
         unchanged.iter().filter_map(change).collect()

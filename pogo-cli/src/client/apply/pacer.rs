@@ -79,9 +79,11 @@ impl Pacer {
         remaining: &mut Vec<ChildId>,
     ) -> Result<Turn, ClientError> {
         let groups = Groups::new(&cluster.specs().await?);
-        let (began, mut reported) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut reported = None;
         loop {
-            let (polled, listed) = (Instant::now(), cluster.children().await?);
+            let polled = Instant::now();
+            let listed = cluster.children().await?;
             let superseded = conflicts.find_new(cluster, &listed).await?;
             if !superseded.is_empty() {
                 return Ok(Turn::Superseded(superseded));

@@ -214,7 +214,8 @@ impl Plan {
 
     fn change_lines(&self) -> Vec<String> {
         let would = if self.dry_run { "would be " } else { "" };
-        let (mut lines, mut above) = (Vec::new(), None);
+        let mut lines = Vec::new();
+        let mut above = None;
         for (what, ids) in [
             ("created", &self.created),
             ("changed", &self.changed),

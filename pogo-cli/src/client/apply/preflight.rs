@@ -39,7 +39,8 @@ pub(super) async fn refused_in_batches(
     changes: Vec<(&ChildSpec, &ChildSpec)>,
     remedy: &str,
 ) -> Result<Vec<Failure>, ClientError> {
-    let (mut groups, mut failures) = (BTreeSet::new(), Vec::new());
+    let mut groups = BTreeSet::new();
+    let mut failures = Vec::new();
     for (_, spec) in changes.into_iter().filter(|(old, new)| old.placement != new.placement) {
         let group = (spec.placement.spread(), spec.placement.colocate());
         if group != (None, None) && groups.insert(group) {

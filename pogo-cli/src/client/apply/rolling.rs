@@ -287,7 +287,8 @@ impl Deploy<'_> {
         &mut self,
         mut remaining: Vec<ChildId>,
     ) -> Result<bool, ClientError> {
-        let (total, mut pacer) = (remaining.len(), Pacer::new(self.pace.0, self.pace.1));
+        let total = remaining.len();
+        let mut pacer = Pacer::new(self.pace.0, self.pace.1);
         let homes = self
             .record
             .changes

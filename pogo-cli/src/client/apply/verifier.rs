@@ -82,7 +82,8 @@ impl<'a> Verifier<'a> {
         let mut ids = remaining.iter().map(|id| id.parse()).collect::<Result<Vec<ChildId>, _>>()?;
         match pacer.next(&self.cluster, &mut Conflicts::default(), &mut ids).await? {
             Turn::Batch(batch, before) => {
-                (self.before, *remaining) = (before, ids.into_iter().map(String::from).collect());
+                self.before = before;
+                *remaining = ids.into_iter().map(String::from).collect();
                 Ok(batch.into_iter().map(String::from).collect())
             }
             Turn::Blocked(waiting) => {

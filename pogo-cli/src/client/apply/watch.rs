@@ -165,7 +165,8 @@ impl Watch {
         let mut reported = Instant::now();
         loop {
             let polled = Instant::now();
-            let (mut healthy, mut obstacle) = (0, None);
+            let mut healthy = 0;
+            let mut obstacle = None;
             let listed = cluster.children().await?;
             let superseded = conflicts.find_new(cluster, &listed).await?;
             if !superseded.is_empty() {
@@ -199,8 +200,8 @@ impl Watch {
             }
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 reported = Instant::now();
-                let (time, obstacle) =
-                    (format_duration(self.healthy_for), obstacle.unwrap_or_default());
+                let time = format_duration(self.healthy_for);
+                let obstacle = obstacle.unwrap_or_default();
                 note(format_args!(
                     "waiting: {healthy} of {total} have been healthy for {time}{obstacle}"
                 ));
@@ -314,7 +315,8 @@ impl Tracker {
     }
 
     fn observe_ending(&mut self, ending: Option<Ending>) -> Condition {
-        (self.instance, self.healthy_since) = (None, None);
+        self.instance = None;
+        self.healthy_since = None;
         self.has_completed = ending == Some(Ending::Completed) && self.role != Role::Service;
         match ending {
             Some(Ending::Completed) if self.role == Role::Service => Condition::Failed(
@@ -351,7 +353,8 @@ mod tests {
     }
 
     fn observed_by(mut tracker: Tracker, observations: &Value) -> Condition {
-        let (mut now, mut last) = (Instant::now(), None);
+        let mut now = Instant::now();
+        let mut last = None;
         for fields in observations.as_array().unwrap() {
             let mut child = json!({
                 "id": "w", "kind": "command", "member": "a", "restarts": 0, "generation": 2,

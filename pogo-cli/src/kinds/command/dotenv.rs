@@ -28,7 +28,8 @@ pub(super) fn expand(
     is_quoted: bool,
     lookup: impl Fn(&str) -> Option<String>,
 ) -> Result<String, &'static str> {
-    let (mut value, mut rest) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut rest = text.chars();
     while let Some(first) = rest.next() {
         let replacement = match (first, rest.clone().next()) {
             ('\\' | '$', Some('$')) => '$',

@@ -56,7 +56,8 @@ pub(super) fn parse(
     variables: &mut BTreeMap<String, String>,
 ) -> Result<Vec<String>, String> {
     let text = if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") };
-    let (mut doubts, mut bytes) = (BTreeMap::<_, Vec<String>>::new(), 0);
+    let mut doubts = BTreeMap::<_, Vec<String>>::new();
+    let mut bytes = 0;
     let mut lines = text.lines().zip(1_u32..);
     while let Some((line, number)) = lines.next() {
         // Concatenated files may each begin with a byte-order mark.

@@ -28,7 +28,8 @@ impl Environment {
         cx: &ChildContext<S>,
         policy: &SharedPolicy,
     ) -> io::Result<Self> {
-        let (settings, policy) = (settings.clone(), policy.current());
+        let settings = settings.clone();
+        let policy = policy.current();
         let load = spawn_blocking(move || -> io::Result<_> {
             policy.check(&settings).map_err(io::Error::other)?;
             let (mut variables, warnings) =

@@ -34,7 +34,8 @@ pub(super) struct OutputCapture {
 
 impl OutputCapture {
     pub(super) fn new<S>(output: &Output, cx: &ChildContext<S>) -> Self {
-        let (child, member) = (cx.id().clone(), cx.member().to_string());
+        let child = cx.id().clone();
+        let member = cx.member().to_string();
         Self { output: output.clone(), child, member, run: cx.run().get(), tail: Arc::default() }
     }
 
@@ -54,7 +55,8 @@ impl OutputCapture {
 
     /// Writes one line to the agent's log and the output buffer.
     pub(super) fn write(&self, pen: Pen, text: String) {
-        let (child, run) = (&self.child, self.run);
+        let child = &self.child;
+        let run = self.run;
         let stream = match pen {
             Pen::Stdout => "stdout",
             Pen::Stderr => "stderr",

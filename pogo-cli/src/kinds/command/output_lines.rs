@@ -39,7 +39,8 @@ impl<R: AsyncRead + Unpin> LineReader<R> {
         loop {
             let length = self.fill().await?;
             let bytes = self.pending.get(..length)?;
-            let (text, has_newline) = (plain_text(bytes), bytes.ends_with(b"\n"));
+            let text = plain_text(bytes);
+            let has_newline = bytes.ends_with(b"\n");
             self.pending.advance(length);
             let is_line = !text.is_empty() || (has_newline && !self.is_mid_line);
             self.is_mid_line = !has_newline && (is_line || self.is_mid_line);
@@ -148,7 +149,8 @@ mod tests {
     const STYLED: &str = "\x1b[1;32mé\x1b(B\x1b[m日\x1b]8;;file:///ü\x1b\\🦀\x1b]8;;\x07!";
 
     async fn lines(bytes: &[u8]) -> Vec<String> {
-        let (mut reader, mut lines) = (LineReader::new(bytes), Vec::new());
+        let mut reader = LineReader::new(bytes);
+        let mut lines = Vec::new();
         while let Some(line) = reader.next_line().await {
             lines.push(line);
         }
@@ -180,7 +182,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn partial_line_appears_without_splitting_a_character() {
         let (mut program, pipe) = duplex(64);
-        let (mut reader, mut parts) = (LineReader::new(pipe), Vec::new());
+        let mut reader = LineReader::new(pipe);
+        let mut parts = Vec::new();
         for byte in STYLED.bytes().chain([b'\n']) {
             program.write_u8(byte).await.unwrap();
             parts.extend(timeout(2 * PARTIAL_LINE_DELAY, reader.next_line()).await.ok().flatten());

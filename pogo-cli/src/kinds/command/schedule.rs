@@ -55,7 +55,8 @@ pub(super) async fn run(
     if cx.spec().restart == Restart::Temporary {
         return Box::pin(become_permanent(cx)).await;
     }
-    let (metrics, capture) = (command.punctuality(), OutputCapture::new(&command.output, cx));
+    let metrics = command.punctuality();
+    let capture = OutputCapture::new(&command.output, cx);
     let schedule = schedule.observe(move |run| {
         metrics.count(run);
         write_end(&capture, run);
@@ -67,7 +68,8 @@ pub(super) async fn run(
 ///
 /// Such a spec has bypassed [`text::spec`]: it comes from a 0.1.0 member, a snapshot or the library.
 async fn become_permanent(cx: &ChildContext<ScheduleState>) -> Exit {
-    let (supervisor, child) = (cx.supervisor()?, cx.id());
+    let supervisor = cx.supervisor()?;
+    let child = cx.id();
     tracing::warn!(target: "pogo::schedule", %child, "removing `restart: temporary`, which would end the schedule with this member");
     // A start timeout would end a temporary child.
     cx.ready();
@@ -92,7 +94,8 @@ async fn become_permanent(cx: &ChildContext<ScheduleState>) -> Exit {
 /// Adds the result of a run to the program's output.
 fn write_end(capture: &OutputCapture, run: &RunRecord) {
     if let Some(took) = run.took_ms.map(Duration::from_millis) {
-        let (due, result) = (rfc3339(run.due), run.reason.as_deref().unwrap_or("ok"));
+        let due = rfc3339(run.due);
+        let result = run.reason.as_deref().unwrap_or("ok");
         capture.write(Pen::Pogo, format!("the run due at {due} ended after {took:.1?}: {result}"));
     }
 }

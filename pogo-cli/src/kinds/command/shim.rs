@@ -79,7 +79,8 @@ pub(super) fn run() -> io::Result<()> {
         let group = ControlGroup::of(std::process::id()).and_then(ControlGroup::make);
         match start(&request) {
             Ok(program) => {
-                let (group, stop) = (group.as_ref(), request.stop);
+                let group = group.as_ref();
+                let stop = request.stop;
                 let shim =
                     Shim { agent, program, has_ended: false, group, stop, stage: Stage::Running };
                 shim.supervise(child_exits).await;

@@ -83,7 +83,8 @@ impl<'a> ReportedProcess<'a> {
 
 impl Drop for ReportedProcess<'_> {
     fn drop(&mut self) {
-        let (cleanup, cause) = (self.process.cleanup(), stop_cause(self.cx));
+        let cleanup = self.process.cleanup();
+        let cause = stop_cause(self.cx);
         let warn = |why: &str| self.capture.warn(&format!("killed with SIGKILL{cause}: {why}"));
         match self.stage {
             Stage::Exited { is_success } if cleanup.had_leftovers => {

@@ -94,7 +94,8 @@ impl Child for ServiceMonitor {
                         let Some((Question::Status, reply)) = request else {
                             return Ok(cx.hand_over(&state)?);
                         };
-                        let (service, sight) = (service.name().to_owned(), state.told.sight());
+                        let service = service.name().to_owned();
+                        let sight = state.told.sight();
                         reply.send(Answer { service, sight: sight.cloned(), tally: state.tally.clone() });
                     }
                 }
@@ -143,7 +144,8 @@ fn tell(
     service: &Service,
     cx: &ChildContext<MonitorState>,
 ) -> Result<(), AppStatusError> {
-    let (child, service) = (cx.id(), service.name());
+    let child = cx.id();
+    let service = service.name();
     let error = sight.last_error.as_deref().unwrap_or_default();
     if *turned && !sight.up {
         tracing::warn!(%child, service, error, "the service is down");

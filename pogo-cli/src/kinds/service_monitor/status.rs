@@ -79,7 +79,8 @@ impl PublishedStatus {
     /// enough.
     fn is_far_from(&self, latency_ms: f64, now: Instant) -> bool {
         let Some(told) = &self.sight else { return true };
-        let (told, latency) = (told.latency_ms.max(QUICK_MS), latency_ms.max(QUICK_MS));
+        let told = told.latency_ms.max(QUICK_MS);
+        let latency = latency_ms.max(QUICK_MS);
         let is_due = self.at.is_none_or(|at| now.duration_since(at) >= LATENCY_EVERY);
         is_due && (latency >= told * 2.0 || latency <= told / 2.0)
     }

@@ -135,7 +135,8 @@ impl Operator {
     }
 
     fn action(&mut self, is_second: bool) -> Action {
-        let (name, other) = (self.pick(&["api", "web", "api-1", "web-0"]), self.random.below(2));
+        let name = self.pick(&["api", "web", "api-1", "web-0"]);
+        let other = self.random.below(2);
         match self.random.below(14) {
             0..=2 => Action::Apply(self.deploy(!is_second)),
             3 if !is_second => Action::Restart(group_of(name)),
@@ -173,7 +174,8 @@ impl Operator {
     }
 
     async fn begin(&mut self, action: Action) -> Running {
-        let (line, before) = (self.command_line(action), self.world.versions().await);
+        let line = self.command_line(action);
+        let before = self.world.versions().await;
         if let Action::Apply(deploy) = action {
             let changed = deploy.goal().into_iter().filter(|(_, version)| version.is_some());
             if deploy.version != self.latest.version {
@@ -358,12 +360,14 @@ impl Operator {
     }
 
     async fn round(&mut self) {
-        let (versions, paused) = (self.world.versions().await, self.world.paused().await);
+        let versions = self.world.versions().await;
+        let paused = self.world.paused().await;
         self.is_sound = !versions.values().any(|it| is_bad(*it));
         {
             let mut facts = self.world.probe.facts();
             facts.protected = versions.keys().filter(|id| !paused.contains(*id)).cloned().collect();
-            (facts.timeline, facts.is_holding) = (vec![facts.serving.clone()], false);
+            facts.timeline = vec![facts.serving.clone()];
+            facts.is_holding = false;
         }
         self.paused = paused;
         if versions.is_empty() {

@@ -69,7 +69,8 @@ impl Probe {
     }
 
     async fn serve(&self, version: u32, cx: ChildContext) -> Exit {
-        let (id, mut gate) = (cx.id().as_str(), self.gate.subscribe());
+        let id = cx.id().as_str();
+        let mut gate = self.gate.subscribe();
         let holds = |gate: &Gate| gate.is_some_and(|it| it.0 == version && id.starts_with(it.1));
         self.facts().is_holding |= holds(&gate.borrow());
         tokio::select! {
@@ -194,7 +195,8 @@ impl World {
     /// Waits until exactly the replicas that can run do so, with their stored spec.
     pub(super) async fn settle(&self) -> bool {
         eventually(async || {
-            let (mut expected, paused) = (self.versions().await, self.paused().await);
+            let mut expected = self.versions().await;
+            let paused = self.paused().await;
             expected.retain(|id, version| !paused.contains(id) && !fails(id, *version));
             let children = self.members[0].which_children(Listing::Global).await.unwrap();
             let running = children.iter().filter(|it| it.status == Status::Running);

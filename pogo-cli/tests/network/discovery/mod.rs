@@ -50,14 +50,16 @@ impl Hosts {
     fn start(&mut self, url: &str) {
         let at = self.agents.len();
         let url = url.replace("pogo.key", &self.key().display().to_string());
-        let (machine, base) = (self.lan.machine(at), self.dir.path().join(name(at)));
+        let machine = self.lan.machine(at);
+        let base = self.dir.path().join(name(at));
         self.agents.push(Agent::start(machine, &name(at), &url, [""; 0], &base));
     }
 
     /// Runs shell commands on the next machine. The last command must start an agent.
     fn paste(&mut self, commands: &str) {
         let at = self.agents.len();
-        let (machine, base) = (self.lan.machine(at), self.dir.path().join(name(at)));
+        let machine = self.lan.machine(at);
+        let base = self.dir.path().join(name(at));
         // Use `exec` so that the cleanup kills the agent and not just its shell.
         let commands = commands.replace("pogo agent", "exec pogo agent");
         let shell =

@@ -54,7 +54,9 @@ impl Membership for Member {
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        let (lan, machine, backend) = (Arc::clone(&self.lan), self.machine, self.backend.clone());
+        let lan = Arc::clone(&self.lan);
+        let machine = self.machine;
+        let backend = self.backend.clone();
         // The backend's thread inherits the namespace of the thread that spawns it.
         let joining = spawn_blocking(move || {
             lan.machine(machine).inside(move || {

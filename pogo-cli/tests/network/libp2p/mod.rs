@@ -27,10 +27,11 @@ fn sees(machine: &Namespace, names: &[&str]) {
 
 #[test]
 fn two_hosts_on_one_lan_discover_each_other_without_further_settings() {
-    let (lan, dir): (Lan, TempDir) =
-        (Lan::new(3), tempfile::tempdir().expect("failed to create directory"));
+    let lan: Lan = Lan::new(3);
+    let dir: TempDir = tempfile::tempdir().expect("failed to create directory");
     let start = |at: usize, name: &str, more: &str| {
-        let (base, url) = (dir.path().join(name), format!("libp2p://0.0.0.0?mdns=yes{more}"));
+        let base = dir.path().join(name);
+        let url = format!("libp2p://0.0.0.0?mdns=yes{more}");
         Agent::start(lan.machine(at), name, &url, [""; 0], &base)
     };
     let _one = start(0, "one", "");

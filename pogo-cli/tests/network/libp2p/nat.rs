@@ -36,7 +36,8 @@ const RELAY: &str = "203.0.113.1";
 impl Internet {
     /// Creates the networks. `masquerade` holds iptables options that control NAT port mapping.
     fn new(masquerade: &str) -> Self {
-        let (exchange, relay) = (Namespace::new(), Namespace::new());
+        let exchange = Namespace::new();
+        let relay = Namespace::new();
         exchange.ip(["link add exchange type bridge", "link set exchange up"]);
         plug(&exchange, &relay, "relay", &format!("{RELAY}/24"));
         let homes = [2, 3].map(|number| Home::new(&exchange, number, masquerade));
@@ -56,7 +57,8 @@ fn plug(exchange: &Namespace, machine: &Namespace, port: &str, address: &str) {
 
 impl Home {
     fn new(exchange: &Namespace, number: u8, masquerade: &str) -> Self {
-        let (router, machine) = (Namespace::new(), Namespace::new());
+        let router = Namespace::new();
+        let machine = Namespace::new();
         plug(exchange, &router, &format!("home{number}"), &format!("203.0.113.{number}/24"));
         router.ip([format!("link add lan type veth peer name eth0 netns {}", machine.pid())]);
         router.ip(["address add 192.168.1.1/24 dev lan", "link set lan up"]);

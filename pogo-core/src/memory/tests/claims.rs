@@ -29,7 +29,8 @@ fn free() -> Vec<Event> {
 /// Returns a cluster in which `a` holds the claim, `b` waits for it and no events are pending.
 fn held() -> (Fixture, SessionId, SessionId, FencingToken) {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     let first = token(&mut fixture, a);
     assert!(is_held(&mut fixture, b));
     fixture.events(a);

@@ -24,7 +24,8 @@ fn snapshot_of_a_new_member_includes_that_member() {
 #[test]
 fn statuses_reach_every_member_in_order() {
     let mut fixture = Fixture::with_delay(3, 50);
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.settle();
     fixture.events(b);
     fixture.events(a);
@@ -45,7 +46,8 @@ fn statuses_reach_every_member_in_order() {
 #[test]
 fn leave_is_reported_once_and_frees_the_name() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     assert!(matches!(fixture.ask(b, &MembershipRequest::Leave), Answer::Done));
     assert!(!fixture.hub.is_open(b));
@@ -82,7 +84,8 @@ fn suffix_that_makes_a_name_too_long_is_refused() {
 #[test]
 fn noticed_crash_is_reported_at_once() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     fixture.hub.crash(fixture.now, b, Crash::Noticed);
     assert_eq!(member_changes(&fixture.events(a)), ["-b Failed"]);
@@ -92,7 +95,8 @@ fn noticed_crash_is_reported_at_once() {
 #[test]
 fn silent_crash_is_reported_within_the_detection_window() {
     let mut fixture = Fixture::with_delay(7, 100);
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.settle();
     fixture.events(a);
     fixture.hub.crash(fixture.now, b, Crash::Silent);
@@ -116,7 +120,8 @@ fn snapshot_includes_a_crashed_member_until_detection() {
 #[test]
 fn restart_before_detection_replaces_the_old_incarnation() {
     let mut fixture = Fixture::new();
-    let (a, old) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let old = fixture.enter("b", 2);
     fixture.publish(old, vec![set("x", "running")]);
     fixture.hub.crash(fixture.now, old, Crash::Silent);
     fixture.join("b", 3);
@@ -142,7 +147,8 @@ fn incarnation_increases_even_if_the_wall_clock_steps_back() {
 #[test]
 fn rejoin_replaces_the_previous_session() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     let again = fixture.join("b", 2);
     assert_eq!(member_changes(&fixture.events(a)), ["-b Replaced", "+b"]);
@@ -153,7 +159,8 @@ fn rejoin_replaces_the_previous_session() {
 #[test]
 fn evicted_is_the_last_event_and_requests_fail() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
     fixture.hub.evict(fixture.now, &name("b"));

@@ -6,7 +6,8 @@ use crate::{
 
 fn partitioned() -> (Fixture, SessionId, SessionId) {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.publish(a, vec![set("x", "before")]);
     fixture.events(a);
     fixture.events(b);
@@ -47,7 +48,8 @@ fn newest_record_wins_after_a_heal() {
 #[test]
 fn tombstone_survives_the_heal() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
     fixture.hub.partition(fixture.now, &[names(&["a"])]);
     fixture.events(b);

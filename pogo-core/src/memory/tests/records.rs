@@ -4,7 +4,8 @@ use crate::memory::Crash;
 #[test]
 fn write_reaches_other_members_and_is_not_echoed() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     let x = record(1, 1, Some("x"));
     assert_eq!(fixture.put(a, "spec/x", x.clone()), PutOutcome::Applied);
@@ -40,7 +41,8 @@ fn tombstone_counts_as_present_and_a_newer_write_overrides_it() {
 #[test]
 fn race_of_two_compare_and_sets_has_one_winner() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     let first = record(1, 1, Some("first"));
     let absent =
         |fixture: &mut Fixture, s, r: &Record| fixture.put_if(s, "x", r.clone(), Expect::Absent);
@@ -81,7 +83,8 @@ fn batch_has_one_outcome_per_record_in_order() {
 #[test]
 fn oversize_value_changes_nothing() {
     let mut fixture = Fixture::with(HubConfig { max_value_bytes: 4, ..HubConfig::default() });
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     let put =
         |at, value| Put { key: key(at), record: record(1, 1, Some(value)), expect: Expect::Newer };
     let batch = vec![put("x", "fits"), put("y", "does not")];
@@ -100,7 +103,8 @@ fn oversize_value_changes_nothing() {
 #[test]
 fn acknowledged_write_survives_its_writer() {
     let mut fixture = Fixture::with_delay(1, 50);
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.settle();
     fixture.events(b);
     fixture.put(a, "x", record(1, 1, Some("x")));
@@ -117,7 +121,9 @@ fn batches_are_atomic_and_ordered_per_author_and_interleave_across_authors() {
     let mut orders = BTreeSet::new();
     for seed in 0..20 {
         let mut fixture = Fixture::with_delay(seed, 50);
-        let (a, b, c) = (fixture.join("a", 1), fixture.join("b", 2), fixture.join("c", 3));
+        let a = fixture.join("a", 1);
+        let b = fixture.join("b", 2);
+        let c = fixture.join("c", 3);
         fixture.settle();
         fixture.events(c);
         for n in 0..5 {
@@ -142,7 +148,8 @@ fn batches_are_atomic_and_ordered_per_author_and_interleave_across_authors() {
 #[test]
 fn owned_records_end_with_their_member_and_can_be_read_directly() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.publish(a, vec![set("x", "1"), set("y", "1")]);
     fixture.publish(a, vec![OwnedUpdate { key: key("x"), value: None }]);
     let id = fixture

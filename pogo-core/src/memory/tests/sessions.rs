@@ -37,7 +37,9 @@ fn scope() -> Scope {
 async fn join(backend: &MemoryBackend, name: &str, boot: u128) -> Result<Session, MembershipError> {
     let name = NameChoice::Exactly(MemberName::new(name).unwrap());
     let clock = Arc::new(TokioClock(Instant::now()));
-    let (cluster, scope, boot) = (cluster(), scope(), BootId::from_random(boot));
+    let cluster = cluster();
+    let scope = scope();
+    let boot = BootId::from_random(boot);
     let metadata = MemberMetadata::default();
     let within = Duration::from_secs(15);
     backend.join(Join { cluster, scope, name, boot, metadata, within, clock }).await
@@ -91,7 +93,8 @@ async fn dropping_every_part_of_a_session_is_a_crash() {
     let mut a = join(&backend, "a", 1).await.unwrap();
     let b = join(&backend, "b", 2).await.unwrap();
     synced(&mut a).await;
-    let (me, presence) = (b.me.clone(), Arc::clone(&b.presence));
+    let me = b.me.clone();
+    let presence = Arc::clone(&b.presence);
     drop(b);
     presence.publish(Vec::new()).await.unwrap();
     drop(presence);

@@ -16,7 +16,8 @@ fn is_unavailable(answer: &Answer) -> bool {
 #[test]
 fn wipe_reports_a_rollback_only_to_existing_members() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
     fixture.hub.wipe(fixture.now);
     assert_eq!(fixture.events(a), [Event::Evicted]);
@@ -40,7 +41,8 @@ fn wipe_reports_a_rollback_only_to_existing_members() {
 #[test]
 fn rollback_sends_an_older_snapshot_and_ends_no_session() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
     let backup = fixture.hub.backup();
     fixture.put(a, "spec/y", record(2, 1, Some("y")));
@@ -71,7 +73,9 @@ fn member_evicted_before_a_rollback_event_receives_it_on_rejoin() {
 #[test]
 fn lost_events_become_a_snapshot_without_false_leaves() {
     let mut fixture = Fixture::with_delay(4, 50);
-    let (a, b, c) = (fixture.join("a", 1), fixture.join("b", 2), fixture.join("c", 3));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
+    let c = fixture.join("c", 3);
     fixture.settle();
     let mut replay = Replay::default();
     replay.read(&mut fixture, b);
@@ -105,7 +109,8 @@ fn writer_keeps_a_write_made_while_its_snapshot_is_in_flight() {
 #[test]
 fn lost_claim_free_event_is_sent_again() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     for session in [a, b] {
         fixture.ask(session, &MembershipRequest::Acquire(vec![key("c")]));
     }
@@ -117,7 +122,8 @@ fn lost_claim_free_event_is_sent_again() {
 #[test]
 fn outage_delays_events_and_evicts_no_member() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     fixture.publish(a, vec![set("x", "1")]);
     fixture.hub.set_outage(fixture.now, true);
@@ -141,7 +147,9 @@ fn outage_delays_events_and_evicts_no_member() {
 #[test]
 fn crash_before_or_during_an_outage_is_detected_a_full_window_after_the_outage() {
     let mut fixture = Fixture::new();
-    let (a, b, c) = (fixture.enter("a", 1), fixture.enter("b", 2), fixture.enter("c", 3));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
+    let c = fixture.enter("c", 3);
     for session in [a, b] {
         fixture.ask(session, &MembershipRequest::Acquire(vec![key("c")]));
     }
@@ -167,7 +175,8 @@ fn crash_before_or_during_an_outage_is_detected_a_full_window_after_the_outage()
 #[test]
 fn briefly_isolated_member_misses_no_events() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     fixture.hub.set_member_outage(fixture.now, &name("b"), true);
     fixture.put(a, "spec/x", record(1, 1, Some("x")));
@@ -184,7 +193,8 @@ fn briefly_isolated_member_misses_no_events() {
 #[test]
 fn long_isolated_member_learns_of_its_eviction_on_reconnect() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     fixture.events(a);
     fixture.hub.set_member_outage(fixture.now, &name("b"), true);
     fixture.pass_millis(1_000);
@@ -202,7 +212,8 @@ fn long_isolated_member_learns_of_its_eviction_on_reconnect() {
 #[test]
 fn records_are_collected_only_while_all_members_are_connected() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
+    let a = fixture.enter("a", 1);
+    let b = fixture.enter("b", 2);
     let tombstone = record(1, 1, None);
     let collect = MembershipRequest::Collect(vec![(key("spec/x"), tombstone.stamp)]);
     fixture.put(a, "spec/x", tombstone);

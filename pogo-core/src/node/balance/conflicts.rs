@@ -62,7 +62,8 @@ impl Balance<'_> {
 
 impl<'a> Check<'a> {
     fn spread(&mut self, spec: &'a ChildSpec) -> Option<String> {
-        let (group, label) = (spec.placement.spread()?, spec.placement.spread_by());
+        let group = spec.placement.spread()?;
+        let label = spec.placement.spread_by();
         let loads = self.balance.loads;
         let (theirs, other) = *self.spread_by.entry(group).or_insert_with(|| {
             let existing = loads.spread_groups(group).find_map(|(label, group)| {
@@ -74,7 +75,8 @@ impl<'a> Check<'a> {
             label.map_or_else(|| "member".to_owned(), |label| format!("label {label:?}"))
         };
         (theirs != label).then(|| {
-            let (theirs, label) = (text(theirs), text(label));
+            let theirs = text(theirs);
+            let label = text(label);
             format!(
                 "{other:?} spreads group {group:?} by {theirs}, not by {label}; \
                  use the same `spread-by` or another group"
@@ -83,7 +85,8 @@ impl<'a> Check<'a> {
     }
 
     fn colocate(&mut self, spec: &'a ChildSpec) -> Option<String> {
-        let (group, balance) = (spec.placement.colocate()?, self.balance);
+        let group = spec.placement.colocate()?;
+        let balance = self.balance;
         let siblings = balance.loads.group(&GroupKey::Colocate(group.to_owned()));
         for (label, value) in &spec.placement.require {
             let (theirs, other) = *self.required.entry((group, label)).or_insert_with(|| {

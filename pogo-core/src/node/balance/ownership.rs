@@ -198,7 +198,8 @@ impl Balance<'_> {
         id: &ChildId,
         has_session: bool,
     ) -> Option<OfferChange> {
-        let (Cluster { me, children, members, .. }, planner) = (self.cluster, self.planner);
+        let Cluster { me, children, members, .. } = self.cluster;
+        let planner = self.planner;
         let child = children.get(id)?;
         let is_kept = members.get(me).is_some_and(Member::keeps) && !child.is_rejected_by(me);
         if child.local_offer().is_some_and(|it| is_kept || !planner.can_receive(it.to, child)) {

@@ -76,7 +76,8 @@ impl Balance<'_> {
     }
 
     fn load_reason(self, member: BootId) -> Option<String> {
-        let (policy, loads) = (self.planner.policy, self.loads);
+        let policy = self.planner.policy;
+        let loads = self.loads;
         let bound = policy.max_load.filter(|_| policy.weights.contains_key(&member))?;
         let source = if self.cluster.members.active().all(|it| it.max_load() == Some(bound)) {
             String::new()
@@ -96,7 +97,8 @@ impl Balance<'_> {
 
     /// Returns where a member's balanced children would go if it were drained.
     pub(in crate::node) fn preview_drain(self, member: BootId) -> BTreeMap<ChildId, BootId> {
-        let (mut policy, mut loads) = (self.planner.policy.clone(), self.loads.clone());
+        let mut policy = self.planner.policy.clone();
+        let mut loads = self.loads.clone();
         policy.weights.remove(&member);
         let planner = Planner { policy: &policy, ..self.planner };
         let moves = self.cluster.children.owned_by(member).filter_map(|id| {

@@ -104,7 +104,8 @@ impl Pass<'_> {
             let is_serving = !is_replica || child.is_some_and(Child::is_ready);
             Reverse((child.is_some_and(Child::is_hard_to_move), is_serving, matched, id.clone()))
         });
-        let (mut movable, mut listed) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        let mut movable = BTreeMap::<_, Vec<_>>::new();
+        let mut listed = BTreeSet::new();
         for id in children {
             let Some(from) = self.movable_from(&id) else { continue };
             if let Some((GroupKey::Colocate(name), _)) = self.loads.group_of(&id)

@@ -96,7 +96,8 @@ impl MemberFacts<'_> {
     /// Returns an error message if `state` is too large to store.
     pub(super) fn size_error(&self, state: &[u8]) -> Option<String> {
         let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        let (len, limit) = (state.len(), limit.min(STATE_BYTES));
+        let len = state.len();
+        let limit = limit.min(STATE_BYTES);
         (len > limit)
             .then(|| format!("the state has {len} bytes, but the backend allows at most {limit}"))
     }

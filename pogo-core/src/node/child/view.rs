@@ -24,7 +24,8 @@ pub(in crate::node) struct Generators {
 
 impl Generators {
     pub(in crate::node) fn new(seed: u64) -> Self {
-        let (hlc, rng) = (Hlc::default(), Rng::new(seed));
+        let hlc = Hlc::default();
+        let rng = Rng::new(seed);
         Self { hlc, rng, last_run: RunId::default(), last_read: 0, last_stop: 0 }
     }
 

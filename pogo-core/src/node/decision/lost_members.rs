@@ -304,7 +304,8 @@ impl Node {
             return self.losses.left.clear();
         }
         let now = self.now.mono;
-        let (me, members) = (self.boot, &self.members);
+        let me = self.boot;
+        let members = &self.members;
         let views = || {
             members.voters().filter(|it| it.info.id.boot != me).filter_map(|it| it.view.as_ref())
         };

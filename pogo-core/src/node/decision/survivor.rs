@@ -136,7 +136,8 @@ fn is_draining(boot: BootId, members: &Members) -> bool {
 /// Compares two holders by placement score, even if they are currently ineligible.
 fn by_placement(key: ChildKey, a: BootId, b: BootId, members: &Members) -> Ordering {
     let (Some(a), Some(b)) = (members.get(a), members.get(b)) else { return Ordering::Equal };
-    let (a, b) = (candidate(a), candidate(b));
+    let a = candidate(a);
+    let b = candidate(b);
     if precedes(key, &a, &b) {
         Ordering::Greater
     } else if precedes(key, &b, &a) {

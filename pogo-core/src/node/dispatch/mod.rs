@@ -46,7 +46,8 @@ impl Node {
     ) -> T {
         let Some((child, pools)) = self.children.get_with_pools(id) else { return T::default() };
         let member = &member_facts!(self, pools);
-        let (generators, effects) = (&mut self.generators, &mut self.effects);
+        let generators = &mut self.generators;
+        let effects = &mut self.effects;
         let result = self.forks.change(id, |forks| {
             change(&mut ChildView { id, child, forks, member, generators, effects })
         });

@@ -102,7 +102,8 @@ impl Entry {
             take_trailer(&mut rest)?.unwrap_or_else(|| legacy_history(&record, version));
         let extension: Option<Extension> = take_trailer(&mut rest)?;
         if let Some(position) = extension.as_ref().and_then(|it| it.completion) {
-            (history.position, history.is_completion) = (position, true);
+            history.position = position;
+            history.is_completion = true;
         }
         let alarm = extension.map(|it| it.alarm);
         let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
@@ -274,7 +275,8 @@ const fn record_of(version: Version, value: Bytes) -> Record {
 
 fn author_of(history: &History) -> BootId {
     let Position { term, sequence, .. } = history.position;
-    let (term, sequence) = (term.min((1 << 40) - 1), sequence.min((1 << 48) - 1));
+    let term = term.min((1 << 40) - 1);
+    let sequence = sequence.min((1 << 48) - 1);
     let branch = u128::from(history.branch.0);
     BootId::from_random(u128::from(term) << 80 | u128::from(sequence) << 32 | branch)
 }

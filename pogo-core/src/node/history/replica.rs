@@ -185,7 +185,8 @@ impl Replica {
         };
         self.lost.take_if(|lost| !is_older(lost));
         entry.value.take_if(|_| !(observer.keeps_value && is_current));
-        (self.head, self.failovers) = (Some(entry), 0);
+        self.head = Some(entry);
+        self.failovers = 0;
     }
 
     /// Forgets the stored stamp, because the backend may have gone back to an older record.
@@ -241,7 +242,9 @@ impl Replica {
 
     /// Discards what was known about the lives before `life`.
     pub(in crate::node) fn end_life(&mut self, life: Life) {
-        (self.announced, self.waived, self.lost) = (0, 0, None);
+        self.announced = 0;
+        self.waived = 0;
+        self.lost = None;
         if self.head(life).is_none_or(|it| it.history.is_legacy()) {
             self.discard_copy();
         }
@@ -266,7 +269,8 @@ impl Replica {
 
     /// Stops waiting for the entries that have not been found, because a run is ready without them.
     pub(in crate::node) fn waive(&mut self) {
-        (self.waived, self.lost) = (self.waived.max(self.announced), None);
+        self.waived = self.waived.max(self.announced);
+        self.lost = None;
     }
 
     /// Stops waiting for an entry that has lost to the head, although an idle mark may announce it. Returns whether it has.

@@ -186,8 +186,10 @@ impl Writer {
         }
         let tip = self.tip.as_ref().map(|it| it.version);
         entry.raise_above(replica.barrier(life, stored).max(tip));
-        (replica.highest, replica.own) = (position.sequence, Some((branch, position.sequence)));
-        (self.tip, self.branch) = (Some(Entry { value: None, ..entry.clone() }), Some(branch));
+        replica.highest = position.sequence;
+        replica.own = Some((branch, position.sequence));
+        self.tip = Some(Entry { value: None, ..entry.clone() });
+        self.branch = Some(branch);
         Ok(entry)
     }
 

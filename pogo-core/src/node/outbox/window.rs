@@ -38,12 +38,14 @@ impl<T> Window<T> {
         if self.waiting.is_empty() || self.requests >= requests || self.bytes >= BYTES {
             return None;
         }
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for (_, size) in self.waiting.iter().take(len) {
             if count > 0 && bytes + size > REQUEST_BYTES {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + size);
+            count = count + 1;
+            bytes = bytes + size;
         }
         let request = self.waiting.drain(..count).map(|(operation, _)| operation).collect();
         if self.waiting.is_empty() {
@@ -51,13 +53,15 @@ impl<T> Window<T> {
             self.waiting.shrink_to(SPARE_CAPACITY);
         }
         self.waiting_bytes -= bytes;
-        (self.requests, self.bytes) = (self.requests + 1, self.bytes + bytes);
+        self.requests = self.requests + 1;
+        self.bytes = self.bytes + bytes;
         Some((request, bytes))
     }
 
     /// Frees the capacity of a request that has a response.
     pub(super) const fn finish(&mut self, bytes: usize) {
-        (self.requests, self.bytes) = (self.requests - 1, self.bytes - bytes);
+        self.requests = self.requests - 1;
+        self.bytes = self.bytes - bytes;
     }
 
     /// Returns the bytes that are waiting or in flight.

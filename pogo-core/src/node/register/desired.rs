@@ -212,7 +212,8 @@ impl Desired {
         let over = if is_copy { old.over } else { new.over };
         let Activation { suspension, state, .. } = new.activation;
         let activation = Activation { suspension, state, ..old.activation };
-        let (declaration, failure) = (old.declaration.clone(), old.failure.clone());
+        let declaration = old.declaration.clone();
+        let failure = old.failure.clone();
         // An older release omits the end of the previous life.
         let previous_end = old.previous_end.max(new.previous_end);
         let completion = old.completion.clone();

@@ -52,14 +52,16 @@ pub(in crate::node) fn merge(
 fn with_end(mut value: SpecRecord, end: Option<SpecPosition>) -> SpecRecord {
     if end > value.last_end() {
         // The announced state may have been deleted.
-        (value.previous_end, value.activation.state) = (end, None);
+        value.previous_end = end;
+        value.activation.state = None;
     }
     value
 }
 
 /// Adds a known stop or completion to a later start whose writer has missed it.
 fn restore_end(known: &Desired, incoming: &Desired) -> Option<Record> {
-    let (end, life) = (known.life().after, incoming.life());
+    let end = known.life().after;
+    let life = incoming.life();
     // A snapshot revives a child directly above its stop, together with its state.
     let is_revived = known.version.hlc.checked_add(1) == Some(incoming.version.hlc);
     let is_missed = life.after < end && end < Some(life.at) && !is_revived;
@@ -99,7 +101,8 @@ fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
 
 /// Combines a pause or resume with a concurrent replacement or restart, so that both take effect (R32).
 fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
-    let (new, version) = (incoming.activation()?, incoming.version);
+    let new = incoming.activation()?;
+    let version = incoming.version;
     let old = known.activation().unwrap_or_default();
     if old.toggled_at == new.toggled_at {
         return None;
@@ -142,7 +145,8 @@ impl Context<'_> {
     /// Returns a tombstone if `incoming` creates a child that a newer list has removed.
     fn prune_again(&self, known: Option<&Desired>, incoming: &Desired) -> Option<Record> {
         let declaration = incoming.declaration()?;
-        let (set, written_by) = (declaration.set.as_ref()?, declaration.revision?);
+        let set = declaration.set.as_ref()?;
+        let written_by = declaration.revision?;
         let manifest = self.manifest(set);
         let listed_by = manifest.filter(|it| it.has_id(self.id)).map(|it| it.revision);
         let pruning = manifest.filter(|it| it.prunes).map(|it| it.revision);
@@ -191,7 +195,8 @@ impl Context<'_> {
 
 /// Returns `known` with a version directly above that of `incoming`. The later pause or resume is kept.
 fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> Option<Record> {
-    let (over, declaration) = (Some(incoming.version), Some(Arc::new(declaration)));
+    let over = Some(incoming.version);
+    let declaration = Some(Arc::new(declaration));
     let mut value = SpecRecord { over, declaration, ..known.value()? };
     if value.spec.restart != Restart::Temporary {
         value.activation =

@@ -129,7 +129,8 @@ mod tests {
     #[test]
     fn updates_sort_by_time_between_their_start_and_the_next_write() {
         let start = version(100, UPDATE_TAG - 1);
-        let (first, second) = (version(200, 2).updating(start), version(300, 1).updating(start));
+        let first = version(200, 2).updating(start);
+        let second = version(300, 1).updating(start);
         assert!(start < first && first < second && second < version(101, 0));
         assert_eq!((start.written_at(), second.written_at()), (100, 300));
         assert!(first.is_by(BootId::from_random(2)) && !first.is_by(BootId::from_random(1)));
@@ -173,7 +174,8 @@ mod tests {
     #[test]
     fn restore_raises_only_an_initial_child_and_keeps_it_below_updates() {
         let initial = version(100, 1).initial();
-        let (restored, update) = (initial.restored(), version(200, 0).updating(initial));
+        let restored = initial.restored();
+        let update = version(200, 0).updating(initial);
         assert!(version(100, UPDATE_TAG - 2).initial() < restored && !restored.is_update());
         assert_eq!((update.restored(), version(100, 1).restored()), (update, version(100, 1)));
     }

@@ -238,8 +238,10 @@ impl Node {
     /// encoded.
     fn write_spec(&mut self, id: &ChangeId, spec: Option<&Arc<ChildSpec>>) -> Option<Reply> {
         let child = &id.child;
-        let (time, known) = (self.generators.hlc.tick(self.now.wall), self.known_stamp(child));
-        let (open, entry) = (self.first_change(child)?, self.children.get(child));
+        let time = self.generators.hlc.tick(self.now.wall);
+        let known = self.known_stamp(child);
+        let open = self.first_change(child)?;
+        let entry = self.children.get(child);
         let is_declared = matches!(&open.change, Change::Prune(list)
             if list.set.as_ref().is_some_and(|set| self.config.declared_lists.contains_key(set)));
         let writer = Writer {
@@ -349,7 +351,8 @@ impl Node {
     pub(in crate::node) fn on_change_written(&mut self, id: &ChangeId, stamp: Stamp) {
         let Some(open) = self.current(id) else { return };
         if open.is_repeat {
-            (open.is_repeat, open.in_flight) = (false, false);
+            open.is_repeat = false;
+            open.in_flight = false;
             open.shared = Some(stamp);
             return self.advance(&id.child);
         }
@@ -379,7 +382,8 @@ impl Node {
                 // would never succeed.
                 open.shared = found;
             }
-            (open.is_repeat, open.in_flight) = (false, false);
+            open.is_repeat = false;
+            open.in_flight = false;
             open.found = Some(Found(found));
             self.advance(&id.child);
         }
@@ -407,7 +411,8 @@ impl Node {
         if open.is_repeat && !is_own {
             // The record came from another member, so it has been replicated and the reply can rely
             // on it. This member's own record might exist nowhere else.
-            (open.is_repeat, open.in_flight) = (false, false);
+            open.is_repeat = false;
+            open.in_flight = false;
             open.shared = known;
             return self.advance(&id.child);
         }

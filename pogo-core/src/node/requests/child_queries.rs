@@ -75,7 +75,8 @@ impl Node {
         if child.owner() == Some(holder) || self.members.keeps(holder) || child.is_temporary() {
             return None;
         }
-        let (owner, id) = (child.owner(), &child.live_spec()?.0.id);
+        let owner = child.owner();
+        let id = &child.live_spec()?.0.id;
         let is_requested = |owner| self.moves.wants(id) || self.members.wants(owner, id);
         let has_successor = (holder != self.boot && child.local().is_some())
             || child.reports().any(|it| it.by != holder && it.is_holder());

@@ -79,9 +79,15 @@ impl Node {
         let mut value: MemberRecord = known.map(|(_, value)| value.clone()).unwrap_or_default();
         match change.action {
             MemberAction::Cordon => value.cordoned = true,
-            MemberAction::Uncordon => (value.cordoned, value.forgotten) = (false, false),
+            MemberAction::Uncordon => {
+                value.cordoned = false;
+                value.forgotten = false;
+            }
             MemberAction::Drain(order) => value.drain = Some(order),
-            MemberAction::Forget => (value.cordoned, value.forgotten) = (true, true),
+            MemberAction::Forget => {
+                value.cordoned = true;
+                value.forgotten = true;
+            }
         }
         let Ok(bytes) = to_json(&value) else {
             return self.emit_event(Event::bug("a member's record has no JSON form"));

@@ -31,7 +31,8 @@ impl Node {
         if !self.session.is_live() {
             return;
         }
-        let (size, is_held) = (self.batch_size(), self.publisher.is_held);
+        let size = self.batch_size();
+        let is_held = self.publisher.is_held;
         self.outbox
             .flush(size, is_held, |id, it| self.outputs.push_back(Output::Membership(id, it)));
         self.publish();

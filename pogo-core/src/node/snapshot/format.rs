@@ -149,8 +149,8 @@ impl ClusterSnapshot {
 }
 
 pub(crate) fn is_readable(child: &SavedChild) -> bool {
-    let (spec, state) =
-        (child.spec.value.as_ref(), child.state.as_ref().and_then(|it| it.value.as_ref()));
+    let spec = child.spec.value.as_ref();
+    let state = child.state.as_ref().and_then(|it| it.value.as_ref());
     spec.is_none_or(|it| SpecRecord::read(it).is_ok_and(|it| it.spec.id == child.id))
         && state.is_none_or(|it| StateRecord::unpack(it).is_ok())
 }

@@ -335,7 +335,8 @@ impl Children {
         let contested = self.table.columns.contested(key, times);
         for (id, row) in self.matching_entries(contested, |child| child.pool.is_some()) {
             let Some((_, child)) = self.table.rows.get(row) else { continue };
-            let (key, score) = (self.table.columns.key(row), self.table.columns.score(row));
+            let key = self.table.columns.key(row);
+            let score = self.table.columns.score(row);
             let owner = child.owner().map(|owner| (owner, score));
             if child.pool.is_some_and(|pool| self.pools.takes(pool, key, boot, owner)) {
                 self.hint_row(row);
@@ -350,7 +351,8 @@ impl Children {
 
     /// Returns the owner that the placement hash selects.
     pub(in crate::node) fn hash_owner(&self, id: &ChildId, child: &Child) -> Option<BootId> {
-        let (pool, key) = (child.pool?, ChildKey::new(id.as_str()));
+        let pool = child.pool?;
+        let key = ChildKey::new(id.as_str());
         self.pools
             .unless_rejected(pool, key, self.pools.owner(pool, key)?, |it| child.is_rejected_by(it))
     }
@@ -370,7 +372,8 @@ impl Children {
         choose: impl Fn(&Pools, PoolId, ChildKey) -> Option<BootId>,
     ) {
         let Some(row) = self.seek(id) else { return };
-        let (pool, key) = (self.get(id).and_then(|child| child.pool), self.table.columns.key(row));
+        let pool = self.get(id).and_then(|child| child.pool);
+        let key = self.table.columns.key(row);
         let owner_and_score = pool.and_then(|pool| {
             let chosen = choose(&self.pools, pool, key)?;
             let child = self.get(id)?;

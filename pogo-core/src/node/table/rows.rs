@@ -50,7 +50,8 @@ impl Table {
 
     /// Appends a child that is not in the table and returns its row index.
     pub(super) fn push(&mut self, id: ChildId) -> usize {
-        let (row, key) = (self.rows.len(), ChildKey::new(id.as_str()));
+        let row = self.rows.len();
+        let key = ChildKey::new(id.as_str());
         self.rows.push((id, Child::default()));
         self.columns.push(key);
         self.index.insert_unique(key.raw(), narrow(row), |it| self.columns.key(*it as usize).raw());
@@ -88,7 +89,8 @@ mod tests {
 
     #[test]
     fn prefetch_returns_row_indexes() {
-        let (mut table, ids) = (Table::default(), ["a", "b", "c"]);
+        let mut table = Table::default();
+        let ids = ["a", "b", "c"];
         for id in ids {
             table.push(ChildId::new(id).unwrap());
         }

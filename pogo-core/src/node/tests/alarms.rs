@@ -10,7 +10,8 @@ use crate::node::{
 const DUE: u64 = 1_060_000;
 
 fn set(solo: &mut TestNode, child: &str, at: u64) {
-    let (run, change) = (solo.run_of(child), AlarmChange::At(WallTime::from_millis(at)));
+    let run = solo.run_of(child);
+    let change = AlarmChange::At(WallTime::from_millis(at));
     solo.input(Input::ChildSetsAlarm { child: id(child), run, number: 1, change });
 }
 
@@ -44,7 +45,8 @@ fn handled_by_0_3_0(solo: &TestNode) -> Record {
 
 /// Delivers an alarm record above the stored one. Without `author`, it is a copy.
 fn overwrite_record(solo: &mut TestNode, at: u64, author: Option<u128>) {
-    let (key, node) = (alarm_key(&id("x")), solo.node.inspect());
+    let key = alarm_key(&id("x"));
+    let node = solo.node.inspect();
     let spec = SpecPosition::of(node.record(&id("x")).unwrap().0.version);
     let alarm = AlarmRecord {
         at: WallTime::from_millis(at),
@@ -94,7 +96,8 @@ fn alarm_is_not_early_and_each_run_receives_it_until_one_has_handled_it() {
 fn waiting_alarm_writes_nothing_and_then_wakes_an_idle_child() {
     let mut solo = armed();
     go_idle(&mut solo, "x");
-    let (puts, published) = (solo.puts.len(), solo.published.clone());
+    let puts = solo.puts.len();
+    let published = solo.published.clone();
     for left in [50_000, 5_000, 500] {
         reach(&mut solo, DUE - left);
     }
@@ -106,7 +109,8 @@ fn waiting_alarm_writes_nothing_and_then_wakes_an_idle_child() {
 
 #[test]
 fn next_owner_wakes_a_child_whose_owner_has_failed_to() {
-    let (mut former, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut former = TestNode::new();
+    let child = TestNode::child_of("b");
     former.running(&child);
     set(&mut former, &child, DUE);
     go_idle(&mut former, &child);
@@ -167,7 +171,8 @@ fn alarm_ends_with_the_life_of_its_child() {
 
 #[test]
 fn change_is_refused_while_an_older_member_is_live() {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("a"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.running(&child);
     solo.join("b");
     set(&mut solo, &child, DUE);
@@ -226,7 +231,8 @@ fn later_change_by_0_3_0_decides_even_after_that_member_has_left() {
 
 #[test]
 fn failed_handler_has_its_own_backoff_while_the_child_runs() {
-    let (mut solo, mut now) = (armed(), DUE);
+    let mut solo = armed();
+    let mut now = DUE;
     reach(&mut solo, now);
     for (failures, delay) in (1..).zip([1_000, 2_000, 4_000, 8_000, 16_000, 32_000, 60_000]) {
         solo.input(Input::ChildFailedAlarm { child: id("x"), run: solo.run_of("x") });

@@ -58,7 +58,8 @@ fn disallowed_program_is_the_pending_reason() {
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::Synced);
     solo.start(runs("x", "/bin/x")).unwrap();
-    let (field, value) = ("program".to_owned(), "/bin/x".to_owned());
+    let field = "program".to_owned();
+    let value = "/bin/x".to_owned();
     let why = PendingReason::NoMemberAllows { field: field.clone(), value: value.clone() };
     assert_eq!(why.to_string(), "no live member allows program \"/bin/x\"");
     assert_eq!(solo.status("x"), Some(Status::Pending { why }));
@@ -79,7 +80,8 @@ fn disallowed_program_is_the_pending_reason() {
 /// the old release.
 #[test]
 fn mixed_releases_neither_duplicate_nor_lose_children() {
-    let (mut new, mut old) = (TestNode::new(), TestNode::new());
+    let mut new = TestNode::new();
+    let mut old = TestNode::new();
     let allowed = [("a", "/bin/a"), ("b", "/bin/b")];
     for (name, program) in allowed {
         new.event(membership::Event::MemberUp(offering(name, &[program])));
@@ -92,11 +94,13 @@ fn mixed_releases_neither_duplicate_nor_lose_children() {
     }
     let mut waits = 0;
     for n in 0..300 {
-        let (child, program) = (format!("x{n}"), ["/bin/a", "/bin/b"][n % 2]);
+        let child = format!("x{n}");
+        let program = ["/bin/a", "/bin/b"][n % 2];
         for solo in [&mut new, &mut old] {
             solo.start(runs(&child, program)).unwrap();
         }
-        let (by_new, by_old) = (owner(&new, &child).unwrap(), owner(&old, &child).unwrap());
+        let by_new = owner(&new, &child).unwrap();
+        let by_old = owner(&old, &child).unwrap();
         let runs_there = by_old == "o" || allowed.contains(&(&*by_old, program));
         if runs_there {
             assert_eq!(by_new, by_old, "both releases must keep the child on its member");

@@ -17,7 +17,8 @@ fn drop_guard(solo: &mut TestNode, child: &str) {
 
 /// Returns a node with a busy child that would belong to `b`.
 fn busy(handover: Handover) -> (TestNode, String) {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.start(spec(&child).handover(handover)).unwrap();
     solo.ready(&child);
     solo.published.clear();
@@ -114,7 +115,8 @@ fn relabel(solo: &mut TestNode, mut spec: ChildSpec, mode: StartMode) {
 #[test]
 fn label_change_neither_interrupts_nor_repeats_a_run() {
     for restart in [Restart::Transient, Restart::Temporary] {
-        let (mut solo, job) = (TestNode::new(), spec("x").restart(restart));
+        let mut solo = TestNode::new();
+        let job = spec("x").restart(restart);
         solo.start(job.clone()).unwrap();
         solo.ready("x");
         relabel(&mut solo, job.clone(), StartMode::Replace);
@@ -129,7 +131,8 @@ fn label_change_neither_interrupts_nor_repeats_a_run() {
 #[test]
 fn label_change_does_not_hide_a_skipped_restart_or_stop() {
     for request in [Request::Terminate, Request::Restart] {
-        let (mut holder, mut writer) = (TestNode::new(), TestNode::new());
+        let mut holder = TestNode::new();
+        let mut writer = TestNode::new();
         holder.running("x");
         writer.running("x");
         writer.request(request(id("x")));

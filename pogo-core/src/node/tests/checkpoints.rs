@@ -75,7 +75,8 @@ fn termination_deletes_the_checkpoint() {
 /// start.
 pub(super) fn left_elsewhere(solo: &TestNode, absorb_by: Option<BootId>) -> Record {
     let kind = Kind::new("k").unwrap();
-    let (lineage, state) = (crate::id::StateSequence::new(9), bytes::Bytes::from_static(b"other"));
+    let lineage = crate::id::StateSequence::new(9);
+    let state = bytes::Bytes::from_static(b"other");
     let theirs =
         StateRecord { kind, lineage, absorb_by, state, is_checkpoint: absorb_by.is_none() };
     let bytes = Some(theirs.pack().unwrap());
@@ -90,7 +91,8 @@ fn absorbed_state_does_not_replace_the_checkpoint() {
     let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"mine");
-    let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, Some(boot("a"))));
+    let key = state_key(&id("x"));
+    let theirs = left_elsewhere(&solo, Some(boot("a")));
     solo.store.insert(key.clone(), theirs.clone());
     solo.event(membership::Event::Shared(vec![(key, theirs)]));
     assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
@@ -134,7 +136,8 @@ fn left_after_a_move(solo: &mut TestNode, b_runs_it: bool) -> membership::Event 
     if b_runs_it {
         solo.report("b", &child, ReportPhase::Running);
     }
-    let (key, mut theirs) = (state_key(&id(&child)), left_elsewhere(solo, Some(boot("a"))));
+    let key = state_key(&id(&child));
+    let mut theirs = left_elsewhere(solo, Some(boot("a")));
     theirs.stamp.version.author = boot("c");
     solo.store.insert(key.clone(), theirs.clone());
     membership::Event::Shared(vec![(key, theirs)])

@@ -180,7 +180,9 @@ fn strict_start_waits_until_its_claim_error_is_withdrawn() {
     let mut solo = TestNode::new();
     solo.answers_claims = false;
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
-    (solo.answers_claims, solo.claims, solo.answers_publish) = (true, Some(held(7)), false);
+    solo.answers_claims = true;
+    solo.claims = Some(held(7));
+    solo.answers_publish = false;
     solo.advance(Duration::from_secs(1));
     assert!(solo.started.is_empty(), "a crash now would not be attributed to the child");
     let publish = solo.unanswered.take().unwrap();

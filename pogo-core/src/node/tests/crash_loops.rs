@@ -5,7 +5,8 @@ use crate::node::wire::{FailuresRecord, to_json};
 
 /// Lets one process of each named member crash while it starts a child that `a` does not own.
 fn after_crashes_of(names: &[&str]) -> (TestNode, String) {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.join("b");
     solo.start(spec(&child)).unwrap();
     let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;
@@ -69,7 +70,8 @@ fn crash_loop_is_published_until_it_expires_or_the_member_leaves() {
 
 #[test]
 fn member_receives_no_children_during_its_probation() {
-    let (mut solo, child) = (restarted_after(&["1", "2", "3"]), TestNode::child_of("a"));
+    let mut solo = restarted_after(&["1", "2", "3"]);
+    let child = TestNode::child_of("a");
     solo.start(spec(&child)).unwrap();
     solo.advance(Duration::from_secs(19));
     let explained = solo.node.inspect().explain(&id(&child)).unwrap();
@@ -86,7 +88,8 @@ fn false_failure_of_the_running_process_is_not_a_crash() {
 
 #[test]
 fn probation_ends_on_request_or_if_no_other_member_is_available() {
-    let (mut asked, mut alone) = (restarted_after(&["1", "2"]), restarted_after(&["1", "2"]));
+    let mut asked = restarted_after(&["1", "2"]);
+    let mut alone = restarted_after(&["1", "2"]);
     assert!(is_cordoned(&asked));
     asked.request(Request::Uncordon(member_id("a").name));
     alone.down("b", DownReason::Failed);

@@ -137,7 +137,8 @@ fn failures_after_a_stable_run_do_not_undo_the_move() {
 
 #[test]
 fn child_is_not_left_to_a_member_that_ignores_rejections() {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("a"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.join("b");
     solo.start(spec(&child)).unwrap();
     for is_upgraded in [false, true] {
@@ -150,7 +151,8 @@ fn child_is_not_left_to_a_member_that_ignores_rejections() {
 
 #[test]
 fn rejection_missing_from_a_snapshot_is_dropped() {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     let owner = |solo: &TestNode| solo.node.inspect().owner(&id(&child)).unwrap().boot;
     solo.join("b");
     solo.owned("b", &OwnedKey::Rejection(id(&child)), Some(to_packed(&"no").unwrap()));

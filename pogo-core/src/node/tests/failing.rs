@@ -184,7 +184,8 @@ fn quarantine_persists_on_a_third_member_if_the_release_expires() {
 
 #[test]
 fn quarantine_persists_if_the_recipient_fails() {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     fail_until(&mut solo, &child, &no(), Timestamp::ZERO + MINUTE * 11);
     let tried = solo.started.len();

@@ -87,7 +87,8 @@ fn longer_history_survives_a_partition_without_compare_and_set() {
     let mut solo = without_cas();
     solo.running("x");
     (1..=10).for_each(|number| solo.keeps("x", number, b"mine"));
-    let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, None));
+    let key = state_key(&id("x"));
+    let theirs = left_elsewhere(&solo, None);
     solo.store.insert(key.clone(), theirs.clone());
     solo.event(membership::Event::Shared(vec![(key, theirs)]));
     assert_eq!(solo.stopped, []);
@@ -132,8 +133,8 @@ fn checkpoint_survives_a_handover_that_was_consumed_across_a_partition() {
     let mut solo = without_cas();
     solo.running("x");
     solo.keeps("x", 1, b"mine");
-    let (key, consumed) =
-        (state_key(&id("x")), Record { value: None, ..left_elsewhere(&solo, None) });
+    let key = state_key(&id("x"));
+    let consumed = Record { value: None, ..left_elsewhere(&solo, None) };
     solo.store.insert(key.clone(), consumed.clone());
     solo.event(membership::Event::Shared(vec![(key, consumed)]));
     assert_eq!(inherited_after(&solo, "x").unwrap(), "mine");
@@ -148,7 +149,8 @@ fn checkpoint_outdates_an_instance_that_has_only_had_handovers() {
         solo.leaves("x", b"handover");
         solo.ready("x");
     }
-    let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, None));
+    let key = state_key(&id("x"));
+    let theirs = left_elsewhere(&solo, None);
     solo.store.insert(key.clone(), theirs.clone());
     solo.event(membership::Event::Shared(vec![(key, theirs)]));
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Superseded);

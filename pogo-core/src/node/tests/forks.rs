@@ -73,7 +73,8 @@ fn superseded_state_is_retained_until_the_run_has_merged_it() {
 
 #[test]
 fn failed_checkpoint_is_unknown_only_if_an_attempt_may_have_been_applied() {
-    let (backend, reason) = ("test", String::new);
+    let backend = "test";
+    let reason = String::new;
     let failures = [
         (membership::MembershipError::Unavailable { backend, reason: reason() }, false),
         (membership::MembershipError::Ambiguous { backend, reason: reason() }, true),

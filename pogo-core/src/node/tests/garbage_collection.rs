@@ -23,7 +23,8 @@ fn member() -> TestNode {
 /// Returns a new process that has read the records of `former`.
 fn successor(former: &TestNode) -> TestNode {
     let mut solo = member();
-    (solo.store, solo.now.wall) = (former.store.clone(), former.now.wall);
+    solo.store = former.store.clone();
+    solo.now.wall = former.now.wall;
     solo.event(membership::Event::Shared(solo.store.clone().into_iter().collect()));
     solo
 }
@@ -120,7 +121,8 @@ fn marks_of_initial_children_survive_a_member_that_does_not_list_them() {
 #[test]
 fn orphaned_state_is_collected_unless_its_spec_is_unreadable() {
     let mut solo = member();
-    let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(1));
+    let kind = Kind::new("k").unwrap();
+    let lineage = StateSequence::new(1);
     let state =
         StateRecord { kind, lineage, absorb_by: None, state: "1".into(), is_checkpoint: true };
     store(&mut solo, spec_key(&id("newer")), "a future format".into());
@@ -163,7 +165,8 @@ fn late_removal_event_does_not_stop_a_child_that_was_started_again() {
 fn stopped_child_needs_no_memory_besides_its_row() {
     let mut solo = member();
     solo.join("b");
-    let (local, remote) = (TestNode::child_of("a"), TestNode::child_of("b"));
+    let local = TestNode::child_of("a");
+    let remote = TestNode::child_of("b");
     solo.running(&local);
     stop(&mut solo, &local);
     solo.start(spec(&remote)).unwrap();
@@ -180,8 +183,8 @@ fn stopped_child_needs_no_memory_besides_its_row() {
 #[test]
 fn state_tombstone_that_outlives_its_spec_is_collected() {
     let mut solo = member();
-    let (key, record) =
-        (state_key(&id("x")), solo.node.generators.new_record(solo.node.now, solo.node.boot, None));
+    let key = state_key(&id("x"));
+    let record = solo.node.generators.new_record(solo.node.now, solo.node.boot, None);
     solo.store.insert(key.clone(), record.clone());
     solo.event(membership::Event::Shared(vec![(key, record)]));
     pass_minutes(&mut solo, 65);

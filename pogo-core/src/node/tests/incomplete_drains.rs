@@ -87,7 +87,8 @@ fn denied_claim_is_requested_again_when_ownership_returns() {
 fn timed_out_change_is_not_retried() {
     let mut solo = TestNode::new();
     solo.answers_put = false;
-    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    let specs = vec![spec("x")];
+    let mode = StartMode::Start;
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
     solo.advance(Duration::from_secs(6));
     assert_eq!(solo.replies.len(), 1);
@@ -103,7 +104,8 @@ fn timed_out_change_is_not_retried() {
 fn overlong_address_stays_out_of_the_report() {
     let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
-    let (run, endpoint) = (solo.run_of("x"), Some("u".repeat(4 * 1024)));
+    let run = solo.run_of("x");
+    let endpoint = Some("u".repeat(4 * 1024));
     solo.input(Input::ChildReady { child: id("x"), run, endpoint });
     let info = solo.node.inspect().child(&id("x")).unwrap();
     assert_eq!((info.status, info.endpoint), (Status::Running, None));

@@ -20,7 +20,8 @@ fn new_life_does_not_inherit_state_whose_deletion_has_not_arrived() {
 
 #[test]
 fn holder_that_misses_the_stop_terminates_its_run_and_hands_nothing_over() {
-    let (mut holder, mut other) = (TestNode::new(), TestNode::new());
+    let mut holder = TestNode::new();
+    let mut other = TestNode::new();
     holder.running("x");
     holder.keeps("x", 1, b"old");
     other.event(membership::Event::Shared(holder.store.clone().into_iter().collect()));
@@ -68,7 +69,8 @@ fn stop_is_confirmed_after_the_local_run_is_told_to_stop() {
 #[test]
 fn stop_is_confirmed_once_the_holder_has_seen_it_or_is_overdue() {
     for responds in [true, false] {
-        let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+        let mut solo = TestNode::new();
+        let child = TestNode::child_of("b");
         solo.join("b");
         solo.learn_of_remote(spec(&child));
         let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;

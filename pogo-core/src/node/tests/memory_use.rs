@@ -49,10 +49,8 @@ fn crash_counts_are_freed_when_their_record_is_collected() {
     let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
-    let (key, record) = (
-        wire::crashes_key(&id(&child)),
-        solo.node.generators.new_record(solo.node.now, solo.node.boot, None),
-    );
+    let key = wire::crashes_key(&id(&child));
+    let record = solo.node.generators.new_record(solo.node.now, solo.node.boot, None);
     solo.event(membership::Event::Shared(vec![(key.clone(), record)]));
     assert!(has_detail(&mut solo, &child));
     solo.event(membership::Event::SharedGone(vec![key]));

@@ -427,14 +427,16 @@ impl TestNode {
 
     /// Ends the child's run successfully, handing over `state`.
     fn leaves(&mut self, child: &str, state: &'static [u8]) {
-        let (run, state) = (self.run_of(child), Some(bytes::Bytes::from_static(state)));
+        let run = self.run_of(child);
+        let state = Some(bytes::Bytes::from_static(state));
         let end = RunEnd { reason: ExitReason::Normal, finished: false, state };
         self.input(Input::ChildExited { child: id(child), run, end });
     }
 
     /// Writes a checkpoint from the child's run.
     fn keeps(&mut self, child: &str, number: u64, state: &'static [u8]) {
-        let (run, state) = (self.run_of(child), bytes::Bytes::from_static(state));
+        let run = self.run_of(child);
+        let state = bytes::Bytes::from_static(state);
         self.input(Input::ChildKeeps { child: id(child), run, number, state });
     }
 
@@ -495,7 +497,8 @@ impl TestNode {
 
     /// Delivers the spec of a child that already runs on `b`.
     fn learn_of_remote(&mut self, spec: ChildSpec) {
-        let (mut donor, child) = (Self::new(), spec.id.clone());
+        let mut donor = Self::new();
+        let child = spec.id.clone();
         donor.start(spec).unwrap();
         let version = donor.node.inspect().record(&child).unwrap().0.version;
         self.report_of("b", child.as_str(), version, ReportPhase::Running);

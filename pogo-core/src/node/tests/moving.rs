@@ -93,7 +93,8 @@ fn state_is_written_before_the_child_is_released() {
 #[test]
 fn stateless_release_names_a_newer_sequence_only_if_the_consumed_marker_was_rejected() {
     for (is_refused, lineage) in [(false, None), (true, Some(StateSequence::new(2)))] {
-        let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+        let mut solo = TestNode::new();
+        let child = TestNode::child_of("b");
         solo.running(&child);
         solo.request(Request::Restart(id(&child)));
         solo.leaves(&child, b"7");

@@ -72,7 +72,8 @@ fn failed_child_terminated_during_a_name_conflict_is_not_retried() {
 #[test]
 fn state_is_reported_lost_during_a_name_conflict() {
     let mut solo = displaced();
-    let (run, state) = (solo.run_of("x"), Some(bytes::Bytes::from_static(b"7")));
+    let run = solo.run_of("x");
+    let state = Some(bytes::Bytes::from_static(b"7"));
     let end = RunEnd { reason: ExitReason::Normal, finished: false, state };
     solo.input(Input::ChildExited { child: id("x"), run, end });
     let is_loss =
@@ -94,7 +95,8 @@ fn new_snapshot_replaces_a_member_despite_a_lower_incarnation() {
     solo.input(Input::Joined { me: member_id("a"), capabilities: capabilities() });
     solo.event(membership::Event::Reset { rolled_back: false });
     let mut later = info("b", MemberStatus::Active);
-    (later.id.boot, later.id.incarnation) = (boot("later"), Incarnation::new(2));
+    later.id.boot = boot("later");
+    later.id.incarnation = Incarnation::new(2);
     solo.event(membership::Event::MemberUp(later));
     assert!(!solo.node.members.is_live(boot("b")));
     assert!(solo.node.members.is_live(boot("later")));

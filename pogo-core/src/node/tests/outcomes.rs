@@ -118,7 +118,8 @@ fn all_or_nothing_batch_with_a_conflict_writes_nothing() {
     gossip.puts.clear();
     // The store has the conflicting child, but this member's feed has not delivered it yet.
     let mut lagging = TestNode::new();
-    (lagging.store, lagging.enforces_cas) = (gossip.store.clone(), true);
+    lagging.store = gossip.store.clone();
+    lagging.enforces_cas = true;
     for mut solo in [gossip, lagging] {
         solo.request(start(vec![spec("y"), spec("x").label("v", "2")], StartMode::Start));
         assert!(!may_have_applied(&mut solo));

@@ -238,7 +238,8 @@ fn rejected_replication_fails_only_for_a_locally_written_record() {
             solo.event(membership::Event::Shared(vec![(key, theirs)]));
         }
         solo.answers_put = false;
-        let (specs, mode) = (vec![spec("x")], StartMode::Start);
+        let specs = vec![spec("x")];
+        let mode = StartMode::Start;
         solo.request(Request::Start { specs, mode, all_or_nothing: false });
         let refused = MembershipError::Denied { backend: "test", reason: "no access".to_owned() };
         solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refused)));
@@ -363,7 +364,8 @@ fn child_awaiting_write_back_is_not_treated_as_terminated() {
 fn failed_write_is_retried_at_once_in_a_new_session() {
     let mut solo = TestNode::new();
     solo.answers_put = false;
-    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    let specs = vec![spec("x")];
+    let mode = StartMode::Start;
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
     let reason = "no answer".to_owned();
     let failed = MembershipError::Unavailable { backend: "solo", reason };
@@ -404,7 +406,8 @@ fn termination_succeeds_if_the_store_lost_the_record() {
 #[test]
 fn start_with_a_lost_response_does_not_overwrite_its_own_completion() {
     let mut solo = TestNode::new();
-    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    let specs = vec![spec("x")];
+    let mode = StartMode::Start;
     solo.node.handle(
         solo.now,
         Input::Client(RequestId::new(99), Request::Start { specs, mode, all_or_nothing: false }),
@@ -429,10 +432,8 @@ fn start_with_a_lost_response_does_not_overwrite_its_own_completion() {
 fn temporary_start_marker_delays_no_other_write() {
     for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (TestNode::new(), vec![2])] {
         for purpose in [Purpose::Child(id("x"), ChildWrite::StartMarker), Purpose::Fact] {
-            let (key, record) = (
-                Key::new("spec/x"),
-                solo.node.generators.new_record(solo.node.now, solo.node.boot, None),
-            );
+            let key = Key::new("spec/x");
+            let record = solo.node.generators.new_record(solo.node.now, solo.node.boot, None);
             let put = membership::Put { key, record, expect: membership::Expect::Newer };
             solo.node.outbox.put(put, purpose);
         }

@@ -16,9 +16,11 @@ fn delay(solo: &TestNode, child: &str) -> Option<StopDelay> {
 
 /// Returns a node with a stateful child that `b` has just requested.
 fn requested(config: &Config) -> (TestNode, String) {
-    let (mut solo, child) = (TestNode::with(config), TestNode::child_of("b"));
+    let mut solo = TestNode::with(config);
+    let child = TestNode::child_of("b");
     solo.running(&child);
-    let (run, usage) = (solo.run_of(&child), StateUsage::Stateful);
+    let run = solo.run_of(&child);
+    let usage = StateUsage::Stateful;
     solo.input(Input::ChildUsesState { child: id(&child), run, usage });
     solo.join("b");
     solo.want("b", &child);
@@ -74,7 +76,8 @@ fn child_with_oversized_state_does_not_go_idle() {
     let end = RunEnd { reason: ExitReason::Normal, finished: false, state: state.clone() };
     solo.input(Input::ChildExited { child: id("x"), run, end });
     assert_eq!(solo.started[1].inherited, state);
-    let (run, usage) = (solo.run_of("x"), StateUsage::Stateful);
+    let run = solo.run_of("x");
+    let usage = StateUsage::Stateful;
     solo.input(Input::ChildUsesState { child: id("x"), run, usage });
     solo.ready("x");
     assert_eq!(solo.status("x"), Some(Status::Running));
@@ -98,7 +101,8 @@ fn run_that_fails_after_an_undone_stop_restarts_with_backoff_and_its_state() {
 fn replacement_inherits_oversized_state() {
     let mut solo = TestNode::new();
     solo.running("x");
-    let (specs, mode) = (vec![with_other_args(spec("x"))], StartMode::Replace);
+    let specs = vec![with_other_args(spec("x"))];
+    let mode = StartMode::Replace;
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
     let state = Some(bytes::Bytes::from(vec![7; limits::STATE_BYTES + 1]));
     let end = RunEnd { reason: ExitReason::Normal, finished: false, state: state.clone() };
@@ -133,7 +137,8 @@ fn group_moves_one_child_until_its_successor_is_ready() {
     assert_eq!(solo.stopped.len(), 1);
     solo.report("b", "x", ReportPhase::Running);
     assert_eq!(solo.stopped.len(), 1, "`b` has not seen the announcement yet");
-    let (asks, echoes) = (BTreeMap::<BootId, u64>::new(), BTreeMap::from([(boot("a"), u64::MAX)]));
+    let asks = BTreeMap::<BootId, u64>::new();
+    let echoes = BTreeMap::from([(boot("a"), u64::MAX)]);
     solo.owned("b", &OwnedKey::Barrier, Some(to_packed(&(asks, echoes)).unwrap()));
     assert_eq!(solo.stopped.len(), 2);
 }
@@ -160,7 +165,8 @@ fn checkpoints_in_flight_are_bounded_and_reported_when_stuck() {
     }
     let mut sent = 0;
     for child in &children {
-        let (run, state) = (solo.run_of(child), bytes::Bytes::from_static(&STATE));
+        let run = solo.run_of(child);
+        let state = bytes::Bytes::from_static(&STATE);
         solo.node.handle(solo.now, Input::ChildKeeps { child: id(child), run, number: 1, state });
         while let Some(output) = solo.node.poll_output() {
             if let Output::Membership(_, MembershipRequest::Put(puts)) = output {

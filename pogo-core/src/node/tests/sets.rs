@@ -63,7 +63,8 @@ fn wanted(solo: &TestNode) -> Option<ChildSpec> {
 /// Applies revision 1 on both sides of a partition, then 2 on one side and 3 on the other.
 fn partition(lists: [Option<&ChildSpec>; 3], older_is_later: bool, manifest_lags: bool) {
     let case = format!("{lists:?}, later: {older_is_later}, lags: {manifest_lags}");
-    let (mut newer, mut older) = (replica(0), replica(if older_is_later { 20 } else { 5 }));
+    let mut newer = replica(0);
+    let mut older = replica(if older_is_later { 20 } else { 5 });
     apply(&mut newer, 1, lists[0]);
     if lists[0].is_some() {
         newer.keeps("x", 1, b"7");
@@ -107,7 +108,8 @@ fn list_that_is_superseded_midway_writes_nothing_more() {
 
 #[test]
 fn write_is_repeated_if_an_older_list_overtakes_its_acknowledgement() {
-    let (mut newer, mut older) = (replica(0), replica(20));
+    let mut newer = replica(0);
+    let mut older = replica(20);
     apply(&mut older, 1, Some(&with_other_args(spec("x"))));
     newer.answers_put = false;
     apply(&mut newer, 2, Some(&spec("x")));
@@ -123,7 +125,9 @@ fn member_that_started_alone_does_not_resume_a_child_or_repeat_a_job() {
         .into_iter()
         .flat_map(|it| [(it, 1), (it, 2), (it, 3)])
     {
-        let (mut cluster, mut alone, spec) = (replica(0), replica(20), spec("x").restart(restart));
+        let mut cluster = replica(0);
+        let mut alone = replica(20);
+        let spec = spec("x").restart(restart);
         apply(&mut cluster, 2, Some(&spec));
         if restart == Restart::Permanent {
             cluster.request(Request::Pause(id("x")));
@@ -159,7 +163,8 @@ fn finished_job_is_remembered_until_it_is_pruned() {
     for (list, is_adopted) in
         [(list(1), false), (list(1), true), (Arc::default(), false), (Arc::default(), true)]
     {
-        let (mut solo, job) = (replica(0), spec("x").restart(Restart::Temporary));
+        let mut solo = replica(0);
+        let job = spec("x").restart(Restart::Temporary);
         let declare =
             Request::List(ListRequest::Declare(Arc::clone(&list), vec![job.clone().into()]));
         if is_adopted {
@@ -216,7 +221,8 @@ fn job() -> ChildSpec {
 
 #[test]
 fn job_that_joins_a_set_while_it_reserves_its_start_runs_once() {
-    let (mut owner, mut other) = (replica(0), replica(5));
+    let mut owner = replica(0);
+    let mut other = replica(5);
     other.start(job()).unwrap();
     owner.answers_put = false;
     receive(&mut owner, spec_key(&id("x")), other.puts[0].record.clone());
@@ -233,7 +239,9 @@ fn job_that_joins_a_set_while_it_reserves_its_start_runs_once() {
 #[test]
 fn failure_of_a_job_is_kept_until_the_job_runs_again() {
     for joins_concurrently in [false, true] {
-        let (mut solo, mut other, mut late) = (replica(0), replica(5), replica(0));
+        let mut solo = replica(0);
+        let mut other = replica(5);
+        let mut late = replica(0);
         solo.start(job()).unwrap();
         solo.exit("x", ExitReason::StartTimeout);
         if joins_concurrently {
@@ -258,7 +266,8 @@ fn failure_of_a_job_is_kept_until_the_job_runs_again() {
 
 #[test]
 fn job_whose_run_was_lost_has_failed() {
-    let (mut before, mut after) = (replica(0), replica(0));
+    let mut before = replica(0);
+    let mut after = replica(0);
     before.start(job()).unwrap();
     replicate(&before, &mut after, "");
     assert_eq!((after.started.len(), after.node.inspect().failed_children().len()), (0, 1));
@@ -266,7 +275,8 @@ fn job_whose_run_was_lost_has_failed() {
 
 #[test]
 fn stop_removes_a_failed_or_declared_job() {
-    let (mut failed, mut declared) = (replica(0), replica(0));
+    let mut failed = replica(0);
+    let mut declared = replica(0);
     failed.start(job()).unwrap();
     failed.exit("x", ExitReason::StartTimeout);
     apply(&mut declared, 1, Some(&job()));
@@ -300,7 +310,8 @@ fn list_without_a_set_spares_sets_and_on_demand_children_and_leaves_no_records()
 
 #[test]
 fn pause_or_resume_and_a_concurrent_update_both_take_effect() {
-    let (old, new) = (spec("x"), with_other_args(spec("x")));
+    let old = spec("x");
+    let new = with_other_args(spec("x"));
     let start = |mode| Request::Start { specs: vec![new.clone()], mode, all_or_nothing: false };
     let declare = Request::List(ListRequest::Declare(Arc::default(), vec![new.clone().into()]));
     for (update, expected) in [
@@ -310,7 +321,8 @@ fn pause_or_resume_and_a_concurrent_update_both_take_effect() {
         (declare, &new),
     ] {
         for (pauses, update_at) in [(true, 5), (true, 20), (false, 5), (false, 20)] {
-            let (mut left, mut right) = (replica(0), replica(update_at));
+            let mut left = replica(0);
+            let mut right = replica(update_at);
             left.running("x");
             if !pauses {
                 left.request(Request::Pause(id("x")));

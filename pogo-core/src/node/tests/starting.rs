@@ -240,7 +240,9 @@ fn successful_publish_resets_the_report_backoff() {
     solo.running("x");
     for round in 0..10 {
         solo.answers_publish = false;
-        let (child, run, endpoint) = (id("x"), solo.run_of("x"), Some(format!("port {round}")));
+        let child = id("x");
+        let run = solo.run_of("x");
+        let endpoint = Some(format!("port {round}"));
         solo.input(Input::ChildReady { child, run, endpoint });
         let reason = "no answer".to_owned();
         let error = membership::MembershipError::Unavailable { backend: "solo", reason };
@@ -257,7 +259,8 @@ fn successful_publish_resets_the_report_backoff() {
 fn run_can_extend_its_start_timeout() {
     let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
-    let (run, by) = (solo.run_of("x"), Duration::from_secs(70));
+    let run = solo.run_of("x");
+    let by = Duration::from_secs(70);
     solo.input(Input::ChildExtendsStart { child: id("x"), run, by });
     solo.advance(Duration::from_secs(99));
     assert_eq!(solo.published("x"), Some(ReportPhase::Starting));

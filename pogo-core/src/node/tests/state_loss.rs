@@ -29,7 +29,8 @@ fn strict() -> Config {
 
 /// Returns a node that has seen the member `b` run a child and write two checkpoints, with those two records.
 fn witness(config: &Config) -> (TestNode, String, [Record; 2]) {
-    let (mut holder, child) = (node(config), TestNode::child_of("b"));
+    let mut holder = node(config);
+    let child = TestNode::child_of("b");
     holder.running(&child);
     let records = [b"1", b"2"].map(|state| {
         holder.keeps(&child, 1, state);

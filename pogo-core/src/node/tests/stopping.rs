@@ -28,7 +28,8 @@ fn wanted(solo: &TestNode) -> Option<String> {
 
 /// Returns both sides of a partition. Both know the child, and the right side's clock is later.
 fn partitioned(mode: StartMode) -> (TestNode, TestNode) {
-    let (mut left, mut right) = (without_cas(), without_cas());
+    let mut left = without_cas();
+    let mut right = without_cas();
     write(&mut left, mode, "first");
     deliver(&left, &mut right);
     right.advance(Duration::from_secs(10));
@@ -88,7 +89,8 @@ fn start_that_follows_a_replace_wins_despite_a_slow_clock() {
 
 #[test]
 fn member_that_starts_in_isolation_does_not_revive_an_initial_child() {
-    let (mut left, mut right) = (without_cas(), without_cas());
+    let mut left = without_cas();
+    let mut right = without_cas();
     write(&mut left, StartMode::Initial, "first");
     left.terminate("x");
     right.advance(Duration::from_secs(10));

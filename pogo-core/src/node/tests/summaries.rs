@@ -66,7 +66,8 @@ fn go_idle(solo: &mut TestNode, state: &'static [u8]) {
 
 #[test]
 fn state_of_an_idle_child_is_read_only_to_wake_it() {
-    let (mut author, mut solo) = (writer(0, 0, b""), TestNode::joining(&Config::default()));
+    let mut author = writer(0, 0, b"");
+    let mut solo = TestNode::joining(&Config::default());
     go_idle(&mut author, b"1");
     read_snapshot(&mut solo, &author.store, false);
     assert_eq!((solo.status("x"), state_reads(&solo)), (Some(Status::Idle), 0));
@@ -76,7 +77,8 @@ fn state_of_an_idle_child_is_read_only_to_wake_it() {
 
 #[test]
 fn summary_that_arrives_before_the_launch_delays_it_until_the_state_is_read() {
-    let (author, mut solo) = (writer(0, 1, b"1"), TestNode::new());
+    let author = writer(0, 1, b"1");
+    let mut solo = TestNode::new();
     let spec = wire::spec_key(&id("x"));
     solo.answers_publish = false;
     deliver(&mut solo, &spec, &author.store[&spec]);
@@ -91,7 +93,8 @@ fn summary_that_arrives_before_the_launch_delays_it_until_the_state_is_read() {
 
 #[test]
 fn writer_does_not_read_its_own_state_and_writes_it_back_after_a_rollback() {
-    let (mut solo, mut twin) = (writer(0, 1, b"1"), writer(0, 1, b"1"));
+    let mut solo = writer(0, 1, b"1");
+    let mut twin = writer(0, 1, b"1");
     let backup = solo.store.clone();
     twin.keeps("x", 2, b"2");
     solo.answers_put = false;

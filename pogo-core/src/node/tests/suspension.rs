@@ -39,7 +39,8 @@ fn deliver(from: &TestNode, to: &mut TestNode, key: &str) {
 
 /// Returns two gossip replicas of an idle child. The second one's clock is later.
 fn replicas() -> (TestNode, TestNode) {
-    let (mut left, mut right) = (without_cas(), without_cas());
+    let mut left = without_cas();
+    let mut right = without_cas();
     left.running("x");
     go_idle(&mut left, b"1");
     deliver(&left, &mut right, SPEC);
@@ -85,7 +86,8 @@ fn unchanged_state_is_written_if_a_checkpoint_in_flight_would_replace_it() {
     go_idle(&mut solo, b"1");
     wake(&mut solo);
     solo.ready("x");
-    let (run, before) = (solo.run_of("x"), solo.store[&Key::new(STATE)].clone());
+    let run = solo.run_of("x");
+    let before = solo.store[&Key::new(STATE)].clone();
     solo.answers_put = false;
     solo.input(Input::ChildKeeps { child: id("x"), run, number: 1, state: "2".into() });
     solo.answers_put = true;
@@ -120,7 +122,8 @@ fn idle_mark_replaces_an_older_record_than_expected() {
 #[test]
 fn creations_that_wait_for_a_store_share_one_request() {
     let mut solo = TestNode::new();
-    (solo.answers_put, solo.store_requests) = (false, 0);
+    solo.answers_put = false;
+    solo.store_requests = 0;
     for child in (0..100).map(|number| format!("c{number}")) {
         solo.request(Request::Activate { id: id(&child), spec: Some(spec(&child).into()) });
     }
@@ -182,10 +185,12 @@ fn concurrent_wakes_write_the_same_record() {
 
 #[test]
 fn wake_through_a_lagging_member_finds_the_pause_in_the_store() {
-    let (mut left, mut lagging) = (replicas().0, TestNode::new());
+    let mut left = replicas().0;
+    let mut lagging = TestNode::new();
     deliver(&left, &mut lagging, SPEC);
     left.request(Request::Pause(id("x")));
-    (lagging.store, lagging.enforces_cas) = (left.store, true);
+    lagging.store = left.store;
+    lagging.enforces_cas = true;
     wake(&mut lagging);
     assert_eq!((lagging.status("x"), lagging.started.len()), (Some(Status::Paused), 0));
 }
@@ -326,7 +331,8 @@ fn suspended_state_is_written_back_after_every_wipe_and_rollback() {
 
 #[test]
 fn last_holder_restores_a_checkpoint_that_it_only_read() {
-    let (mut author, mut reader) = (replicas().0, TestNode::new());
+    let mut author = replicas().0;
+    let mut reader = TestNode::new();
     author.store.get_mut(&Key::new(STATE)).unwrap().stamp.version.author = boot("b");
     deliver(&author, &mut reader, SPEC);
     deliver(&author, &mut reader, STATE);
@@ -342,7 +348,8 @@ fn last_holder_restores_a_checkpoint_that_it_only_read() {
 
 #[test]
 fn pause_announces_the_state_to_the_owner_without_delaying_a_drain() {
-    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running("x");
     go_idle(&mut solo, b"1");
     solo.running(&child);

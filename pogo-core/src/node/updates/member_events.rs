@@ -65,7 +65,8 @@ impl Node {
 
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
-        let (before, kept) = (cordons(self), self.members.keeps(boot));
+        let before = cordons(self);
+        let kept = self.members.keeps(boot);
         let had_features = self.members.get(boot).is_some_and(Member::has_known_features);
         if self.members.get(boot).is_some_and(|member| member.view.is_none()) {
             // A first view without a metadata record reveals an older release.

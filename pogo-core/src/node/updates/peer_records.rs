@@ -166,7 +166,8 @@ impl Node {
     pub(super) fn on_reporter_down(&mut self, id: &ChildId, member: &MemberId, reason: DownReason) {
         let boot = member.boot;
         let now = self.now.mono;
-        let (mut is_blamed, mut is_behind) = (false, false);
+        let mut is_blamed = false;
+        let mut is_behind = false;
         let crashed = reason != DownReason::Left;
         // After a store has lost data, a member that is late to rejoin still has its children's state (R15).
         let delay = self.config.failover_delay.max(self.session.recovers_until.since(now));

@@ -71,7 +71,8 @@ impl Node {
         self.track_prior_grace(id, value.as_ref());
         let desired = Desired::new(record, value, self.now.mono);
         let child = self.children.get(id);
-        let (known, context) = (child.and_then(Child::desired), self.merge_context(id, child));
+        let known = child.and_then(Child::desired);
+        let context = self.merge_context(id, child);
         if let Some(winner) = register::merge(known, &desired, context) {
             self.outbox.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
@@ -109,7 +110,8 @@ impl Node {
     /// No other member may ever have known both (R2, R32).
     pub(in crate::node) fn merge_overtaken(&mut self, id: &ChildId, own: &Record) {
         let child = self.children.get(id);
-        let (current, context) = (child.and_then(Child::desired), self.merge_context(id, child));
+        let current = child.and_then(Child::desired);
+        let context = self.merge_context(id, child);
         let Some(current) =
             current.filter(|it| !context.is_ordered && it.version > own.stamp.version)
         else {

@@ -54,10 +54,12 @@ fn check_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8])
 
 /// Returns a child's id, and valid values of its spec and state records.
 pub(crate) fn sample_child() -> Option<(ChildId, Bytes, Bytes)> {
-    let (id, kind) = (ChildId::new("a").ok()?, Kind::new("k").ok()?);
+    let id = ChildId::new("a").ok()?;
+    let kind = Kind::new("k").ok()?;
     let spec = ChildSpec::of_kind(id.clone(), kind.clone(), Args::new(&1_u8).ok()?);
     let spec = SpecRecord::of_a_new_child(Arc::new(spec)).write(Encoding::Short).ok()?;
-    let (lineage, state) = (StateSequence::new(3), Bytes::from_static(b"[1]"));
+    let lineage = StateSequence::new(3);
+    let state = Bytes::from_static(b"[1]");
     let state = StateRecord { kind, lineage, absorb_by: None, state, is_checkpoint: true };
     Some((id, spec, state.pack().ok()?))
 }

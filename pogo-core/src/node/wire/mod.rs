@@ -495,8 +495,10 @@ mod tests {
                 ..More::default()
             })),
         };
-        let (healthy, unhealthy) = (report(None), report(Some("disk full")));
-        let (short, long) = (healthy.pack().unwrap(), unhealthy.pack().unwrap());
+        let healthy = report(None);
+        let unhealthy = report(Some("disk full"));
+        let short = healthy.pack().unwrap();
+        let long = unhealthy.pack().unwrap();
         assert!(long.starts_with(&short));
         let (_, rest) = take_packed::<Report>(&long).unwrap();
         let released: (Option<AppStatus>, Option<String>) = postcard::from_bytes(rest).unwrap();

@@ -205,7 +205,8 @@ impl SpecRecord {
             && is_verbatim(id.as_str())
             && is_verbatim(kind.as_str())
             && self.round_trips();
-        let (head, tail) = (encoding.head(), encoding.tail());
+        let head = encoding.head();
+        let tail = encoding.tail();
         is_plain
             .then(|| [head, ID, id.as_str(), KIND, kind.as_str(), ARGS, args.as_json(), tail, "}"])
     }
@@ -410,7 +411,8 @@ mod tests {
     #[test]
     fn args_are_accepted_up_to_the_depth_that_members_can_decode() {
         for depth in [limits::ARGS_DEPTH, limits::ARGS_DEPTH + 1] {
-            let (id, kind) = (ChildId::new("a").unwrap(), Kind::new("k").unwrap());
+            let id = ChildId::new("a").unwrap();
+            let kind = Kind::new("k").unwrap();
             let spec = ChildSpec::of_kind(id, kind, Args::from_value(&nested(depth)));
             let generation = Generation::new(1);
             let record = SpecRecord {

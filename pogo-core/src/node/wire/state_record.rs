@@ -81,7 +81,8 @@ mod tests {
             absorb_by: Option<BootId>,
             state: Bytes,
         }
-        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
+        let kind = Kind::new("k").unwrap();
+        let lineage = StateSequence::new(3);
         let state = Bytes::from_static(b"41");
         let record = StateRecord { kind, lineage, absorb_by: None, state, is_checkpoint: true };
         let bytes = record.pack().unwrap();

@@ -43,7 +43,8 @@ impl StateSummary {
         let (state_len, rest) = postcard::take_from_bytes::<usize>(rest).ok()?;
         let tail_len = len.checked_sub(start.len() - rest.len())?.checked_sub(state_len)?;
         let tail = end.get(end.len().checked_sub(tail_len)?..)?;
-        let (head, tail) = (head.into(), tail.into());
+        let head = head.into();
+        let tail = tail.into();
         (recipient.is_none() && state_len > 0).then_some(Self { stamp, head, state_len, tail })
     }
 
@@ -80,7 +81,8 @@ mod tests {
     use crate::{node::wire::StateRecord, record::Stage, store::encode};
 
     fn record(state: &[u8], absorb_by: Option<BootId>) -> Record {
-        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
+        let kind = Kind::new("k").unwrap();
+        let lineage = StateSequence::new(3);
         let state = Bytes::copy_from_slice(state);
         let record = StateRecord { kind, lineage, absorb_by, state, is_checkpoint: true };
         let value = record.pack_with_trailer(&"history").unwrap();
@@ -100,7 +102,8 @@ mod tests {
     #[test]
     fn ends_of_a_record_give_its_summary_or_none() {
         let record = record(&[7; 1_000], None);
-        let (bytes, summary) = (encode(&record), StateSummary::of(&Key::new("state/a"), &record));
+        let bytes = encode(&record);
+        let summary = StateSummary::of(&Key::new("state/a"), &record);
         let of = |start, end| StateSummary::of_ends(&bytes[..start], &bytes[bytes.len() - end..]);
         assert_eq!(of(80, 80), summary);
         for (start, end) in (0..80).flat_map(|start| (0..20).map(move |end| (start, end))) {

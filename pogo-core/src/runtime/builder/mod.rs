@@ -100,10 +100,12 @@ impl Restarts {
                 let reason = "the longest delay must not be shorter than the first";
                 return Err(StartError::Setting { setting: "restart_delays", reason });
             }
-            (policy.first_delay, policy.longest_delay) = (first, longest);
+            policy.first_delay = first;
+            policy.longest_delay = longest;
         }
         if let Some((after, retry)) = self.quarantine {
-            (policy.patience, policy.quarantine_retry) = (Some(after), retry);
+            policy.patience = Some(after);
+            policy.quarantine_retry = retry;
         }
         Ok(policy)
     }
@@ -554,7 +556,8 @@ impl<B: Backends> Builder<B> {
 
     /// Validates the declared lists, and publishes their digests (R36).
     fn checked_sets(&mut self, kinds: &Kinds) -> Result<Vec<Arc<DeclaredSet>>, StartError> {
-        let (mut sets, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut sets = Vec::new();
+        let mut seen = BTreeSet::new();
         for (name, specs) in std::mem::take(&mut self.sets) {
             let set = DeclaredSet::new(&name, specs, (kinds, self.config.exclusivity), &mut seen)?;
             self.config.declared_lists.insert(set.name.clone(), set.digest);
@@ -605,7 +608,8 @@ impl<B: Backends> Builder<B> {
             Guarantee::BestEffort => self.config.accept_best_effort_claims,
             Guarantee::None => false,
         };
-        let (backend, capabilities) = (membership.name(), membership.capabilities());
+        let backend = membership.name();
+        let capabilities = membership.capabilities();
         for (kind, entity) in &self.config.entities {
             if entity.consistency == Consistency::Linearizable
                 && self.config.may_fork(*entity, &capabilities)

@@ -85,7 +85,8 @@ mod tests {
     use super::*;
 
     fn call(number: u64) -> RequestHeader {
-        let (child, kind) = (ChildId::new("a/1").unwrap(), "a".to_owned());
+        let child = ChildId::new("a/1").unwrap();
+        let kind = "a".to_owned();
         RequestHeader::Call { number, within_ms: 5, child, kind, replies: true }
     }
 

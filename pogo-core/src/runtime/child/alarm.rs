@@ -60,7 +60,8 @@ impl Run {
     pub(in crate::runtime) fn alarm_stored(&self, number: u64, refusal: Option<&str>) {
         let mut control = self.control();
         let alarm = &mut control.rare().alarm;
-        (alarm.due, alarm.received) = (None, None);
+        alarm.due = None;
+        alarm.received = None;
         self.mailbox.on_alarm_changed();
         while let Some(change) = alarm.changes.first_entry().filter(|it| *it.key() <= number) {
             // The child may have stopped waiting.
@@ -226,7 +227,8 @@ impl<S> ChildContext<S> {
         let due = self.run.until(|control| {
             let alarm = &mut control.rare().alarm;
             let (number, at) = alarm.due.take_if(|_| self.run.mailbox.begin_alarm())?;
-            (alarm.received, alarm.is_in_handler) = (Some(number), true);
+            alarm.received = Some(number);
+            alarm.is_in_handler = true;
             Some(at)
         });
         system_time(due.await)

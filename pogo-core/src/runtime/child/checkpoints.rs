@@ -132,7 +132,8 @@ mod tests {
     #[test]
     fn refusal_does_not_fail_an_earlier_request() {
         let mut checkpoints = Checkpoints::default();
-        let (first, second) = (checkpoints.begin(), checkpoints.begin());
+        let first = checkpoints.begin();
+        let second = checkpoints.begin();
         checkpoints.finish(second, Err(CheckpointError::Refused { reason: String::new() }));
         assert!(checkpoints.open[&first].is_none());
     }

@@ -194,8 +194,8 @@ mod tests {
     fn child_is_not_polled_past_the_deadline_of_its_session() {
         let manual_clock = Arc::<ManualClock>::default();
         manual_clock.lease.store(seconds(10), Ordering::SeqCst);
-        let (presence, clock) =
-            (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
+        let presence = Arc::<ManualClock>::clone(&manual_clock);
+        let clock = Arc::<ManualClock>::clone(&manual_clock);
         let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
         assert_eq!(fence.valid_for(), Duration::from_secs(9));
         let polls = AtomicU32::new(0);
@@ -220,8 +220,8 @@ mod tests {
     fn fence_keeps_its_last_deadline_after_the_session_ends() {
         let manual_clock = Arc::<ManualClock>::default();
         manual_clock.lease.store(seconds(10), Ordering::SeqCst);
-        let (presence, clock) =
-            (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
+        let presence = Arc::<ManualClock>::clone(&manual_clock);
+        let clock = Arc::<ManualClock>::clone(&manual_clock);
         let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
         manual_clock.lease.store(0, Ordering::SeqCst);
         manual_clock.now.store(seconds(4), Ordering::SeqCst);

@@ -363,13 +363,16 @@ impl Run {
 
     /// Creates the span for the child's future or one of its tasks.
     pub(super) fn span(&self) -> Span {
-        let (id, kind, member) = (&self.start.child, &self.start.spec.kind, &self.member);
+        let id = &self.start.child;
+        let kind = &self.start.spec.kind;
+        let member = &self.member;
         tracing::info_span!(target: "pogo::child", parent: None, "child", %id, %kind, %member)
     }
 
     /// Has the driver count and log a problem. If the driver is gone, logs it directly.
     pub(super) fn report(&self, topic: Topic, count: u64, reason: String) {
-        let (child, member) = (self.start.child.clone(), self.member.clone());
+        let child = self.start.child.clone();
+        let member = self.member.clone();
         let problem = Box::new(Problem { topic, child, member, reason, count });
         if let Err(SendError(Notice::Problem(problem))) =
             self.notices.send(Notice::Problem(problem))
@@ -399,7 +402,8 @@ impl Run {
         self: Arc<Self>,
         kind: &dyn Runnable,
     ) -> impl Future<Output = ExitReason> + use<> {
-        let (mut child, span) = (kind.start(Arc::clone(&self)), self.span());
+        let mut child = kind.start(Arc::clone(&self));
+        let span = self.span();
         // A disabled span must not add memory to every run.
         if !span.is_disabled() {
             child = Box::pin(child.instrument(span));

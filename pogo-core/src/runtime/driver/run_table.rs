@@ -334,7 +334,8 @@ impl RunTable {
     /// Checks whether this member can run `spec`. The check is application code, which may block or
     /// panic, so it runs on the application's runtime (R24).
     pub(in crate::runtime) fn check(&self, spec: Arc<ChildSpec>) {
-        let (code, notices) = (self.kinds.code(&spec.kind), self.notices.clone());
+        let code = self.kinds.code(&spec.kind);
+        let notices = self.notices.clone();
         self.runtime.spawn(async move {
             let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
             let result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))

@@ -45,7 +45,8 @@ impl Joiner {
     pub(super) async fn first(&self) -> Result<Session, StartError> {
         let mut last: Option<MembershipError> = None;
         let tries = async {
-            let (mut backoff, began) = (Self::backoff(), Instant::now());
+            let mut backoff = Self::backoff();
+            let began = Instant::now();
             loop {
                 match self.membership.join(self.join.clone()).await {
                     Err(error) if error.is_retryable() => {
@@ -84,12 +85,14 @@ impl Joiner {
             return Ok(join.await);
         }
         let mut join = pin!(join);
-        let (mut allowed, mut next) = (within, within.saturating_add(MARGIN));
+        let mut allowed = within;
+        let mut next = within.saturating_add(MARGIN);
         loop {
             match timeout(next, &mut join).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(_) if self.membership.is_join_progressing() => {
-                    (allowed, next) = (allowed.saturating_add(MARGIN), MARGIN);
+                    allowed = allowed.saturating_add(MARGIN);
+                    next = MARGIN;
                 }
                 Err(_) => return Err(allowed),
             }
@@ -250,7 +253,8 @@ impl SessionManager {
     /// Returns the lease deadline and peer probe results, or `None` without a session.
     pub(super) fn contact(&self) -> Option<Contact> {
         let State::Joined(session) = &self.state else { return None };
-        let (lease, answered) = (session.presence.lease_deadline(), session.presence.contacts());
+        let lease = session.presence.lease_deadline();
+        let answered = session.presence.contacts();
         Some(Contact { lease, answered })
     }
 

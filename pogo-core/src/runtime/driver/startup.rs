@@ -112,7 +112,8 @@ async fn serve(plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool
 
 fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     let me = session.me.clone();
-    let (boot, seed) = (plan.joiner.join.boot, plan.joiner.seed);
+    let boot = plan.joiner.join.boot;
+    let seed = plan.joiner.seed;
     let (command_sender, commands) = mpsc::unbounded_channel();
     let (notice_sender, notices) = mpsc::unbounded_channel();
     if !plan.children.is_empty() {

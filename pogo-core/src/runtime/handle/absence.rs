@@ -104,8 +104,8 @@ impl<B> Supervisor<B> {
         let sleep = |time| self.inner.ask(move |reply| Command::Sleep(time, reply));
         let confirm = async {
             while self.lookup(id).await?.is_none() {
-                let (commands, declared) =
-                    (self.inner.commands.clone(), self.inner.declared.clone());
+                let commands = self.inner.commands.clone();
+                let declared = self.inner.declared.clone();
                 match check(commands, declared, id.clone(), None).await? {
                     Absence::Confirmed | Absence::Presumed => break,
                     Absence::Arriving => sleep(CONFIRMATION_TIMEOUT / 100).await?,

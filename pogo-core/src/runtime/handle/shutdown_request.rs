@@ -33,7 +33,8 @@ impl<B> Supervisor<B> {
     /// ```
     #[doc(alias("SIGTERM", "ctrl_c", "signal"))]
     pub fn shutdown_requested(&self) -> impl Future<Output = io::Result<()>> + Send + use<B> {
-        let (signal, stopped) = (stop_signal(), self.stopped());
+        let signal = stop_signal();
+        let stopped = self.stopped();
         async move {
             let signal = signal?;
             tokio::select! {
@@ -63,8 +64,10 @@ fn stop_signal() -> io::Result<impl Future<Output = ()>> {
 fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     use tokio::signal::windows::{ctrl_break, ctrl_c, ctrl_close, ctrl_shutdown};
 
-    let (mut interrupt, mut terminate) = (ctrl_c()?, ctrl_break()?);
-    let (mut close, mut shutdown) = (ctrl_close()?, ctrl_shutdown()?);
+    let mut interrupt = ctrl_c()?;
+    let mut terminate = ctrl_break()?;
+    let mut close = ctrl_close()?;
+    let mut shutdown = ctrl_shutdown()?;
     Ok(async move {
         tokio::select! {
             _ = interrupt.recv() => {}

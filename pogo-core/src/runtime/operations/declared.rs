@@ -57,7 +57,8 @@ pub(in crate::runtime) async fn maintain(
 
 /// Returns whether the list has been applied in full.
 async fn apply_list(declared: &DeclaredSet, supervisor: &Supervisor<()>, revision: u64) -> bool {
-    let (set, revision) = (Some(declared.name.clone()), Some(revision));
+    let set = Some(declared.name.clone());
+    let revision = Some(revision);
     let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
     match apply::run(supervisor.clone(), declared.specs.clone(), &options).await {
         Ok(report) => report.superseded_by.is_none(),

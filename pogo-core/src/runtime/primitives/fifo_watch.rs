@@ -125,7 +125,8 @@ mod tests {
     #[tokio::test]
     async fn change_and_close_wake_the_receivers_in_order() {
         for is_changed in [true, false] {
-            let (sender, mut tasks) = (Sender::new(false), JoinSet::new());
+            let sender = Sender::new(false);
+            let mut tasks = JoinSet::new();
             for number in 0..20 {
                 let mut receiver = sender.subscribe();
                 tasks.spawn(async move { (number, receiver.wait_for(|it| *it).await.is_ok()) });

@@ -176,8 +176,8 @@ impl ManualDriver {
                     drop(self.runtime.spawn(reply_after(after, reply)));
                 }
                 HandleEffect::Backend(id, _) => {
-                    let (backend, what) =
-                        ("a manual driver", "backend requests without `next_effect`");
+                    let backend = "a manual driver";
+                    let what = "backend requests without `next_effect`";
                     self.route(id, Answer::Failed(MembershipError::Unsupported { backend, what }));
                 }
             }

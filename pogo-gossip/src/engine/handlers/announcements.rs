@@ -44,7 +44,8 @@ impl<A: Address> Engine<A> {
             && first.key.is_some()
             && (&first.scope, first.boot) == (&last.scope, last.boot)
         {
-            let (scope, boot) = (first.scope.clone(), first.boot);
+            let scope = first.scope.clone();
+            let boot = first.boot;
             let batch = updates.into_iter();
             let batch = batch.filter_map(|(it, value)| Some(OwnedUpdate { key: it.key?, value }));
             return self.announce_records(peer, &scope, boot, batch.collect());

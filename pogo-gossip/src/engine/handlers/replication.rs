@@ -68,7 +68,8 @@ impl<A: Address> Engine<A> {
     }
 
     pub(super) fn on_delta(&mut self, from: PeerId, link: LinkId, delta: Delta) {
-        let (owner, before) = (delta.owner, self.owned.at(delta.owner));
+        let owner = delta.owner;
+        let before = self.owned.at(delta.owner);
         if self.swim.peer(owner).is_none() {
             return;
         }
@@ -252,7 +253,8 @@ impl<A: Address> Engine<A> {
     /// Removes the records that a supervisor no longer needs. Anti-entropy spreads the removal.
     pub(super) fn on_collect(&mut self, scope: &Scope, batch: Vec<(Key, Stamp)>, call: CallId) {
         let seen_by_all = self.shared.seen_by_all(&self.peers_that_may_return());
-        let (mut remaining, mut gone) = (Vec::with_capacity(batch.len()), Vec::new());
+        let mut remaining = Vec::with_capacity(batch.len());
+        let mut gone = Vec::new();
         for (key, stamp) in batch {
             let key = ScopedKey { scope: scope.clone(), key };
             let is_removed =

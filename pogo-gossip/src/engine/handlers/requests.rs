@@ -192,7 +192,8 @@ fn too_large<'a>(
     mut records: impl Iterator<Item = (&'a Key, &'a Option<Bytes>)>,
 ) -> Option<MembershipError> {
     records.find_map(|(key, value)| {
-        let (key, value) = (key.as_str().len(), value.as_ref().map_or(0, Bytes::len));
+        let key = key.as_str().len();
+        let value = value.as_ref().map_or(0, Bytes::len);
         let (len, max) = if key > KEY_MAX { (key, KEY_MAX) } else { (value, VALUE_MAX) };
         (len > max).then_some(MembershipError::TooLarge { len, max })
     })

@@ -53,7 +53,9 @@ impl IdleState {
 
     /// Records that a message was received.
     pub(super) const fn end(&mut self) {
-        (self.theirs, self.asked, self.awaits) = (0, None, false);
+        self.theirs = 0;
+        self.asked = None;
+        self.awaits = false;
     }
 
     fn tick(&mut self) {

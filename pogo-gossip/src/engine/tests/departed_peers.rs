@@ -27,7 +27,8 @@ fn churn(net: &mut Net, members: usize) {
 /// Returns the dials that `host` makes and the bytes that it receives in ten seconds.
 fn idle_cost(net: &mut Net, host: usize) -> (usize, u32) {
     net.dials.clear();
-    (net.bandwidth, net.hosts[host].received) = (Some(u32::MAX), 0);
+    net.bandwidth = Some(u32::MAX);
+    net.hosts[host].received = 0;
     net.run(SECOND * 10);
     (net.dials.iter().filter(|(_, from, _)| *from == host).count(), net.hosts[host].received)
 }

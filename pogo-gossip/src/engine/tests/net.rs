@@ -213,7 +213,8 @@ impl Net {
 
     /// Starts the process of a host.
     pub(super) fn start(&mut self, host: usize) {
-        let (now, at) = (self.clock(host), self.address(host));
+        let now = self.clock(host);
+        let at = self.address(host);
         let it = &mut self.hosts[host];
         it.starts += 1;
         let number = (host as u64 + 1) * 1_000 + it.starts;
@@ -259,7 +260,8 @@ impl Net {
     }
 
     pub(super) fn request(&mut self, host: usize, request: MembershipRequest) -> CallId {
-        let (session, call) = (self.session(host), CallId(self.number()));
+        let session = self.session(host);
+        let call = CallId(self.number());
         self.handle(host, Input::Request { session, call, request });
         call
     }
@@ -319,7 +321,7 @@ impl Net {
         self.queue.retain(|_, it| !lost(it));
         self.close(end);
         self.later(LATENCY, host, Input::LinkDown(end));
-        let (owner, _) = (1 - host, other);
+        let owner = 1 - host;
         self.later(LATENCY, owner, Input::LinkDown(other));
     }
 
@@ -389,7 +391,8 @@ impl Net {
     }
 
     fn later(&mut self, after: Duration, host: usize, input: Input) {
-        let (at, start) = (self.now + after, self.hosts[host].starts);
+        let at = self.now + after;
+        let start = self.hosts[host].starts;
         let number = self.number();
         self.queue.insert((at, number), NetEvent::To(host, start, input));
     }
@@ -421,13 +424,15 @@ impl Net {
     fn execute(&mut self, host: usize, output: Output) {
         match output {
             Output::Datagram { to, packet } => {
-                let (target, from) = (self.host_at(to), self.address(host));
+                let target = self.host_at(to);
+                let from = self.address(host);
                 if let Some(target) = target.filter(|it| self.passes(host, *it)) {
                     self.later(LATENCY, target, Input::Datagram { from, packet });
                 }
             }
             Output::Dial(target) => {
-                let (number, start) = (self.number(), self.hosts[host].starts);
+                let number = self.number();
+                let start = self.hosts[host].starts;
                 let at = self.now + LATENCY;
                 self.queue.insert((at, number), NetEvent::Dial(host, start, target));
             }
@@ -540,7 +545,8 @@ impl Net {
             let error = DialError::Refused;
             return self.later(LATENCY, host, Input::DialFailed { target, error });
         }
-        let (mine, theirs) = (LinkId(self.number()), LinkId(self.number()));
+        let mine = LinkId(self.number());
+        let theirs = LinkId(self.number());
         self.ends.insert(mine, (host, theirs));
         self.ends.insert(theirs, (to, mine));
         self.later(LATENCY, to, Input::LinkUp { link: theirs, dialled: None });

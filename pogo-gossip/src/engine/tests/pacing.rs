@@ -61,7 +61,8 @@ fn assert_short_queues(net: &Net) {
 }
 
 fn slow(mut net: Net, host: Option<usize>) -> Net {
-    (net.bandwidth, net.slow_host) = (Some(BANDWIDTH), host);
+    net.bandwidth = Some(BANDWIDTH);
+    net.slow_host = host;
     net
 }
 
@@ -126,7 +127,8 @@ fn flood_of_small_writes_does_not_overflow_a_link() {
 #[test]
 fn huge_read_succeeds_and_is_overtaken_by_a_small_one() {
     // As many bytes as all states, in records that are sent although the reader has them.
-    let (mut net, value) = (Net::formed(2), "v".repeat(STATE_BYTES / 20));
+    let mut net = Net::formed(2);
+    let value = "v".repeat(STATE_BYTES / 20);
     let keys: Vec<_> = (0..STATES * 20).map(|n| Key::new(format!("state/{n}"))).collect();
     for key in &keys {
         net.request(0, put(key.as_str(), record(1, &value)));

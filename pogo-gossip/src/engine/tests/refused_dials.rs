@@ -53,7 +53,8 @@ fn member_that_refuses_tcp_and_udp_from_one_peer_stays_alive() {
 fn member_whose_proxy_refuses_is_left_to_the_failure_detector() {
     for (speaks_from, deaths) in [(addr(1), 1), (addr(9), 0)] {
         let mut net = Net::formed(2);
-        let (at, from) = (net.now, net.hosts[1].engine.as_ref().unwrap().config.me);
+        let at = net.now;
+        let from = net.hosts[1].engine.as_ref().unwrap().config.me;
         let packet = Packet { from, body: Body::Gossip, updates: Vec::new() };
         net.pause(1, true);
         net.run(Duration::from_millis(1));

@@ -143,7 +143,8 @@ fn anti_entropy_does_not_multiply_a_backlog() {
 #[test]
 fn heartbeats_postpone_a_failure_only_while_they_arrive() {
     let mut net = Net::formed(2);
-    let (began, link) = (net.now, net.ends_between(0, 1)[0]);
+    let began = net.now;
+    let link = net.ends_between(0, 1)[0];
     net.pause(1, true);
     for _ in 0..100 {
         net.handle(0, Input::Received { link, message: Signal::Heartbeat.message() });
@@ -157,7 +158,8 @@ fn heartbeats_postpone_a_failure_only_while_they_arrive() {
 #[test]
 fn slowly_arriving_hello_does_not_close_the_link() {
     let mut net = Net::formed(1);
-    let (now, link) = (net.clock(0), LinkId(99));
+    let now = net.clock(0);
+    let link = LinkId(99);
     let engine = net.hosts[0].engine.as_mut().unwrap();
     engine.handle(now, Input::LinkUp { link, dialled: None });
     engine.handle(now, Input::Received { link, message: Message::OwnedAck(0) });

@@ -153,7 +153,8 @@ impl Payload {
 /// * A stage marker lost, so another member may already have started the temporary child (R5).
 /// * A start lost to a tombstone that the writer never saw, because its clock is far behind.
 pub(in crate::engine) fn is_outranked(record: &Record, current: &Record) -> bool {
-    let (new, old) = (&record.stamp, &current.stamp);
+    let new = &record.stamp;
+    let old = &current.stamp;
     let is_mark = new.stage != Stage::Live && record.value.is_some();
     // An update that loses to a stop is not rewritten. It was applied, so it must not be reported as stale.
     let is_unseen = record.value.is_some()

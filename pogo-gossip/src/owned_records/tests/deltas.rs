@@ -41,7 +41,8 @@ fn unchanged_value_does_not_bump_the_version() {
 
 #[test]
 fn own_or_duplicate_delta_is_ignored() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish(vec![set(1, "a")]);
     let deltas = owner.deltas(&[]);
     assert_eq!(take(&mut owner, LINK, deltas.clone()), Applied::Mine);
@@ -55,7 +56,8 @@ fn own_or_duplicate_delta_is_ignored() {
 
 #[test]
 fn delta_parts_are_bounded_and_applied_when_the_last_arrives() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish((0..10).map(large).collect());
     owner.publish(vec![(key(20), Some(Bytes::from(vec![7; 200_000]))), set(21, "small")]);
     let deltas = owner.deltas(&[]);
@@ -96,7 +98,8 @@ fn incomplete_delta_changes_nothing_and_reports_one_gap() {
 
 #[test]
 fn parts_of_different_links_or_deltas_are_never_mixed() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish((0..4).map(large).collect());
     let old = owner.deltas(&[]);
     owner.publish((4..8).map(large).collect());
@@ -115,7 +118,8 @@ fn parts_of_different_links_or_deltas_are_never_mixed() {
 
 #[test]
 fn delta_from_a_later_version_reports_a_gap() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish(vec![set(1, "a")]);
     take(&mut replica, LINK, owner.deltas(&[]));
     owner.publish(vec![set(2, "a")]);
@@ -131,7 +135,9 @@ fn delta_from_a_later_version_reports_a_gap() {
 
 #[test]
 fn replica_builds_the_same_deltas_as_its_owner() {
-    let (mut owner, mut replica, mut third) = (store(0), store(1), store(2));
+    let mut owner = store(0);
+    let mut replica = store(1);
+    let mut third = store(2);
     owner.publish(vec![set(1, "a"), set(2, "a")]);
     take(&mut replica, LINK, owner.deltas(&[]));
     take(&mut third, LINK, replica.delta_since(peer(0), 0));
@@ -147,7 +153,9 @@ fn replica_builds_the_same_deltas_as_its_owner() {
 
 #[test]
 fn replica_behind_pruned_removals_gets_a_snapshot() {
-    let (mut owner, mut behind, mut near) = (store(0), store(1), store(2));
+    let mut owner = store(0);
+    let mut behind = store(1);
+    let mut near = store(2);
     owner.publish((0..9000).map(|n| set(n, "a")).collect());
     take(&mut behind, LINK, owner.deltas(&[]));
     owner.publish((0..100).map(|n| (key(n), None)).collect());
@@ -175,7 +183,8 @@ fn replica_behind_pruned_removals_gets_a_snapshot() {
 
 #[test]
 fn empty_snapshot_advances_the_version() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish(vec![set(1, "a")]);
     owner.publish(vec![(key(1), None)]);
     assert_eq!(take(&mut replica, LINK, owner.deltas(&[])), Applied::Changes { updates: vec![] });
@@ -189,7 +198,8 @@ fn incomplete_delta_is_dropped_when_it_exceeds_the_size_limit() {
     let part = |part: u32, more| {
         let change =
             super::super::Change { key: None, number: 1, value: Some(value.clone()), proof: None };
-        let (scope, boot) = (Scope::new("default").unwrap(), BootId::from_random(7));
+        let scope = Scope::new("default").unwrap();
+        let boot = BootId::from_random(7);
         let members = vec![super::super::MemberChanges { scope, boot, changes: vec![change] }];
         Delta { owner: peer(0), from: 0, to: 1, part, more, members, proof: None }
     };
@@ -202,7 +212,8 @@ fn incomplete_delta_is_dropped_when_it_exceeds_the_size_limit() {
 
 #[test]
 fn dropped_replica_restarts_at_version_zero() {
-    let (mut owner, mut replica) = (store(0), store(1));
+    let mut owner = store(0);
+    let mut replica = store(1);
     owner.publish((0..4).map(large).collect());
     take(&mut replica, LINK, owner.deltas(&[]));
     let mut other = store(2);

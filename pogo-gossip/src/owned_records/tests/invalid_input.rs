@@ -15,7 +15,8 @@ fn any_delta() -> impl Strategy<Value = Delta> {
         proof: None,
     });
     let members = vec(vec(change, 0..5), 0..3).prop_map(|members| {
-        let (scope, boot) = (Scope::new("default").unwrap(), BootId::from_random(7));
+        let scope = Scope::new("default").unwrap();
+        let boot = BootId::from_random(7);
         let of = |changes| MemberChanges { scope: scope.clone(), boot, changes };
         members.into_iter().map(of).collect()
     });
@@ -39,7 +40,9 @@ proptest! {
         store.publish(vec![(key(1), Some(Bytes::from_static(b"mine")))]);
         for (link, delta) in deltas {
             let before = store.at(delta.owner);
-            let (owner, from, to) = (delta.owner, delta.from, delta.to);
+            let owner = delta.owner;
+            let from = delta.from;
+            let to = delta.to;
             let applied = store.apply(LinkId(link), delta);
             if matches!(applied, Applied::Changes { .. }) {
                 prop_assert!(from <= before && before < to);

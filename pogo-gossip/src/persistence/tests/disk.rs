@@ -127,7 +127,9 @@ impl Member {
         let (reporter, reports) = mpsc::unbounded_channel();
         let persister = Persister::new(Path::new("data"), submit, reports, STALL_TIMEOUT);
         let writer = Writer::new(disk.clone(), 0, 0, reporter);
-        let (calls, answered, health) = (0, Vec::new(), Vec::new());
+        let calls = 0;
+        let answered = Vec::new();
+        let health = Vec::new();
         let ambiguous = Vec::new();
         let mut member =
             Self { engine, persister, writer, jobs, disk, now, calls, answered, ambiguous, health };
@@ -168,7 +170,8 @@ impl Member {
         let version = Version::of(self.calls, BootId::from_random(1), Some(&value));
         let record = Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value) };
         let put = Put { key: Key::new(key), record, expect: Expect::Newer };
-        let (session, call) = (SessionId(1), CallId(self.calls));
+        let session = SessionId(1);
+        let call = CallId(self.calls);
         self.feed(Input::Request { session, call, request: MembershipRequest::Put(vec![put]) });
         self.calls
     }

@@ -121,8 +121,9 @@ proptest! {
 fn stale_copy_does_not_restart_a_collected_finished_child() {
     let version = Version::of(1, BootId::from_random(1), Some(b"job"));
     let job = |stage| Record { stamp: Stamp { version, stage }, value: Some("job".into()) };
-    let (mut store, done, wall) =
-        (SharedStore::default(), job(Stage::Done), WallTime::from_millis(2));
+    let mut store = SharedStore::default();
+    let done = job(Stage::Done);
+    let wall = WallTime::from_millis(2);
     store.merge(key("spec/job"), done.clone());
     assert!(
         !store.collect_record(&key("spec/job"), done.stamp, wall, 0),

@@ -31,7 +31,8 @@ proptest! {
             (Just(writes), Just(twice).prop_shuffle())
         })
     ) {
-        let (mut a, mut b) = (SharedStore::default(), SharedStore::default());
+        let mut a = SharedStore::default();
+        let mut b = SharedStore::default();
         for (key, record) in &writes {
             let before = a.get(key).map(|it| it.stamp);
             let expected = match before {

@@ -16,7 +16,8 @@ const QUIC: &str = "/ip4/127.0.0.1/udp/0/quic-v1";
 
 /// Returns two connected nodes that have sent their first message. The first one dialled.
 async fn pair(config: Libp2pConfig) -> (Rogue, Rogue) {
-    let (mut one, mut other) = (Rogue::open(config.clone()).await, Rogue::open(config).await);
+    let mut one = Rogue::open(config.clone()).await;
+    let mut other = Rogue::open(config).await;
     let number = one.network.dials.begin(None);
     one.network.try_peer(number, other.me, other.network.swarm.listeners().cloned().collect());
     tokio::join!(
@@ -38,7 +39,8 @@ fn heartbeat(input: &Input<Identity>) -> Option<()> {
 #[tokio::test]
 async fn call_traffic_is_a_heartbeat_at_both_ends() {
     let (mut one, mut other) = Box::pin(pair(loopback())).await;
-    let (calls, to) = (std::sync::Arc::clone(&one.network.ways), other.me);
+    let calls = std::sync::Arc::clone(&one.network.ways);
+    let to = other.me;
     tokio::spawn(async move {
         while let Ok(mut stream) = calls.open(to).await {
             // The receiver hosts no member, so it closes each stream.
@@ -59,7 +61,8 @@ async fn quic_dials_use_the_listening_endpoint() {
 #[tokio::test]
 async fn joining_member_receives_compressed_records() {
     let (one, owner) = join(loopback(), "one").await;
-    let (key, value) = (Key::new("r/a"), Some(Bytes::from(vec![7; 200_000])));
+    let key = Key::new("r/a");
+    let value = Some(Bytes::from(vec![7; 200_000]));
     let update = OwnedUpdate { key: key.clone(), value: value.clone() };
     owner.presence.publish(vec![update]).await.unwrap();
     let (two, reader) =

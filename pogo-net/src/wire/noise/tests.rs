@@ -109,7 +109,8 @@ fn altered_shortened_repeated_and_reflected_frames_are_rejected() {
 #[test]
 fn key_and_recorded_handshake_do_not_decrypt_a_stream() {
     let member = Member::new(&[1]);
-    let (security, (hello, dialling)) = (&member.security, member.hello(1));
+    let security = &member.security;
+    let (hello, dialling) = member.hello(1);
     let (accepting, first) = Accepting::start(security, &hello).unwrap();
     let (reply, _) = respond(security, (&hello, &dialling), &first).unwrap();
     let (mut sealer, _) = accepting.finish(security, &reply).unwrap();
@@ -133,8 +134,10 @@ fn offer_cannot_be_removed_from_a_hello() {
 
 #[test]
 fn rotation_interrupts_nothing() {
-    let (one, two) = (Member::new(&[1]), Member::new(&[1]));
-    let (mut busy, mut idle) = (one.connect(&two), one.connect(&two));
+    let one = Member::new(&[1]);
+    let two = Member::new(&[1]);
+    let mut busy = one.connect(&two);
+    let mut idle = one.connect(&two);
     let exchange = |(ours, theirs): &mut (Ciphers, Ciphers)| {
         send(&mut ours.0, &mut theirs.1, b"ping").unwrap();
         send(&mut theirs.0, &mut ours.1, b"pong").unwrap();
@@ -155,7 +158,8 @@ fn rotation_interrupts_nothing() {
 
 #[test]
 fn removed_key_is_rejected_on_open_streams_too() {
-    let (member, stale) = (Member::new(&[2, 1]), Member::new(&[1]));
+    let member = Member::new(&[2, 1]);
+    let stale = Member::new(&[1]);
     let ((mut sealer, _), (_, mut opener)) = stale.connect(&member);
     let (hello, dialling) = stale.security.dial([1; 24]).unwrap();
     let mut legacy = member.security.accept(&hello, &[2; 24]).unwrap();

@@ -154,7 +154,8 @@ impl Decryptor {
         let end = rest.len().checked_sub(usize::from(*count) * PROOF).ok_or(Refusal::Truncated)?;
         let (message, proofs) = rest.split_at(end);
         if !proofs.is_empty() {
-            (self.proofs, self.verified) = (proofs.to_vec(), None);
+            self.proofs = proofs.to_vec();
+            self.verified = None;
         }
         self.verify_proofs()?;
         Ok(message)

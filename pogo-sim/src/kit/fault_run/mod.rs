@@ -82,8 +82,8 @@ impl<'a> FaultRun<'a> {
         let cluster = SimCluster::create(&initial, Rc::clone(&test.kinds), Laws::basic())?;
         let kinds = (test.kinds)()?;
         let targets = targets(test, &kinds)?;
-        let (mut runner, mut config) =
-            (ChildRunner::new(kinds, cluster.runtime.handle().clone()), Config::default());
+        let mut runner = ChildRunner::new(kinds, cluster.runtime.handle().clone());
+        let mut config = Config::default();
         config.exclusivity = plan.options.mode;
         for (set, specs) in test.declared.iter().chain(&test.applied) {
             runner
@@ -241,8 +241,9 @@ impl<'a> FaultRun<'a> {
     /// Undoes the operator's changes, and waits until every listed child runs once.
     fn repair(&mut self) -> Result<(), Violation> {
         self.eventually(|run| {
-            let (mut client, children, lists) =
-                (run.client(), run.children(), run.test.applied.clone());
+            let mut client = run.client();
+            let children = run.children();
+            let lists = run.test.applied.clone();
             let listed: Vec<_> = run.test.listed().map(|it| it.id.clone()).collect();
             let repairs = async move {
                 let member = client.member().await;
@@ -324,8 +325,8 @@ impl<'a> FaultRun<'a> {
         let began = self.cluster.now();
         let horizon = self.cluster.world.wall_time() + FAULT_TIME;
         self.eventually(|run| {
-            let (now, waited) =
-                (run.cluster.world.wall_time(), run.cluster.now().saturating_sub(began));
+            let now = run.cluster.world.wall_time();
+            let waited = run.cluster.now().saturating_sub(began);
             let mut reads = Vec::new();
             for target in run.targets.clone() {
                 let mut client = run.client();
@@ -453,9 +454,8 @@ impl<'a> FaultRun<'a> {
         &mut self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Violation> {
-        let (task, failed) = (self.cluster.spawn(task), || {
-            unavailable(None, "a request hangs or panics".to_owned())
-        });
+        let task = self.cluster.spawn(task);
+        let failed = || unavailable(None, "a request hangs or panics".to_owned());
         self.eventually(|_| task.0.is_finished().then_some(()).ok_or_else(failed))?;
         self.cluster.finished(task).ok_or_else(failed)
     }

@@ -16,7 +16,8 @@ const MAX_STEP_MILLIS: i64 = 70_000;
 
 /// Generates a plan whose members start at time zero. Without faults, it is a rolling restart.
 pub(crate) fn plan(shape: Shape, seed: u64, has_faults: bool) -> Plan {
-    let (mut builder, hosts) = (PlanBuilder::new(seed), members(0, shape.nodes));
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, shape.nodes);
     builder.plan.options =
         Options { disks: true, groups: false, ..options::draw(Draws::new(seed), shape) };
     // `memory://` cannot lose a reply, so it does not echo a member's writes as a store does.

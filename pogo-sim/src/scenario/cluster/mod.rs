@@ -108,7 +108,8 @@ impl Cluster {
         let early =
             if self.builder.chance(250) { self.hosts.len().div_ceil(2) } else { self.hosts.len() };
         let (first, later) = self.hosts.split_at(early);
-        let (first, later) = (first.to_vec(), later.to_vec());
+        let first = first.to_vec();
+        let later = later.to_vec();
         let within = [0, 500, 5_000];
         let within = self.builder.pick(&within).unwrap_or(500);
         self.builder.boot(&first, within);

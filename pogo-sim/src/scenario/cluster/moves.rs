@@ -24,7 +24,9 @@ impl Cluster {
     /// Schedules only planned changes: rolling restarts and cordons. A store may also fill up for a while.
     pub(super) fn schedule_planned_changes(&mut self, from: u64) {
         let options = &mut self.builder.plan.options;
-        (options.groups, options.loss, options.tail) = (true, 0, 0);
+        options.groups = true;
+        options.loss = 0;
+        options.tail = 0;
         if self.builder.chance(500) {
             self.builder.plan.options.state_size = self.builder.pick(&[50, 900]).unwrap_or(0);
             self.builder.plan.options.bandwidth = self.builder.pick(&[5_000, 50_000]).unwrap_or(0);

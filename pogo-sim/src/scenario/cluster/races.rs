@@ -65,7 +65,8 @@ fn stop_during_update(cluster: &mut Cluster) {
     let mut ops = vec![Op::Terminate { via, child: child.clone() }];
     for _ in 0..=cluster.builder.below(2) {
         let Some(via) = cluster.any_member() else { return };
-        let (plan, child) = (cluster.child_plan(&child), child.clone());
+        let plan = cluster.child_plan(&child);
+        let child = child.clone();
         let restarts = cluster.builder.chance(500);
         ops.push(if restarts {
             Op::Restart { via, child }
@@ -91,8 +92,8 @@ fn change_grace(cluster: &mut Cluster) {
     let lengthens = cluster.builder.chance(500);
     let Some(via) = cluster.builder.pick(if lengthens { &minority } else { &rest }) else { return };
     let detection = cluster.detection();
-    let (short, long) =
-        (cluster.builder.duration(1, 100), Duration::from_millis(detection + 3_000));
+    let short = cluster.builder.duration(1, 100);
+    let long = Duration::from_millis(detection + 3_000);
     let (before, after) = if lengthens { (short, long) } else { (long, short) };
     let plan = ChildPlan {
         stop: Stop::Ignored,

@@ -136,8 +136,14 @@ fn child_plan(builder: &mut PlanBuilder) -> ChildPlan {
         3 => plan.start = Start::Ready(long),
         4 => plan.then = Then::Fails(some),
         5 => plan.then = Then::Panics(some),
-        6 => (plan.then, plan.restart) = (Then::Ends(some), Restart::Transient),
-        7 => (plan.then, plan.restart) = (Then::Ends(some), Restart::Temporary),
+        6 => {
+            plan.then = Then::Ends(some);
+            plan.restart = Restart::Transient;
+        }
+        7 => {
+            plan.then = Then::Ends(some);
+            plan.restart = Restart::Temporary;
+        }
         8 => plan.stop = Stop::Ignored,
         9 => plan.stop = Stop::After(some),
         10 => plan.stop = Stop::Fails(some),

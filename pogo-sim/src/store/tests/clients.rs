@@ -95,7 +95,8 @@ fn feed_sends_a_snapshot_and_then_every_change_in_order() {
 #[test]
 fn compare_and_set_has_one_winner_and_is_idempotent() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     assert_eq!(fixture.put(a, "s", 2, Expect::Absent), PutOutcome::Applied);
     assert_eq!(
         fixture.put(b, "s", 3, Expect::Absent),
@@ -136,7 +137,9 @@ fn lost_reply_is_ambiguous_and_the_retry_is_idempotent() {
 #[test]
 fn lock_release_notifies_only_waiting_members() {
     let mut fixture = Fixture::new();
-    let (a, b, c) = (fixture.join("a", 1), fixture.join("b", 2), fixture.join("c", 3));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
+    let c = fixture.join("c", 3);
     fixture.token(a, "c");
     assert!(matches!(fixture.acquire(b, "c"), Ok(ClaimOutcome::HeldBy { .. })));
     fixture.events(b);
@@ -149,7 +152,8 @@ fn lock_release_notifies_only_waiting_members() {
 #[test]
 fn outage_fails_requests_but_evicts_no_member() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.run(3_000);
     fixture.events(a);
     fixture.store.set_outage(fixture.now, true);
@@ -190,7 +194,8 @@ fn request_in_flight_during_a_disconnect_is_ambiguous() {
 #[test]
 fn isolated_member_is_evicted_if_it_reconnects_too_late() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.run(1_000);
     fixture.events(a);
     fixture.store.set_cut_off(fixture.now, &name("a"), true);
@@ -244,7 +249,8 @@ fn requests_are_answered_after_access_is_revoked() {
 #[test]
 fn watcher_behind_a_compaction_reads_a_snapshot_without_false_leaves() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.run(100);
     fixture.store.set_stale(fixture.now, &name("b"), Duration::from_secs(1));
     fixture.put(a, "s", 1, Expect::Absent);
@@ -261,7 +267,8 @@ fn watcher_behind_a_compaction_reads_a_snapshot_without_false_leaves() {
 #[test]
 fn delayed_watch_catches_up_when_the_fault_ends() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.store.set_stale(fixture.now, &name("b"), Duration::from_secs(9));
     fixture.put(a, "s", 1, Expect::Absent);
     fixture.put(a, "t", 1, Expect::Absent);
@@ -278,7 +285,8 @@ fn delayed_watch_catches_up_when_the_fault_ends() {
 fn events_in_flight_speed_up_when_the_store_recovers() {
     let config = StoreConfig { delay: Duration::from_millis(1), ..StoreConfig::default() };
     let mut fixture = Fixture::with(config);
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.run(100);
     fixture.store.set_slow(fixture.now, 100_000);
     fixture.put(a, "s", 1, Expect::Absent);
@@ -311,7 +319,8 @@ fn lease_is_renewed_as_soon_as_a_slow_store_recovers() {
 #[test]
 fn gap_is_followed_by_a_snapshot_and_claims_that_became_free() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.token(a, "c");
     assert!(matches!(fixture.acquire(b, "c"), Ok(ClaimOutcome::HeldBy { .. })));
     fixture.store.set_stale(fixture.now, &name("b"), Duration::from_secs(9));
@@ -371,7 +380,8 @@ fn value_above_the_limit_is_refused_and_changes_nothing() {
 #[test]
 fn process_paused_past_its_lease_is_evicted_on_resume() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.run(500);
     fixture.store.set_paused(fixture.now, a, true);
     fixture.events(b);

@@ -15,7 +15,8 @@ fn rejoin(fixture: &mut Fixture, session: SessionId, member: &str, boot: u128) -
 #[test]
 fn wipe_evicts_members_and_reports_a_rollback_on_rejoin() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.put(a, "s", 1, Expect::Absent);
     fixture.events(b);
     fixture.store.wipe(fixture.now);
@@ -83,7 +84,8 @@ fn restored_backup_grants_no_claim_until_a_member_that_knows_the_epoch_rejoins()
 #[test]
 fn restore_ends_all_sessions_and_deletes_their_records() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.put(a, "s", 1, Expect::Absent);
     fixture.ask(b, owned("k", "old"));
     fixture.store.back_up();
@@ -136,7 +138,8 @@ fn failover_of_a_best_effort_store_loses_its_last_writes_and_tokens_grow() {
 #[test]
 fn early_lease_expiry_frees_claims_and_evicts_the_member() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     let before = fixture.token(a, "c");
     fixture.events(a);
     fixture.store.expire(fixture.now, &name("a"));

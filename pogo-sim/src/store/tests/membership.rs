@@ -82,8 +82,10 @@ async fn lease_is_renewed_without_a_feed_reader_and_expires_in_isolation() {
 #[tokio::test(start_paused = true)]
 async fn claims_pass_from_one_session_to_the_next() {
     let store = store();
-    let (a, b) = (join(&store, "a", 1).await, join(&store, "b", 2).await);
-    let (first, second) = (a.claims.unwrap(), b.claims.unwrap());
+    let a = join(&store, "a", 1).await;
+    let b = join(&store, "b", 2).await;
+    let first = a.claims.unwrap();
+    let second = b.claims.unwrap();
     let key = [Key::new("c")];
     assert!(matches!(first.acquire(&key).await.unwrap()[..], [ClaimOutcome::Held { .. }]));
     assert!(matches!(second.acquire(&key).await.unwrap()[..], [ClaimOutcome::HeldBy { .. }]));

@@ -19,7 +19,8 @@ fn name_of_a_live_member_is_taken() {
 #[test]
 fn restart_waits_for_the_old_lease_and_replaces_it() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 9));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 9);
     let old = fixture.joined(a).unwrap();
     fixture.store.crash(a);
     fixture.events(b);
@@ -50,7 +51,8 @@ fn join_waiting_for_a_name_is_rejected_if_its_holder_resumes() {
 #[test]
 fn rejoin_replaces_the_previous_session_at_once() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 9));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 9);
     let old = fixture.joined(a).unwrap();
     fixture.token(a, "c");
     fixture.events(b);

@@ -152,7 +152,8 @@ impl History {
 
     fn put(&mut self, session: SessionId) {
         self.hlc += 1;
-        let (hlc, key) = (self.hlc, format!("s{}", self.below(3)));
+        let hlc = self.hlc;
+        let key = format!("s{}", self.below(3));
         let request = MembershipRequest::Put(vec![put(&key, hlc, Expect::Newer)]);
         self.ask(session, request, Asked::Put(key, hlc));
     }

@@ -31,7 +31,8 @@ fn renewal_that_a_replaced_leader_acknowledges_does_not_move_the_deadline() {
 #[test]
 fn member_fails_over_from_a_hung_server_and_keeps_its_session() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     let token = fixture.token(a, "c");
     fixture.run(1_500);
     fixture.events(a);
@@ -56,7 +57,8 @@ fn member_fails_over_from_a_hung_server_and_keeps_its_session() {
 #[test]
 fn missing_own_write_reveals_a_restore_with_bumped_revision() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.store.back_up();
     let before = fixture.token(a, "c");
     let revision = fixture.store.server.revision;
@@ -76,7 +78,8 @@ fn missing_own_write_reveals_a_restore_with_bumped_revision() {
 #[test]
 fn missing_seen_record_reveals_a_restore_with_bumped_revision() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.store.back_up();
     fixture.put(a, "s", 1, Expect::Absent);
     fixture.store.crash(a);
@@ -90,7 +93,8 @@ fn missing_seen_record_reveals_a_restore_with_bumped_revision() {
 #[test]
 fn session_survives_a_restore_that_loses_nothing_it_saw() {
     let mut fixture = Fixture::new();
-    let (a, b) = (fixture.join("a", 1), fixture.join("b", 2));
+    let a = fixture.join("a", 1);
+    let b = fixture.join("b", 2);
     fixture.put(a, "s", 1, Expect::Absent);
     let token = fixture.token(a, "c");
     fixture.store.back_up();

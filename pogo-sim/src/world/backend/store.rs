@@ -57,7 +57,8 @@ impl StoreBackend {
 
     pub(super) fn join(&mut self, now: Now, joiner: Joiner, metadata: MemberMetadata) {
         let Joiner { process, name, session, boot } = joiner;
-        let (session, name) = (SessionId(session.0), NameChoice::Exactly(name));
+        let session = SessionId(session.0);
+        let name = NameChoice::Exactly(name);
         self.processes.insert(session, process);
         self.model.join(now, session, name, boot, metadata);
     }

@@ -231,7 +231,8 @@ impl<E: Endpoint> Net<E> {
         let Some(index) = self.index(&process.host) else { return };
         let Ok(scope) = SCOPE.parse() else { return };
         let name = NameChoice::Exactly(name);
-        let (session, within) = (SessionId(session.0), self.join_within);
+        let session = SessionId(session.0);
+        let within = self.join_within;
         self.handle(index, Input::Join { session, scope, name, boot, metadata, within });
     }
 
@@ -263,7 +264,8 @@ impl<E: Endpoint> Net<E> {
     ) {
         self.now = now;
         let Some(index) = self.running_at(process) else { return };
-        let (session, call) = (SessionId(session.0), CallId(id.get()));
+        let session = SessionId(session.0);
+        let call = CallId(id.get());
         self.handle(index, Input::Request { session, call, request: request.clone() });
     }
 

@@ -344,7 +344,8 @@ impl<E: Endpoint> Net<E> {
     /// Closes this end immediately and notifies its engine.
     fn shut(&mut self, link: LinkId) {
         let Some(end) = self.ends.get_mut(&link) else { return };
-        let (index, was_open) = (end.index, end.is_open);
+        let index = end.index;
+        let was_open = end.is_open;
         end.is_open = false;
         if self.dials.contains_key(&link) {
             self.end_dial(link, DialError::Unreachable("closed while dialling".to_owned()));

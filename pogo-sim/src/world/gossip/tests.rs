@@ -59,7 +59,8 @@ impl World {
     }
 
     fn boot(&mut self, index: MachineIndex, start: u64) {
-        let (now, clock) = (self.0.now, HostClock { started: self.0.now, ..HostClock::default() });
+        let now = self.0.now;
+        let clock = HostClock { started: self.0.now, ..HostClock::default() };
         self.0.boot(now, &process(index, start), clock);
     }
 

@@ -91,7 +91,9 @@ impl JwtKeys {
 
     /// Returns the value for etcd's `--auth-token` option.
     pub(super) fn setting(duration: Duration, path: impl Fn(&str) -> String) -> String {
-        let (public, private, ttl) = (path("login.pub"), path("login.key"), duration.as_secs());
+        let public = path("login.pub");
+        let private = path("login.key");
+        let ttl = duration.as_secs();
         format!("jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl={ttl}s")
     }
 }

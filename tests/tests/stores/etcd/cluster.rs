@@ -44,7 +44,9 @@ impl EtcdCluster {
         let peers = urls.collect::<Vec<_>>().join(",");
         let mut servers = Vec::new();
         for (name, machine) in each {
-            let (peers, settings, keys) = (peers.clone(), settings.clone(), keys.clone());
+            let peers = peers.clone();
+            let settings = settings.clone();
+            let keys = keys.clone();
             let server = EtcdServer::on(machine, name, peers, settings, keys).await;
             servers.push(Arc::new(server));
         }

@@ -79,7 +79,8 @@ impl EtcdServer {
 
     /// Sends a POST request and returns the raw response, including headers.
     async fn post(&self, path: &str, login: Option<&str>, body: &str) -> String {
-        let (server, request) = (self.operators_address(), request(path, login, true, body));
+        let server = self.operators_address();
+        let request = request(path, login, true, body);
         let answer: std::io::Result<Vec<u8>> = on_shared_runtime(async move {
             let mut stream = TcpStream::connect(server).await?;
             stream.write_all(request.as_bytes()).await?;

@@ -133,7 +133,8 @@ impl EtcdServer {
         let inner = pogo_conformance::free_address().expect("a free port");
         let server =
             Self::start_with(Settings { inner_address: Some(inner), ..Settings::default() }).await;
-        let (inner, outer) = (inner.to_string(), server.machine.binds().client);
+        let inner = inner.to_string();
+        let outer = server.machine.binds().client;
         let args = ["etcd", "grpc-proxy", "start", "--endpoints", &inner, "--listen-addr", &outer];
         let mut command = server.machine.command(&args.map(str::to_owned));
         let proxy = command

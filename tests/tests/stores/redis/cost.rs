@@ -30,7 +30,8 @@ async fn scripts_with(
     assert_eq!(next().await, "+OK");
     work.await;
     server.admin(&["echo", "finished"]).await;
-    let (mut scripts, mut script) = (Vec::new(), Vec::new());
+    let mut scripts = Vec::new();
+    let mut script = Vec::new();
     loop {
         let line = next().await;
         if let Some((_, command)) = line.split_once(" lua] ") {

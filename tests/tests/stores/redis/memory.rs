@@ -117,7 +117,8 @@ async fn log_is_trimmed_once_all_members_have_read_it() {
 
 #[tokio::test]
 async fn children_can_be_stopped_on_a_full_server() {
-    let (server, ledger) = (RedisServer::start().await, Ledger::default());
+    let server = RedisServer::start().await;
+    let ledger = Ledger::default();
     let supervisor =
         started(member_at(&format!("redis://{}", server.endpoint()), "a", &ledger)).await;
     let ids = owned_by::<1>("a", &["a"]);

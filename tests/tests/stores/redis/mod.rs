@@ -283,7 +283,8 @@ impl RedisServer {
     fn config(&self) -> String {
         let address: SocketAddr = self.machine.binds().client.parse().expect("valid address");
         let data = self.data.load(Ordering::Relaxed);
-        let (mut text, path) = (String::new(), |file: &str| self.machine.path(file));
+        let mut text = String::new();
+        let path = |file: &str| self.machine.path(file);
         let appends = !self.settings.no_persistence && !self.is_restored.load(Ordering::Relaxed);
         let port = if self.settings.tls.is_some() { "tls-port" } else { "port" };
         let mut add_line = |line: String| writeln!(text, "{line}").expect("write to a String");

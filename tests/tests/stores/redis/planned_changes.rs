@@ -25,7 +25,8 @@ async fn join(url: &str, name: &str, ledger: &Ledger) -> Supervisor {
 
 impl Workload {
     async fn start(url: &str) -> Self {
-        let (ledger, ids) = (Ledger::default(), owned_by::<2>("b", &["a", "b"]));
+        let ledger = Ledger::default();
+        let ids = owned_by::<2>("b", &["a", "b"]);
         let a = join(url, "a", &ledger).await;
         accepted(&a, &ids[..1]).await;
         a.start_child(spec(&ids[1]).exclusivity(Exclusivity::Strict))
@@ -127,8 +128,8 @@ async fn plain_url_survives_a_slot_migration_and_the_loss_of_its_node() {
     let workload = Workload::start(&url(&source)).await;
 
     let slot = source.admin(&["cluster", "keyslot", "{pogo:shop}"]).await;
-    let (from, to) =
-        (source.admin(&["cluster", "myid"]).await, target.admin(&["cluster", "myid"]).await);
+    let from = source.admin(&["cluster", "myid"]).await;
+    let to = target.admin(&["cluster", "myid"]).await;
     let [host, port] = target.host_and_port().await;
     target.admin(&["cluster", "setslot", &slot, "importing", &from]).await;
     source.admin(&["cluster", "setslot", &slot, "migrating", &to]).await;

@@ -212,7 +212,8 @@ impl Rollback<'_> {
             return Ok(());
         }
         let ids = [&self.plan.created[..], &self.plan.changed, &self.plan.unchanged].concat();
-        let (specs, children) = (self.previous(&ids), self.cluster.children().await?);
+        let specs = self.previous(&ids);
+        let children = self.cluster.children().await?;
         for spec in &specs {
             if children.get(&spec.id).is_some_and(is_suspended) && !self.watch.contains(&spec.id) {
                 self.watch.add(&spec.id, Role::of(spec), &children);

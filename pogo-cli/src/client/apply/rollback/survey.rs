@@ -46,11 +46,13 @@ impl Survey {
         cluster: &Cluster<'_>,
         changes: &Changes,
     ) -> Result<Self, ClientError> {
-        let (specs, children) = (cluster.specs().await?, cluster.children().await?);
+        let specs = cluster.specs().await?;
+        let children = cluster.children().await?;
         let stored: BTreeMap<_, _> = specs.iter().map(|spec| (&spec.id, spec)).collect();
         let mut steps = BTreeMap::new();
         for (id, change) in changes {
-            let (current, child) = (stored.get(id).copied(), children.get(id));
+            let current = stored.get(id).copied();
+            let child = children.get(id);
             let may_finish = change
                 .previous
                 .iter()
@@ -89,7 +91,8 @@ fn is_finishing(spec: &ChildSpec, child: Option<&ChildInfo>) -> bool {
 
 /// `current` is the child's spec. It is `None` if the child does not exist or has finished.
 fn step(change: &Change, current: Option<&ChildSpec>, has_finished: bool) -> Step {
-    let (previous, applied) = (change.previous.as_ref(), change.applied.as_ref());
+    let previous = change.previous.as_ref();
+    let applied = change.applied.as_ref();
     if current == previous && (current.is_some() || !has_finished) {
         return Step::Done;
     }

@@ -47,10 +47,12 @@ impl Monitor<'_> {
     pub(super) async fn until_failed(self) -> ChildError {
         let timing = self.check.timing;
         self.cx.extend_start_timeout(timing.longest_start());
-        let (mut tracker, start) = (Tracker::new(timing), Instant::now());
+        let mut tracker = Tracker::new(timing);
+        let start = Instant::now();
         loop {
             sleep(tracker.delay(start.elapsed())).await;
-            let (began, mut output) = (start.elapsed(), [Vec::new(), Vec::new()]);
+            let began = start.elapsed();
+            let mut output = [Vec::new(), Vec::new()];
             let Err(error) = self.check_once(&mut output).await else {
                 if tracker.pass() {
                     self.capture.write(Pen::Pogo, "health check passed".to_owned());
@@ -62,7 +64,8 @@ impl Monitor<'_> {
             if !tracker.fail(began) {
                 continue;
             }
-            let (failures, threshold) = (tracker.failures, timing.failure_threshold);
+            let failures = tracker.failures;
+            let threshold = timing.failure_threshold;
             let reason = format!("health check failed ({failures} of {threshold}): {error}");
             self.capture.write(Pen::Pogo, reason.clone());
             self.capture.clone().copy(Pen::Pogo, Cursor::new(output.concat())).await;

@@ -53,7 +53,8 @@ impl Tracker {
     /// Records a passed check. Returns whether it is the first, or follows a failure.
     pub(super) const fn pass(&mut self) -> bool {
         let is_change = !self.has_passed || self.failures > 0;
-        (self.has_passed, self.failures) = (true, 0);
+        self.has_passed = true;
+        self.failures = 0;
         is_change
     }
 
@@ -87,7 +88,8 @@ mod tests {
     fn frequent_checks_do_not_shorten_the_time_to_start() {
         for (start_period, expected) in [(0, 30), (120, 140)] {
             for took in [Duration::ZERO, SECOND * 2] {
-                let (mut tracker, mut now) = (Tracker::new(timing(start_period)), Duration::ZERO);
+                let mut tracker = Tracker::new(timing(start_period));
+                let mut now = Duration::ZERO;
                 while tracker.failures < 3 {
                     assert!(tracker.delay(now) <= SECOND);
                     now += tracker.delay(now);

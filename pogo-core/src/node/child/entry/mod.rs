@@ -120,7 +120,8 @@ impl Child {
         {
             // The entry of an ended or suspended child stays for a long time, so keep it small.
             if let Some(detail) = self.detail_if_any() {
-                (detail.history, detail.has_moved_away) = (Vec::new(), false);
+                detail.history = Vec::new();
+                detail.has_moved_away = false;
             }
             self.stored_mut().holder_known();
             self.change_rare(|it| {
@@ -216,7 +217,8 @@ impl Child {
 
     /// Returns whether the entry holds no information and can be removed.
     pub(in crate::node) fn is_blank(&self) -> bool {
-        let (Detail { local, claim, crashes, .. }, state) = (self.detail(), self.stored());
+        let Detail { local, claim, crashes, .. } = self.detail();
+        let state = self.stored();
         self.desired.is_none()
             && !self.is_reported()
             && local.is_none()

@@ -110,7 +110,11 @@ impl Child {
             CompactReport::Running { saw_ready } => (ReportPhase::Running, saw_ready),
         };
         let version = self.desired()?.version;
-        let (restarts, failures, token, endpoint, more) = (0, 0, None, None, None);
+        let restarts = 0;
+        let failures = 0;
+        let token = None;
+        let endpoint = None;
+        let more = None;
         let report = Report { version, phase, restarts, failures, token, endpoint, more };
         Some(RemoteReport { by: self.owner()?, report, since, saw_ready })
     }
@@ -125,7 +129,8 @@ impl Child {
         };
         let is_compact = self.expand(compact, seen.since).as_ref() == Some(seen);
         if is_compact {
-            (self.compact, self.since) = (Some(compact), seen.since);
+            self.compact = Some(compact);
+            self.since = seen.since;
         }
         is_compact
     }
@@ -258,7 +263,8 @@ mod tests {
 
     fn report(phase: u32, number: u32, restarts: u32) -> Report {
         let phases = [ReportPhase::Starting, ReportPhase::Running, ReportPhase::Stopping];
-        let (version, phase) = (version(number), phases[phase as usize].clone());
+        let version = version(number);
+        let phase = phases[phase as usize].clone();
         Report { version, phase, restarts, failures: 0, token: None, endpoint: None, more: None }
     }
 
@@ -267,7 +273,8 @@ mod tests {
         fn compact_reports_match_a_plain_list_without_allocating(
             steps in vec((0..4, 0..2_u32, option::weighted(0.7, (0..3_u32, 0..2_u32, 0..4_u32))), 0..40),
         ) {
-            let (mut child, mut plain) = (Child::default(), BTreeMap::<BootId, RemoteReport>::new());
+            let mut child = Child::default();
+            let mut plain = BTreeMap::<BootId, RemoteReport>::new();
             for (now, (what, number, said)) in (0..).map(Timestamp::from_nanos).zip(steps) {
                 let by = BootId::from_random(number.into());
                 match (what, said) {

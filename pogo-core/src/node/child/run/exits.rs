@@ -54,7 +54,8 @@ pub(in crate::node) fn on_exited(
     end: RunEnd,
 ) -> Option<Unplaced> {
     view.push(Effect::Changed);
-    let (local, now) = (view.child.local_with(run)?, view.member.now.mono);
+    let local = view.child.local_with(run)?;
+    let now = view.member.now.mono;
     local.end_probation_if_stable(now);
     let asked =
         if let Phase::Stuck { cause, .. } = local.phase { cause } else { local.stop_cause() };
@@ -127,7 +128,8 @@ fn after_stop(
     was_starting: bool,
 ) -> Option<Unplaced> {
     state::check_at_exit(view, Some(cause), &end);
-    let (local, state) = (view.child.local()?, end.state);
+    let local = view.child.local()?;
+    let state = end.state;
     let same_kind = view.child.live_spec().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
     match cause {
         StopCause::Terminated if view.child.keeps_state_of(local) => pass_on(view, state),
@@ -170,7 +172,8 @@ pub(in crate::node) fn conclude(view: &mut ChildView<'_>) {
     let Some(local) = view.child.local() else { return };
     let Phase::Ended { run, state, .. } = local.phase.clone() else { return };
     let is_current = view.child.live_spec().is_some_and(|(_, version)| version == local.version);
-    let (reason, completed) = (ExitReason::Normal, is_current && !view.member.is_leaving());
+    let reason = ExitReason::Normal;
+    let completed = is_current && !view.member.is_leaving();
     view.emit_event(Event::RunExited { id: view.id.clone(), run, reason, completed });
     if view.member.is_leaving() {
         pass_on(view, state);
@@ -207,7 +210,8 @@ pub(in crate::node) fn on_completion_stored(view: &mut ChildView<'_>) {
 
 /// Records a failure and puts the child into backoff or quarantine (R11).
 fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bool) {
-    let (now, policy) = (view.member.now.mono, &view.member.config.restart);
+    let now = view.member.now.mono;
+    let policy = &view.member.config.restart;
     let awaits_caller = was_starting && may_await_caller(view);
     let Some(local) = view.child.local_mut() else { return };
     local.set_endpoint(None);

@@ -133,7 +133,8 @@ fn evidence(config: &Config, local: &Local, reason: &ExitReason) -> Option<Evide
 
 /// Returns whether this member owns the child, and another would take it after a rejection.
 fn has_alternative_owner(view: &ChildView<'_>) -> bool {
-    let (child, member) = (&*view.child, view.member);
+    let child = &*view.child;
+    let member = view.member;
     let candidates = child.pool.into_iter().flat_map(|pool| member.pools.candidates(pool));
     let mut others = candidates
         .map(|(boot, _)| boot)

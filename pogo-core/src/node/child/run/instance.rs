@@ -230,7 +230,9 @@ impl Local {
     /// Clears the endpoint, status and health that the previous run published.
     pub(super) fn clear_published_status(&mut self) {
         if let Some(extras) = &mut self.extras {
-            (extras.endpoint, extras.finding, extras.unhealthy) = (None, None, None);
+            extras.endpoint = None;
+            extras.finding = None;
+            extras.unhealthy = None;
         }
     }
 

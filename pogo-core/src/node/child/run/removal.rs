@@ -55,7 +55,8 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
         }
         DropReason::NotTakenOver => {
             // Restore a quarantine, in case the child next starts here (R11).
-            let (now, policy) = (view.member.now.mono, &view.member.config.restart);
+            let now = view.member.now.mono;
+            let policy = &view.member.config.restart;
             if local.failures.is_excessive(policy) {
                 local.phase = Phase::Quarantined { until: now + policy.quarantine_retry };
             }
@@ -107,7 +108,8 @@ pub(super) fn drop_local(view: &mut ChildView<'_>, note: &'static str) {
 
 /// Prevents a second start through a release, before the local instance or release is removed.
 fn guard_release(view: &mut ChildView<'_>) {
-    let (child, member) = (&*view.child, view.member);
+    let child = &*view.child;
+    let member = view.member;
     let Some(local) = child.local() else { return };
     // The recipient may already see a stopped child started again, or a suspended one woken (R32).
     let spec = child.live_spec().map_or(&local.spec, |(spec, _)| spec);

@@ -25,8 +25,10 @@ use crate::{
 /// Creates a local instance and requests the prerequisites of its run.
 pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
     let former = view.child.change_rare(|it| it.former.take());
-    let (child, member) = (&*view.child, view.member);
-    let (now, policy) = (member.now.mono, &member.config.restart);
+    let child = &*view.child;
+    let member = view.member;
+    let now = member.now.mono;
+    let policy = &member.config.restart;
     let Some((spec, version)) = child.live_spec() else { return };
     let released = last_release(child, version, member.boot);
     let mut local = Local::new(version, Arc::clone(spec), now);
@@ -77,7 +79,8 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
 
 /// Prepares another attempt of the local instance.
 pub(super) fn prepare_again(view: &mut ChildView<'_>) {
-    let (child, session) = (&*view.child, view.member.session);
+    let child = &*view.child;
+    let session = view.member.session;
     // A backoff or quarantine may have postponed the first attempt.
     let is_first = child.local().is_some_and(|it| it.attempt == 0);
     let needs = Needs {
@@ -124,7 +127,8 @@ pub(in crate::node) fn adopt_desired_version(
     let has_ended = former.stage == Stage::Done && local.version.is_same_change(former.version);
     if (local.version == former.version || has_ended) && (has_marker || !local.is_reserving_start())
     {
-        (local.version, local.spec) = (version, spec);
+        local.version = version;
+        local.spec = spec;
         view.push(Effect::ReportChanged);
         state::copy_mark(view, former.stage, completion);
     }
@@ -184,7 +188,8 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     local.attempt = local.attempt.saturating_add(1);
     local.clear_published_status();
     local.phase = Phase::Starting { run, since: view.member.now.mono };
-    let (attempt, spec) = (local.attempt, Arc::clone(&local.spec));
+    let attempt = local.attempt;
+    let spec = Arc::clone(&local.spec);
     view.note("started");
     // Subscribers already see the child as starting. Only a retry needs an event, because it
     // clears the previous endpoint and status.

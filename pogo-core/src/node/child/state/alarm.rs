@@ -134,7 +134,8 @@ impl Child {
 
 /// Returns the alarm that results from `change`.
 pub(super) fn changed_alarm(view: &mut ChildView<'_>, change: AlarmChange) -> Alarm {
-    let (hlc, now) = (&mut view.generators.hlc, view.member.now.wall);
+    let hlc = &mut view.generators.hlc;
+    let now = view.member.now.wall;
     hlc.observe(view.child.latest_alarm().changed);
     Alarm { at: change.due_time(now), changed: hlc.tick(now) }
 }
@@ -142,16 +143,18 @@ pub(super) fn changed_alarm(view: &mut ChildView<'_>, change: AlarmChange) -> Al
 /// Notifies the local run of a due alarm, and queues the child for the alarm's next step. Returns whether the alarm waits
 /// for a run.
 pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
-    let (child, now) = (&mut *view.child, view.member.now.wall);
+    let child = &mut *view.child;
+    let now = view.member.now.wall;
     let spec = child.live_spec().filter(|_| child.suspension() != Some(Suspension::Paused));
     let alarm = spec.map(|(spec, _)| child.stored_alarm(&spec.kind)).unwrap_or_default();
     let local = child.local().filter(|it| {
         !child.has_outlived(it) && it.state.writing().unacknowledged_alarm().is_none()
     });
     let run = local.and_then(Local::active_run).filter(|_| child.suspension().is_none());
-    let (was_overdue, overdue_at) =
-        (child.is_alarm_overdue(), alarm.at.map(|at| later(at, ALARM_OVERDUE)));
-    let (id, effects) = (view.id, &mut *view.effects);
+    let was_overdue = child.is_alarm_overdue();
+    let overdue_at = alarm.at.map(|at| later(at, ALARM_OVERDUE));
+    let id = view.id;
+    let effects = &mut *view.effects;
     let is_ready = child.track_alarm(|tracker| {
         let known = tracker.due.take().filter(|it| it.alarm == alarm);
         let retry_at = known.as_ref().and_then(|it| Some(it.backoff?.1));
@@ -161,7 +164,8 @@ pub(super) fn serve_alarm(view: &mut ChildView<'_>) -> bool {
         effects.push(Effect::AlarmMoved { from: std::mem::replace(&mut tracker.queued, to), to });
         let Some(at) = alarm.at.filter(|at| *at <= now) else { return false };
         let due = tracker.due.insert(known.unwrap_or_default());
-        (due.alarm, due.is_overdue) = (alarm, overdue_at <= Some(now));
+        due.alarm = alarm;
+        due.is_overdue = overdue_at <= Some(now);
         let is_ready = retry_at <= Some(now);
         if let Some(run) = run.filter(|it| is_ready && due.delivered_to != Some(*it)) {
             due.delivered_to = Some(run);

@@ -139,7 +139,8 @@ pub(super) fn revive_if_survived(view: &mut ChildView<'_>) {
 /// Replaces the entry of a completed child with the tombstone of its life, of which gossip keeps a marker after garbage
 /// collection (R19). Returns whether there was an entry.
 pub(in crate::node) fn delete_completed(view: &mut ChildView<'_>) -> bool {
-    let (life, replica) = (view.child.life().ended(), view.child.stored().replica());
+    let life = view.child.life().ended();
+    let replica = view.child.stored().replica();
     let Some(tombstone) = replica.and_then(|it| it.deletion(life, false)) else { return false };
     merge_and_put(view, state_key(view.id), tombstone, ChildWrite::Background);
     true

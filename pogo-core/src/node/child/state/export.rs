@@ -92,7 +92,8 @@ fn export_storable(
     state: Option<Bytes>,
     then: AfterExport,
 ) -> Option<Export> {
-    let (child, local) = (&*view.child, view.child.local()?);
+    let child = &*view.child;
+    let local = view.child.local()?;
     let recipient = if let AfterExport::Absorb { by } = then { Some(by) } else { None };
     // A commit that is still in flight could otherwise arrive after the successor's read.
     let may_flush =

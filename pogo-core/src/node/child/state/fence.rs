@@ -24,7 +24,8 @@ pub(in crate::node::child) struct Fenced {
 pub(super) fn fence_if_outdated(view: &mut ChildView<'_>) -> Option<Fenced> {
     let child = &*view.child;
     let local = child.local().filter(|it| it.is_instance() && it.attempt() > 0)?;
-    let (head, life) = (child.state_head()?, child.life_of(local));
+    let head = child.state_head()?;
+    let life = child.life_of(local);
     let writer = local.state.writing().writer();
     let may_continue =
         allows_concurrent_writers(view.member, local) && !writer.is_overruled(head, life);

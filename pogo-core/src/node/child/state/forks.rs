@@ -79,7 +79,8 @@ impl Forks {
         record: &Record,
         now: Timestamp,
     ) -> Result<Option<NewFork>, RecordError> {
-        let (stamp, known) = (record.stamp, self.stamp(branch));
+        let stamp = record.stamp;
+        let known = self.stamp(branch);
         if known >= Some(stamp) {
             return Ok(None);
         }

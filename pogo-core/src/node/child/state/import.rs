@@ -83,7 +83,8 @@ fn read_quorum(view: &ChildView<'_>) -> Option<NonZeroU32> {
 
 /// Reads the state record for the local instance.
 pub(in crate::node::child) fn read(view: &mut ChildView<'_>) {
-    let (released, quorum) = (view.child.released_state(), read_quorum(view));
+    let released = view.child.released_state();
+    let quorum = read_quorum(view);
     let stored = view.child.stored_mut();
     stored.announce(released);
     let is_unseen = released.zip(stored.replica()).is_some_and(|(it, known)| known.lacks(it));
@@ -106,7 +107,8 @@ pub(in crate::node::child) fn on_read(
     if !is_awaited || view.child.needs().is_none() {
         return false;
     }
-    let (life, released) = (view.child.life(), view.child.released_state());
+    let life = view.child.life();
+    let released = view.child.released_state();
     let stored = view.child.stored_mut();
     stored.announce(released);
     // An entry that arrived during the read has its value. If this one has none, the backend has lost it.

@@ -104,7 +104,8 @@ fn update_spec(
     };
     // With the stamp, a store need not read the record first. If it has an older one, the write is repeated.
     let stamp = known.map(Desired::stamp).filter(|_| view.member.session.has_compare_and_set());
-    let (key, expect) = (spec_key(view.id), stamp.map_or(Expect::Newer, Expect::Exactly));
+    let key = spec_key(view.id);
+    let expect = stamp.map_or(Expect::Newer, Expect::Exactly);
     view.push(Effect::Merge(key.clone(), record.clone()));
     put(view, Put { key, record, expect }, ChildWrite::Background);
 }

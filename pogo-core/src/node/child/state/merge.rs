@@ -126,7 +126,8 @@ pub(in crate::node) fn on_repair_refused(view: &mut ChildView<'_>) {
 /// marker that the checkpoint is missing.
 pub(in crate::node) fn on_absent(view: &mut ChildView<'_>, is_rolled_back: bool) {
     let child = &mut *view.child;
-    let (life, exists) = (child.life(), child.desired().is_some());
+    let life = child.life();
+    let exists = child.desired().is_some();
     let is_live = child.live_spec().is_some();
     let Some(replica) = child.stored_if_any().and_then(StoredState::replica_if_any) else {
         return;
@@ -171,7 +172,8 @@ pub(in crate::node::child) fn delete_if_ended(view: &mut ChildView<'_>) {
     if view.child.local().is_some_and(|it| matches!(it.phase(), Phase::Done { until: None })) {
         return;
     }
-    let (life, replica) = (view.child.life(), view.child.stored().replica());
+    let life = view.child.life();
+    let replica = view.child.stored().replica();
     let has_ended = view.child.live_spec().is_none() && life == life.ended();
     if let Some(tombstone) = replica.and_then(|it| it.deletion(life, has_ended)) {
         put_if_newer(view, state_key(view.id), tombstone, ChildWrite::Background);

@@ -68,12 +68,14 @@ impl StoredState {
 
     /// Records that a holder gave up the child without announcing state to this member.
     pub(in crate::node) const fn holder_vanished(&mut self) {
-        (self.may_be_unannounced, self.is_woken_here) = (true, false);
+        self.may_be_unannounced = true;
+        self.is_woken_here = false;
     }
 
     /// Records that the child has a known holder, which will announce any state it hands over.
     pub(in crate::node) const fn holder_known(&mut self) {
-        (self.may_be_unannounced, self.is_woken_here) = (false, false);
+        self.may_be_unannounced = false;
+        self.is_woken_here = false;
     }
 
     /// Records that a holder has crashed, perhaps with a checkpoint that only its own disk has.
@@ -100,7 +102,9 @@ impl StoredState {
 
     /// Forgets a record that the backend has garbage-collected.
     pub(in crate::node) fn forget(&mut self) {
-        (self.replica, self.is_repair_refused, self.is_woken_here) = (None, false, false);
+        self.replica = None;
+        self.is_repair_refused = false;
+        self.is_woken_here = false;
     }
 
     pub(in crate::node) const fn is_woken_here(&self) -> bool {
@@ -196,7 +200,8 @@ impl Child {
 
     /// Returns whether this member has the entry that the child stored when it became idle, and no instance has run since.
     pub(super) fn has_current_state(&self) -> bool {
-        let (idle, stored) = (self.activation().state, self.stored());
+        let idle = self.activation().state;
+        let stored = self.stored();
         stored.is_woken_here
             && !self.is_reported()
             && self.state_head().is_some_and(|it| Some(it.history.sequence()) == idle)

@@ -31,7 +31,8 @@ pub(in crate::node::child) fn merge_summary(
     view: &mut ChildView<'_>,
     summary: &StateSummary,
 ) -> AfterSummary {
-    let (stamp, mut after) = (summary.stamp(), AfterSummary::default());
+    let stamp = summary.stamp();
+    let mut after = AfterSummary::default();
     if view.child.stored().stamp() >= Some(stamp) {
         return after;
     }

@@ -90,7 +90,8 @@ pub(in crate::node) fn on_claim_free(view: &mut ChildView<'_>) {
 
 /// Requests a claim again, because it may have expired. Returns whether it was held or requested.
 pub(in crate::node::child) fn confirm_claim(view: &mut ChildView<'_>) -> bool {
-    let (claim, needs) = (&view.child.detail().claim, view.child.needs());
+    let claim = &view.child.detail().claim;
+    let needs = view.child.needs();
     // A grant that is still in flight may have expired too.
     if claim.is_releasing() || (claim.token().is_none() && !needs.is_some_and(|it| it.claim)) {
         return false;

@@ -29,7 +29,8 @@ pub(in crate::node) enum Move {
 }
 
 pub(super) fn stop_facts(view: &ChildView<'_>, mv: Move, stop: &VoluntaryStop) -> Option<Facts> {
-    let (member, local) = (view.member, view.child.local()?);
+    let member = view.member;
+    let local = view.child.local()?;
     let takes_from_group = matches!(mv, Move::Awaited | Move::Requested(_))
         && local.is_running()
         && local.spec().handover == Handover::StopFirst;

@@ -149,7 +149,8 @@ fn update_quiescing(view: &mut ChildView<'_>, before: Stage, stop: &mut Voluntar
     let Some((local, run)) = view.child.local().and_then(|it| Some((it, it.run()?))) else {
         return;
     };
-    let (was_quiescing, is_stopping) = (before == Stage::Quiescing, local.stop_cause().is_some());
+    let was_quiescing = before == Stage::Quiescing;
+    let is_stopping = local.stop_cause().is_some();
     if !was_quiescing && stop.stage >= Stage::Quiescing && local.state.needs_storing(true) {
         let stored_bytes = view.child.stored().stored_bytes();
         view.push(Effect::Stop(StopProgress::WillStore { stored_bytes }));

@@ -47,7 +47,8 @@ impl Fixture {
     /// Creates a child that the member `boot` owns, without an instance.
     fn new(boot: BootId) -> Self {
         let now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };
-        let (id, mut generators) = (ChildId::new("x").unwrap(), Generators::new(1));
+        let id = ChildId::new("x").unwrap();
+        let mut generators = Generators::new(1);
         let spec =
             ChildSpec::of_kind(id.clone(), Kind::new("k").unwrap(), Args::from_value(&1.into()));
         let value = SpecRecord::of_a_new_child(Arc::new(spec));

@@ -129,9 +129,10 @@ impl World {
     }
 
     fn actions(&self, at: usize) -> Vec<Action> {
-        let (left, child) = (self.left, self.child(at));
-        let (is_live, has_writes) =
-            (child.live_spec().is_some(), !self.members[at].outbox.is_empty());
+        let left = self.left;
+        let child = self.child(at);
+        let is_live = child.live_spec().is_some();
+        let has_writes = !self.members[at].outbox.is_empty();
         let runs = child.local().is_some_and(Local::is_running);
         let known = [child.stored().stamp(), child.desired().map(Desired::stamp)];
         let source = &self.disks[if left.has_store { 0 } else { 1 - at }];
@@ -208,8 +209,8 @@ impl World {
             });
         } else if *key == self.key(SPEC) && record.stamp > self.child(at).desired().unwrap().stamp()
         {
-            let (before, value) =
-                (self.child(at).life(), SpecRecord::read(record.value.as_ref().unwrap()));
+            let before = self.child(at).life();
+            let value = SpecRecord::read(record.value.as_ref().unwrap());
             self.members[at].it.child.set_desired(Some(Desired::new(
                 record,
                 value.ok(),
@@ -282,7 +283,8 @@ impl World {
 
     fn commit(&mut self, at: usize, is_checkpoint: bool) {
         self.left.commits -= 1;
-        let (bit, run) = (1 << self.left.commits, self.child(at).local().unwrap().run().unwrap());
+        let bit = 1 << self.left.commits;
+        let run = self.child(at).local().unwrap().run().unwrap();
         self.members[at].seen |= bit;
         let seen = self.members[at].seen;
         self.ledger.commits.push(seen);
@@ -308,7 +310,8 @@ impl World {
     }
 
     fn create(&mut self, at: usize) {
-        (self.left.creations, self.is_created_again) = (0, true);
+        self.left.creations = 0;
+        self.is_created_again = true;
         let known = self.child(at).desired().unwrap();
         let writer = register::Writer {
             boot: self.members[at].it.boot,
@@ -344,11 +347,14 @@ impl World {
             self.start(0);
             self.deliver_all()?;
         }
-        let (child, ledger) = (self.child(0), &self.ledger);
-        let (is_live, alarm) = (child.live_spec().is_some(), alarm_bits(child));
+        let child = self.child(0);
+        let ledger = &self.ledger;
+        let is_live = child.live_spec().is_some();
+        let alarm = alarm_bits(child);
         let state =
             self.disks[0][STATE].as_ref().filter(|_| is_live && child.state_head().is_some());
-        let (state, owed) = (state.map_or(0, state_bits), ledger.acknowledged & !ledger.finished);
+        let state = state.map_or(0, state_bits);
+        let owed = ledger.acknowledged & !ledger.finished;
         let is_linear = ledger.commits.windows(2).all(|it| it[0] & !it[1] == 0);
         let is_contested =
             ledger.commits.iter().any(|it| it & !ledger.ended != 0 && it & ledger.ended != 0);

@@ -39,7 +39,8 @@ fn checkpoints_behind_a_write_share_the_next_one() {
 #[test]
 fn queued_checkpoint_and_alarm_change_share_one_entry() {
     let (mut it, run) = Fixture::running();
-    let (first, at) = (checkpoint(&mut it, run, 1).unwrap(), WallTime::from_millis(2_000_000));
+    let first = checkpoint(&mut it, run, 1).unwrap();
+    let at = WallTime::from_millis(2_000_000);
     it.with(|view| state::on_alarm_change(view, run, 1, AlarmChange::At(at)));
     checkpoint(&mut it, run, 2);
     it.store(&first);
@@ -49,7 +50,8 @@ fn queued_checkpoint_and_alarm_change_share_one_entry() {
 
 #[test]
 fn fenced_instance_writes_neither_checkpoints_nor_alarms() {
-    let ((mut it, run), record) = (Fixture::running(), rival_checkpoint());
+    let (mut it, run) = Fixture::running();
+    let record = rival_checkpoint();
     let fenced = it.with(|view| state::merge(view, state::Received::decode(&record).unwrap()));
     assert!(fenced.is_some());
     assert_eq!(checkpoint(&mut it, run, 1), None);

@@ -36,8 +36,8 @@ fn one_checkpoint_outranks_any_number_of_alarm_changes() {
 #[test]
 fn completion_replaces_only_its_ancestors_in_this_release_and_in_0_3_0() {
     let base = run(None, 1, &[Step::Checkpoint]);
-    let (short, long) =
-        (run(Some(&base), 2, &[ALARM]), run(Some(&base), 3, &[Step::Checkpoint; 9]));
+    let short = run(Some(&base), 2, &[ALARM]);
+    let long = run(Some(&base), 3, &[Step::Checkpoint; 9]);
     let completion = run(Some(&long), 3, &[Step::Completion]);
     assert_eq!(Entry::read(&completion.to_record().unwrap()).as_ref(), Some(&completion));
     for history in [as_of_0_3_0(&completion), completion.history] {
@@ -68,8 +68,8 @@ fn quorum_orders_alarms_and_completions_above_an_unacknowledged_checkpoint() {
 #[test]
 fn losing_quorum_entry_is_retained() {
     let base = run(None, 1, &[Step::Checkpoint]);
-    let (loser, winner) =
-        (on_quorum(&base, 2, Step::Checkpoint), run(Some(&base), 3, &[Step::Checkpoint; 5]));
+    let loser = on_quorum(&base, 2, Step::Checkpoint);
+    let winner = run(Some(&base), 3, &[Step::Checkpoint; 5]);
     let retained =
         replica_of(Some(&loser)).observe(entry::live(winner.version), Some(winner), OBSERVER);
     assert_eq!(retained, Some(loser));

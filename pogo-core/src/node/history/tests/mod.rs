@@ -166,7 +166,8 @@ fn member_without_a_copy_marks_a_lost_checkpoint_for_later_members() {
 
 #[test]
 fn decision_outranks_a_longer_history() {
-    let (short, long) = (run(None, 1, &[Step::Checkpoint]), run(None, 2, &[Step::Checkpoint; 5]));
+    let short = run(None, 1, &[Step::Checkpoint]);
+    let long = run(None, 2, &[Step::Checkpoint; 5]);
     let author = (BootId::from_random(3), 0);
     let record = decide(
         Some(&short),
@@ -181,7 +182,8 @@ fn decision_outranks_a_longer_history() {
 
 #[test]
 fn restore_replaces_a_shorter_history_and_retains_the_loser() {
-    let (short, long) = (run(None, 1, &[Step::Checkpoint]), run(None, 2, &[Step::Checkpoint; 5]));
+    let short = run(None, 1, &[Step::Checkpoint]);
+    let long = run(None, 2, &[Step::Checkpoint; 5]);
     let merge = |saved: &Entry, stored: &Entry, life| {
         restore(&saved.to_record().unwrap(), stored.to_record().as_ref(), life)
     };

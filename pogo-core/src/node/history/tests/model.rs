@@ -213,12 +213,16 @@ impl World {
                 }
             }
             Action::RollBack(writes) => self.roll_back(writes),
-            Action::Stop => (self.left.stops, self.is_stopped) = (0, true),
+            Action::Stop => {
+                self.left.stops = 0;
+                self.is_stopped = true;
+            }
             Action::LearnOfStop(at) => {
                 let member = &mut self.members[at];
                 let tombstone = member.replica.deletion(SECOND_LIFE, false);
                 member.replica.end_life(SECOND_LIFE);
-                (member.knows_stop, member.run) = (true, None);
+                member.knows_stop = true;
+                member.run = None;
                 if let Some(tombstone) = tombstone {
                     self.put(at, &tombstone, Expect::Newer);
                 }
@@ -234,7 +238,8 @@ impl World {
             self.put(at, &record, Expect::Newer);
         }
         self.observe_as(at, Observer { keeps_value: true, ..self.observer(at) });
-        let (life, replica) = (self.life(at), &self.members[at].replica);
+        let life = self.life(at);
+        let replica = &self.members[at].replica;
         let inheritance = replica.inheritance(life, &kind());
         if inheritance.is_lost && inheritance.state.is_none() && self.left.is_exclusive {
             return Ok(());
@@ -255,7 +260,8 @@ impl World {
     /// Writes the state of a run, which includes the new checkpoint `bit`.
     fn write(&mut self, at: usize, bit: u8) {
         let needs_quorum = self.needs_quorum();
-        let (life, is_store) = (self.life(at), self.is_store());
+        let life = self.life(at);
+        let is_store = self.is_store();
         let Member { boot, replica, run, .. } = &mut self.members[at];
         let Some(run) = run else { return };
         let legacy_clock = self.left.has_old_order.then_some(run.launched);
@@ -286,7 +292,8 @@ impl World {
         let observer = self.observer(at);
         let Member { replica, run: Some(run), .. } = &mut self.members[at] else { return };
         let entry = run.pending.take().unwrap();
-        let (is_complete, state) = (run.writer.acknowledge(&entry), run.state);
+        let is_complete = run.writer.acknowledge(&entry);
+        let state = run.state;
         let loser = replica.observe_own(entry, observer);
         self.retained |= loser.as_ref().map_or(0, bits);
         if is_complete {
@@ -339,7 +346,8 @@ impl World {
     }
 
     fn roll_back(&mut self, writes: usize) {
-        (self.left.rollbacks, self.has_rolled_back) = (0, true);
+        self.left.rollbacks = 0;
+        self.has_rolled_back = true;
         self.store = vec![self.store[self.store.len() - 1 - writes].clone()];
         for at in 0..MEMBERS {
             self.members[at].replica.roll_back();

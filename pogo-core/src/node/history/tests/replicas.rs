@@ -37,7 +37,8 @@ fn survives(mut replica: Replica, tombstone: Version, observer: Observer) -> boo
 
 #[test]
 fn only_a_member_without_a_copy_must_read_the_value() {
-    let (holder, witness) = (seen_by(OBSERVER, &checkpoint()), seen_by(WITNESS, &checkpoint()));
+    let holder = seen_by(OBSERVER, &checkpoint());
+    let witness = seen_by(WITNESS, &checkpoint());
     let facts = |it: &Replica| (it.has_state(), it.has_copy(), it.lacks_value(FIRST_LIFE));
     assert_eq!(facts(&Replica::default()), (false, false, false));
     assert_eq!(facts(&holder), (true, true, false));

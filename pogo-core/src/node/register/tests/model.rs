@@ -99,7 +99,8 @@ impl Model {
     ) {
         let start = self.spec(0);
         let first = if exists { self.write(Intent::Put(&start, Put::Start), 0, 0, 1) } else { 0 };
-        let (in_flight, history) = (Vec::new(), Vec::new());
+        let in_flight = Vec::new();
+        let history = Vec::new();
         let first = State {
             known: [first; REPLICAS],
             revisions: [0; REPLICAS],
@@ -107,7 +108,8 @@ impl Model {
             history,
             used: 0,
         };
-        let (mut seen, mut open) = (FxHashSet::from_iter([first.clone()]), vec![first]);
+        let mut seen = FxHashSet::from_iter([first.clone()]);
+        let mut open = vec![first];
         let mut converged = 0;
         while let Some(state) = open.pop() {
             let mut next = self.deliveries(&state);
@@ -176,7 +178,8 @@ impl Model {
     fn deliveries(&mut self, state: &State) -> Vec<State> {
         let mut all = Vec::new();
         for replica in 0..REPLICAS {
-            let (known, revision) = (state.known[replica], state.revisions[replica]);
+            let known = state.known[replica];
+            let revision = state.revisions[replica];
             let is_behind = state.revisions.iter().any(|it| *it > revision);
             for &incoming in &state.in_flight {
                 let waits = is_behind && self.depths[incoming as usize] >= REPAIRS_BEFORE_MANIFEST;
@@ -230,7 +233,8 @@ impl Model {
 
     /// Returns the state after an operation, or `None` if it does not apply to the replica's copy.
     fn perform(&mut self, state: &State, replica: usize, op: Op) -> Option<State> {
-        let (index, position) = (state.known[replica], state.history.len() as u64 + 1);
+        let index = state.known[replica];
+        let position = state.history.len() as u64 + 1;
         let known = self.record(index).cloned();
         let wall = match self.clocks {
             Clocks::Synchronized => 100 * position,
@@ -285,7 +289,8 @@ impl Model {
         time: u64,
     ) -> Option<Index> {
         let known = self.record(index)?.clone();
-        let (spec, suspension) = (known.spec()?, suspension_of(&known));
+        let spec = known.spec()?;
+        let suspension = suspension_of(&known);
         let transition = |it: Transition| {
             (it.apply(suspension) != suspension).then_some(Intent::Put(spec, Put::Transition(it)))
         };

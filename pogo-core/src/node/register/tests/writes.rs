@@ -120,12 +120,14 @@ fn manual_change_keeps_the_set_but_only_the_same_spec_keeps_the_revision() {
 
 #[test]
 fn list_without_a_set_declares_only_jobs_that_are_in_no_set() {
-    let (plain, job) = (Arc::default(), Arc::new((*spec(2)).clone().restart(Restart::Transient)));
+    let plain = Arc::default();
+    let job = Arc::new((*spec(2)).clone().restart(Restart::Transient));
     let set_of = |spec, over| {
         let value = written(Intent::Put(spec, Put::Declare(&plain)), over, 200).value().unwrap();
         value.declaration.map(|it| it.set.clone())
     };
-    let (service, member) = (spec(2), declared(1, 1, 100));
+    let service = spec(2);
+    let member = declared(1, 1, 100);
     assert_eq!(set_of(&service, None), None);
     assert_eq!(set_of(&job, None), Some(None));
     assert_eq!(set_of(&job, Some(&member)), Some(Some(set())));

@@ -106,7 +106,8 @@ impl Router {
         call: &E,
         within: Duration,
     ) -> Result<Replied<E::Reply>, CallError> {
-        let (progress, began) = (Progress::default(), Instant::now());
+        let progress = Progress::default();
+        let began = Instant::now();
         let ended = {
             let timed_out = pin!(self.timer.sleep(within));
             let deadline = began + within.min(MAX_TIMEOUT);

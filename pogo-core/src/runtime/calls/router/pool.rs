@@ -124,7 +124,8 @@ impl Pool {
         drop(state);
         // Remove unused entries, such as those of members that have left.
         lock(&self.connections).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
-        let (slot, runtime) = (Arc::clone(slot), self.runtime.clone());
+        let slot = Arc::clone(slot);
+        let runtime = self.runtime.clone();
         let connect = directory.connect(member);
         self.runtime.spawn(async move {
             let opened = match connect.await {

@@ -50,7 +50,8 @@ impl Router {
         };
         let request = call.to_json().map_err(|error| invalid_request(id, &error))?;
         if request.len() > limits::CALL_BYTES {
-            let (len, max) = (request.len(), limits::CALL_BYTES);
+            let len = request.len();
+            let max = limits::CALL_BYTES;
             return Err(AttemptError::Fatal(CallError::TooLarge { len, max }));
         }
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
@@ -108,7 +109,9 @@ impl Router {
             Err(ConnectError::Stopped) => return Err(Stopped.into()),
             Err(ConnectError::Error(error)) => error,
         };
-        let (id, member, reason) = (id.clone(), member.clone(), error.to_string());
+        let id = id.clone();
+        let member = member.clone();
+        let reason = error.to_string();
         if matches!(error, MembershipError::Misconfigured { .. }) {
             return Err(AttemptError::Fatal(CallError::Misconfigured { id, member, reason }));
         }

@@ -99,7 +99,8 @@ fn member(name: &str) -> (ChildRunner, mpsc::Sender<Incoming>) {
         ChildRunner::new(ChildKinds::default().kind(Locator).unwrap(), Handle::current());
     let (streams, incoming) = mpsc::channel(8);
     runner.listen(incoming);
-    let (child, spec) = (spec().id, Arc::new(spec()));
+    let child = spec().id;
+    let spec = Arc::new(spec());
     let start = StartChild { child, run: RUN, spec, attempt: 1, inherited: None, token: None };
     runner.start(MemberName::new(name).unwrap(), start);
     (runner, streams)
@@ -107,7 +108,8 @@ fn member(name: &str) -> (ChildRunner, mpsc::Sender<Incoming>) {
 
 impl Move {
     fn new() -> Self {
-        let ((old, to_old), (new, to_new)) = (member("old"), member("new"));
+        let (old, to_old) = member("old");
+        let (new, to_new) = member("new");
         let child = watch::Sender::new(Some(running_on("old")));
         let view = View { child: child.subscribe(), old: to_old, new: to_new };
         let caller = ChildRunner::new(ChildKinds::default(), Handle::current()).asker(view);

@@ -70,7 +70,8 @@ impl Envelope {
         self,
         ticket: Ticket,
     ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
-        let (deadline, run) = (self.deadline, &ticket.run);
+        let deadline = self.deadline;
+        let run = &ticket.run;
         let (request, responder) = match self.payload {
             Payload::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
                 if asked.is_cast() {

@@ -96,9 +96,11 @@ impl IdleTimer {
 
     /// Returns the time until the timeout, which restarts if the number of requests has changed.
     fn time_left(&self, received: u64) -> Duration {
-        let (mut activity, now) = (self.lock(), Instant::now());
+        let mut activity = self.lock();
+        let now = Instant::now();
         if activity.received != received {
-            (activity.received, activity.since) = (received, now);
+            activity.received = received;
+            activity.since = now;
         }
         let timeout =
             if received == 0 { activity.timeout.max(FIRST_REQUEST) } else { activity.timeout };

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn steady_traffic_does_not_postpone_the_stop() {
-        let (mut requests, now) = (InProgress::default(), Instant::now());
+        let mut requests = InProgress::default();
+        let now = Instant::now();
         let deadline = now + Duration::from_secs(30);
         requests.begin(1, Some(deadline));
         requests.begin_wait(7);
@@ -164,7 +165,8 @@ mod tests {
 
     #[test]
     fn casts_and_abandoned_calls_delay_no_stop() {
-        let (mut requests, now) = (InProgress::default(), Instant::now());
+        let mut requests = InProgress::default();
+        let now = Instant::now();
         requests.begin(1, None);
         requests.begin(2, Some(now + Duration::from_secs(30)));
         requests.begin_wait(7);
@@ -175,7 +177,8 @@ mod tests {
 
     #[test]
     fn overlapping_long_requests_leave_queued_callers_half_of_their_time() {
-        let (mut requests, now) = (InProgress::default(), Instant::now());
+        let mut requests = InProgress::default();
+        let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
         requests.begin(1, Some(at(30)));
         requests.begin_wait(7);

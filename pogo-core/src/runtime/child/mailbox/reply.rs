@@ -69,7 +69,8 @@ impl<R: Serialize> ReplyTo<R> {
                         responder.answer(outcome, &reply);
                     }
                     Ok(reply) => {
-                        let (len, max) = (reply.len(), limits::CALL_BYTES);
+                        let len = reply.len();
+                        let max = limits::CALL_BYTES;
                         let why = format!("it is {len} bytes as JSON, but the limit is {max}");
                         responder.answer(Outcome::Unsaid(why), &[]);
                     }

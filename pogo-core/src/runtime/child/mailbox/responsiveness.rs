@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn run_hangs_until_it_looks_for_a_request_again() {
-        let (mut run, now) = (Responsiveness::default(), Instant::now());
+        let mut run = Responsiveness::default();
+        let now = Instant::now();
         run.on_read(0, Some(now));
         assert!(!run.on_withdrawal(now + HUNG_AFTER / 2));
         assert!(run.on_withdrawal(now + HUNG_AFTER) && !run.on_withdrawal(now + HUNG_AFTER));
@@ -65,7 +66,8 @@ mod tests {
 
     #[test]
     fn slow_start_and_deferred_replies_are_no_hang() {
-        let (mut run, now) = (Responsiveness::default(), Instant::now());
+        let mut run = Responsiveness::default();
+        let now = Instant::now();
         run.on_arrival(|| now);
         assert!(!run.on_withdrawal(now + HUNG_AFTER));
         run.on_read(0, Some(now));

@@ -115,7 +115,8 @@ impl MetricsCollector {
         }
         // Report every status, even if its count is zero.
         let mut children: BTreeMap<_, _> = Status::ALL_NAMES.map(|status| (status, 0)).into();
-        let (mut local_children, mut children_unhealthy) = (0, 0);
+        let mut local_children = 0;
+        let mut children_unhealthy = 0;
         for (child, is_here) in node.each() {
             local_children += u64::from(is_here);
             children_unhealthy += u64::from(child.unhealthy.is_some());

@@ -67,7 +67,8 @@ impl ProblemLog {
             return self.track(now, event, node);
         };
         if let Some(reason) = reason {
-            let (child, member) = (child.clone(), me.clone());
+            let child = child.clone();
+            let member = me.clone();
             self.record(now, Problem { topic, child, member, reason, count: 1 });
         }
     }
@@ -129,7 +130,8 @@ impl ProblemLog {
         let limiter = self.limiters.entry(problem.topic).or_default();
         limiter.total += problem.count;
         if limiter.window_ends <= now {
-            (limiter.window_ends, limiter.logged) = (now + WINDOW, 0);
+            limiter.window_ends = now + WINDOW;
+            limiter.logged = 0;
         }
         if limiter.logged < BURST {
             limiter.logged += 1;
@@ -170,13 +172,15 @@ mod tests {
     use super::*;
 
     fn problem(topic: Topic, count: u64) -> Problem {
-        let (child, member) = (ChildId::new("c").unwrap(), MemberName::new("m").unwrap());
+        let child = ChildId::new("c").unwrap();
+        let member = MemberName::new("m").unwrap();
         Problem { topic, child, member, reason: String::new(), count }
     }
 
     #[test]
     fn burst_is_summarized_per_topic_and_counted_in_full() {
-        let (mut log, start) = (ProblemLog::default(), Timestamp::ZERO);
+        let mut log = ProblemLog::default();
+        let start = Timestamp::ZERO;
         let suppressed =
             |log: &ProblemLog, topic| log.limiters[&topic].suppressed.as_ref().map(|it| it.count);
         for _ in 0..BURST + 5 {

@@ -87,7 +87,8 @@ impl WaitLog {
         pending: impl Iterator<Item = ChildId>,
         lookup: impl Fn(&ChildId) -> Option<ChildInfo>,
     ) -> Vec<Warning> {
-        let (earlier, mut lasting) = (mem::take(&mut self.sampled), BTreeMap::new());
+        let earlier = mem::take(&mut self.sampled);
+        let mut lasting = BTreeMap::new();
         self.next_sample = None;
         for id in mem::take(&mut self.noted).into_iter().chain(pending) {
             let Some(child) = lookup(&id) else { continue };

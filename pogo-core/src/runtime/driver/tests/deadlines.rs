@@ -24,8 +24,8 @@ const TTL: Duration = Duration::from_secs(10);
 fn fence() -> (Arc<ManualClock>, Fence) {
     let manual_clock = Arc::<ManualClock>::default();
     renew(&manual_clock, at(0));
-    let (presence, clock) =
-        (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
+    let presence = Arc::<ManualClock>::clone(&manual_clock);
+    let clock = Arc::<ManualClock>::clone(&manual_clock);
     (manual_clock, Fence::new(Some(presence), clock, TTL))
 }
 

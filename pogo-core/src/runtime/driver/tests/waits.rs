@@ -17,7 +17,9 @@ use crate::{
 /// Returns words of a reason's text, and the reason of the next row. A new reason does not compile without a row.
 fn row(reason: &PendingReason) -> (&'static str, Option<PendingReason>) {
     use PendingReason::*;
-    let (name, size, text) = (|| "m".parse().unwrap(), NonZeroU32::MIN, || "x".to_owned());
+    let name = || "m".parse().unwrap();
+    let size = NonZeroU32::MIN;
+    let text = || "x".to_owned();
     let (words, next) = match reason {
         Joining => ("still loading", WaitingForMembers { have: 1, want: 3 }),
         WaitingForMembers { .. } => {
@@ -51,7 +53,9 @@ fn child(status: Status) -> ChildInfo {
 
 /// Passes the events of one child to the log, takes a sample after each, and returns the warnings.
 fn warnings(events: &[&[&ChildInfo]]) -> Vec<Warning> {
-    let (mut log, mut now, mut all) = (WaitLog::default(), Timestamp::ZERO, Vec::new());
+    let mut log = WaitLog::default();
+    let mut now = Timestamp::ZERO;
+    let mut all = Vec::new();
     let mut latest = None;
     for &children in events {
         for &child in children {
@@ -76,7 +80,9 @@ fn every_reason_is_in_the_status_the_errors_and_the_log() {
     let starting = ["the store has no epoch", "its checkpoint is missing"]
         .map(|it| (it, ChildInfo { waits_for: Some(it.to_owned()), ..child(Status::Starting) }));
     for (words, child) in pending.chain(starting) {
-        let (id, within, call) = (child.id.clone(), Duration::from_secs(5), Progress::default());
+        let id = child.id.clone();
+        let within = Duration::from_secs(5);
+        let call = Progress::default();
         call.note_status(Some(&child));
         let call = call.timed_out(&id, within);
         assert!(call.is_retryable() && !call.may_have_run());
@@ -92,8 +98,8 @@ fn every_reason_is_in_the_status_the_errors_and_the_log() {
 
 #[test]
 fn short_waits_are_not_logged_however_frequent() {
-    let (waiting, running) =
-        (child(Status::Pending { why: PendingReason::ViewSettling }), child(Status::Running));
+    let waiting = child(Status::Pending { why: PendingReason::ViewSettling });
+    let running = child(Status::Running);
     let restart: &[_] = &[&running, &waiting];
     assert_eq!(warnings(&[restart; 4]), []);
 }

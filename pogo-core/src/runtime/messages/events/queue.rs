@@ -58,7 +58,8 @@ pub(in crate::runtime) struct Missed(pub(in crate::runtime) u64);
 impl Writer {
     /// Creates a reader that receives all unsent and future events.
     pub(in crate::runtime) fn reader(&mut self, filter: Option<SharedFilter>) -> Reader {
-        let (backlog, (sender, sent)) = (Arc::default(), watch::channel(()));
+        let backlog = Arc::default();
+        let (sender, sent) = watch::channel(());
         self.readers.retain(Subscriber::is_alive);
         self.readers.push(Subscriber { backlog: Arc::downgrade(&backlog), filter, sent: sender });
         Reader { batch: Arc::default(), taken: 0, backlog, sent }
@@ -134,7 +135,8 @@ impl Reader {
                     return Ok(Some(event.clone()));
                 }
             }
-            (self.batch, self.taken) = (self.take()?, 0);
+            self.batch = self.take()?;
+            self.taken = 0;
             if self.batch.is_empty() && self.sent.changed().await.is_err() {
                 return Ok(None);
             }
@@ -191,7 +193,8 @@ mod tests {
 
     #[tokio::test]
     async fn predicate_sees_each_event_once() {
-        let (mut reader, mut shown) = (reader_behind(1_000, 0), 0);
+        let mut reader = reader_behind(1_000, 0);
+        let mut shown = 0;
         for meant in [Some(event(300)), Some(event(301)), None] {
             let found = reader.find(|it| {
                 shown += 1;
@@ -218,7 +221,8 @@ mod tests {
 
     #[tokio::test]
     async fn filtered_events_wake_only_other_readers() {
-        let (mut writer, last) = (Writer::default(), 2 * MIN_CAPACITY);
+        let mut writer = Writer::default();
+        let last = 2 * MIN_CAPACITY;
         let filter = Arc::new(Mutex::new(Only(event(last), 0)));
         let mut whole = writer.reader(None);
         let mut filtered = writer.reader(Some(Arc::<Mutex<Only>>::clone(&filter)));

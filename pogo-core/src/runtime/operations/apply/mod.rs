@@ -127,7 +127,8 @@ impl<B> Supervisor<B> {
         revision: u64,
         specs: impl IntoIterator<Item = ChildSpec>,
     ) -> Result<ApplyReport, ApplyError> {
-        let (set, revision) = (Some(set.parse()?), Some(revision));
+        let set = Some(set.parse()?);
+        let revision = Some(revision);
         let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
         self.apply(specs, &options).await
     }

@@ -207,7 +207,8 @@ impl Apply<'_> {
     }
 
     async fn removals(&self) -> Result<Vec<Removal>, Stopped> {
-        let (listed, list) = (Arc::clone(&self.listed), Arc::clone(&self.list));
+        let listed = Arc::clone(&self.listed);
+        let list = Arc::clone(&self.list);
         self.supervisor.read(move |node| node.plan_removals(&listed, &list)).await
     }
 

@@ -110,7 +110,8 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
     pub(super) fn begin(source: &'a mut R) -> io::Result<Self> {
         let len = source.seek(SeekFrom::End(0))?;
         source.rewind()?;
-        let (mut header, offset) = (Vec::new(), HEADER_BYTES as u64);
+        let mut header = Vec::new();
+        let offset = HEADER_BYTES as u64;
         Read::take(&mut *source, offset).read_to_end(&mut header)?;
         ClusterSnapshot::check_header(&header).map_err(invalid)?;
         if header.len() < MAGIC.len() {

@@ -57,7 +57,8 @@ impl<R: Read + Seek> SnapshotFile<R> {
         let ((epoch, running), _) = decoder.item()?;
         let cordons = decoder.list()?;
         let (count, _) = decoder.item::<usize>()?;
-        let (mut children, mut unreadable) = (Vec::new(), None);
+        let mut children = Vec::new();
+        let mut unreadable = None;
         for _ in 0..count {
             let (child, extent) = decoder.item::<SavedChild>()?;
             if unreadable.is_none() && !is_readable(&child) {

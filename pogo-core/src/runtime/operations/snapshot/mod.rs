@@ -67,13 +67,15 @@ pub(super) fn unavailable(reason: &str) -> MembershipError {
 
 /// Splits children into the batches in which their records are read and written.
 fn batches<T>(children: &[T], has_state: impl Fn(&T) -> bool) -> Vec<&[T]> {
-    let (mut count, mut stateful) = (0, 0);
+    let mut count = 0;
+    let mut stateful = 0;
     let ends_batch = |child: &T| {
         count += 1;
         stateful += usize::from(has_state(child));
         let is_full = count == BATCH || stateful == STATEFUL_BATCH;
         if is_full {
-            (count, stateful) = (0, 0);
+            count = 0;
+            stateful = 0;
         }
         is_full
     };

@@ -273,7 +273,9 @@ impl<B> Supervisor<B> {
         let held: Vec<_> =
             self.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
         let now = self.clock().now().wall;
-        let (mut others, mut states, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+        let mut others = Vec::new();
+        let mut states = Vec::new();
+        let mut writes = Vec::new();
         for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
             let stateless = without_outdated_schedule(child, &stored);
             let RestorePlan { fork, state, spec, is_skipped } =

@@ -77,7 +77,8 @@ impl<B> Supervisor<B> {
         };
         let cordons =
             names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        let (children, alarms) = (Vec::new(), BTreeMap::new());
+        let children = Vec::new();
+        let alarms = BTreeMap::new();
         let mut outline = ClusterSnapshot { epoch: None, running, cordons, children, sets, alarms };
         self.add_alarms(&mut outline).await?;
         Ok((outline, listed))
