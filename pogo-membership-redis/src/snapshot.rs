@@ -103,7 +103,7 @@ impl Reader<'_> {
             while let Some(key) = reply.bytes()? {
                 let start = reply.bytes()?.unwrap_or_default();
                 let end = reply.bytes()?.unwrap_or_default();
-                count = count + 1;
+                count += 1;
                 sent = sent + start.len() + end.len();
                 self.take(Key::new(String::from_utf8_lossy(&key)), start, &end).await?;
             }

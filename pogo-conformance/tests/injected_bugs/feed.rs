@@ -70,7 +70,7 @@ impl Spoiler {
     fn spoil(&mut self, event: Event) -> Vec<Event> {
         self.told += 1;
         if let Event::Reset { .. } = event {
-            self.snapshots = self.snapshots + 1;
+            self.snapshots += 1;
             self.in_snapshot = true;
         } else if event == Event::Synced {
             self.in_snapshot = false;

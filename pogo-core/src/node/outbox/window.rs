@@ -44,8 +44,8 @@ impl<T> Window<T> {
             if count > 0 && bytes + size > REQUEST_BYTES {
                 break;
             }
-            count = count + 1;
-            bytes = bytes + size;
+            count += 1;
+            bytes += size;
         }
         let request = self.waiting.drain(..count).map(|(operation, _)| operation).collect();
         if self.waiting.is_empty() {
@@ -53,15 +53,15 @@ impl<T> Window<T> {
             self.waiting.shrink_to(SPARE_CAPACITY);
         }
         self.waiting_bytes -= bytes;
-        self.requests = self.requests + 1;
-        self.bytes = self.bytes + bytes;
+        self.requests += 1;
+        self.bytes += bytes;
         Some((request, bytes))
     }
 
     /// Frees the capacity of a request that has a response.
     pub(super) const fn finish(&mut self, bytes: usize) {
-        self.requests = self.requests - 1;
-        self.bytes = self.bytes - bytes;
+        self.requests -= 1;
+        self.bytes -= bytes;
     }
 
     /// Returns the bytes that are waiting or in flight.

@@ -436,25 +436,7 @@ impl Net {
                 let at = self.now + LATENCY;
                 self.queue.insert((at, number), NetEvent::Dial(host, start, target));
             }
-            Output::Send { link, message } => {
-                self.pulls += usize::from(matches!(message, Message::Sync(SyncMessage::Pull(_))));
-                let is_question = |it: &Packet| matches!(it.body, Body::PingReq { .. });
-                self.questions +=
-                    usize::from(matches!(&message, Message::Swim(it) if is_question(it)));
-                let Some((_, other)) = self.ends.get(&link).copied() else { return };
-                let Some((to, _)) = self.ends.get(&other).copied() else { return };
-                let is_page = matches!(message, Message::Sync(SyncMessage::Page { .. }));
-                if self.blackholed.contains(&link) || (is_page && self.drops_pages) {
-                    return;
-                }
-                let delay = self.transmit(to, other, &message);
-                let input = Input::Received { link: other, message };
-                if self.cuts.contains(&(host, to)) {
-                    self.held.push((host, to, other, input));
-                } else {
-                    self.later(delay, to, input);
-                }
-            }
+            Output::Send { link, message } => self.send_on_link(host, link, message),
             Output::Close(link) => {
                 if let Some((_, other)) = self.ends.get(&link).copied() {
                     self.close(other);
@@ -482,6 +464,25 @@ impl Net {
             Output::Answer { call, answer } => {
                 self.hosts[host].answers.insert(call, (self.now, answer));
             }
+        }
+    }
+
+    fn send_on_link(&mut self, host: usize, link: LinkId, message: Message) {
+        self.pulls += usize::from(matches!(message, Message::Sync(SyncMessage::Pull(_))));
+        let is_question = |it: &Packet| matches!(it.body, Body::PingReq { .. });
+        self.questions += usize::from(matches!(&message, Message::Swim(it) if is_question(it)));
+        let Some((_, other)) = self.ends.get(&link).copied() else { return };
+        let Some((to, _)) = self.ends.get(&other).copied() else { return };
+        let is_page = matches!(message, Message::Sync(SyncMessage::Page { .. }));
+        if self.blackholed.contains(&link) || (is_page && self.drops_pages) {
+            return;
+        }
+        let delay = self.transmit(to, other, &message);
+        let input = Input::Received { link: other, message };
+        if self.cuts.contains(&(host, to)) {
+            self.held.push((host, to, other, input));
+        } else {
+            self.later(delay, to, input);
         }
     }
 
