@@ -144,6 +144,7 @@ fn rare_cases_keep_their_guarantees() {
         (103_092, "an owner forwards a child whose idle mark is on its way"),
         (206_467, "the release of the first quorum child overtakes its spec"),
         (700_018, "the clock is set back while an alarm waits at the gate"),
+        (712_145, "a new member lets a session expire from a restored backup"),
     ] {
         run(seed).expect(case);
     }

@@ -205,6 +205,15 @@ pub(in crate::node::child) fn abandon(view: &mut ChildView<'_>) {
     discard_retained_state(view);
 }
 
+/// Returns whether another instance has completed the child without the checkpoints of `local`. A member that joins a
+/// restored store first cannot know that it lacks them (R15).
+fn is_completed_after_data_loss(view: &ChildView<'_>, local: &Local) -> bool {
+    local.taken() < view.member.session.recovers_until
+        && local.state.has_checkpoint()
+        && !local.state.is_outdated()
+        && view.child.desired().is_some_and(|it| it.spec().is_none() && it.written_spec().is_some())
+}
+
 /// Reports a loss if a run ended with state that its successor will not receive.
 /// `cause` is `None` if the run was not asked to stop.
 pub(in crate::node::child) fn check_at_exit(
@@ -215,6 +224,11 @@ pub(in crate::node::child) fn check_at_exit(
     if cause == Some(StopCause::Terminated)
         && !view.child.local().is_some_and(|it| view.child.keeps_state_of(it))
     {
+        if view.child.local().is_some_and(|it| is_completed_after_data_loss(view, it)) {
+            view.report_state_lost(
+                "the backend lost data, and another instance completed the child from an older state",
+            );
+        }
         return;
     }
     report_unmerged_forks(view);
