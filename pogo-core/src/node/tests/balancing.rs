@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// How long a member waits for another member's report if `view_settle` is shorter, as it is here (R7).
+const REPORT_WAIT: Duration = Duration::from_millis(250);
+
 fn bounded() -> TestNode {
     TestNode::with(&Config { max_load: "1".parse().ok(), ..Config::default() })
 }
@@ -69,7 +72,7 @@ fn forwarded_child_starts_on_its_hash_owner_if_it_is_not_taken() {
     assert_eq!((solo.published(&child), solo.started.len()), (Some(forwarded), 1));
     solo.advance(Config::default().handover_timeout);
     assert_eq!(solo.started.len(), 1, "a late report of the recipient may be in transit (R21)");
-    solo.advance(solo.node.session.capabilities.as_ref().unwrap().view_settle);
+    solo.advance(REPORT_WAIT);
     assert_eq!(solo.status(&child), Some(Status::Starting));
 }
 
@@ -102,7 +105,7 @@ fn member_that_has_just_yielded_waits_before_it_takes_a_release() {
     solo.exit(&child, ExitReason::Normal);
     solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
     assert_eq!(solo.published(&child), None, "the owner may have found an orphan");
-    solo.advance(capabilities().view_settle);
+    solo.advance(REPORT_WAIT);
     assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
 }
 
