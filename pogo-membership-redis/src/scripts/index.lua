@@ -30,3 +30,15 @@ end
 local function index_entry(key, value)
     return is_large(key, value) and ends(value) or ''
 end
+
+-- Returns the ends of the large states among `keys`, by position. They save copying those states into
+-- the script. The result is empty unless the index is current.
+local function read_ends(log, keys)
+    local found = {}
+    if log.indexed ~= log.seq - log.counted then return found end
+    for at, entry in ipairs(redis.call('HMGET', INDEX, unpack(keys))) do
+        -- An older release deletes a record without its index entry.
+        if entry and entry ~= '' and redis.call('HEXISTS', SHARED, keys[at]) == 1 then found[at] = entry end
+    end
+    return found
+end

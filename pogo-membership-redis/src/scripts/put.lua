@@ -7,10 +7,11 @@
 -- stored value on conflict.
 if ARGV[4] == 'removals' then allow_writes_when_full() end
 local name, connection = ARGV[2], ARGV[3]
-local keys, summarizes, current = {}, false, nil
+local keys, summarizes, has_large, current = {}, false, false, nil
 for at = 6, #ARGV, 4 do
     keys[#keys + 1] = ARGV[at]
     summarizes = summarizes or ARGV[at + 3] ~= ''
+    has_large = has_large or is_large(ARGV[at], ARGV[at + 2])
 end
 if summarizes then
     local connections = redis.call('HGETALL', CONNECTIONS)
@@ -29,6 +30,19 @@ local function holds(condition, stored)
     return string.sub(stored, from, from + #condition - 2) == string.sub(condition, 2)
 end
 
+-- Returns the stored value of each key. If one large state will replace another, it returns only the
+-- ends of the old one.
+local function read_stored(log)
+    if not has_large then return redis.call('HMGET', SHARED, unpack(keys)) end
+    local known, stored = read_ends(log, keys), {}
+    for index, key in ipairs(keys) do
+        local condition, value = unpack(ARGV, 4 * index + 3, 4 * index + 4)
+        local is_replaced = known[index] and is_large(key, value) and holds(condition, known[index])
+        stored[index] = is_replaced and known[index] or redis.call('HGET', SHARED, key)
+    end
+    return stored
+end
+
 -- Creates the index for the scope's first large state. With more records than this, that would block
 -- the server, so the next join fills the index.
 local MAX_INDEXED_AT_ONCE = 5000
@@ -43,7 +57,7 @@ end
 local log = read_log()
 local revision = hex(log.seq + 1)
 local written, entries, fields, reply = {}, {}, {}, { 'ok', 0 }
-for index, stored in ipairs(redis.call('HMGET', SHARED, unpack(keys))) do
+for index, stored in ipairs(read_stored(log)) do
     local key, condition, value, summary = unpack(ARGV, 4 * index + 2, 4 * index + 5)
     if holds(condition, stored) then
         local is_summary = summary ~= '' and summarizes

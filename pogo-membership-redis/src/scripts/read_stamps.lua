@@ -7,16 +7,11 @@ allow_writes_when_full()
 local refused = check_session(ARGV[1], ARGV[2], ARGV[3])
 if refused then return { refused } end
 local REVISION_BYTES, MAX_STAMP_BYTES = 16, 64
-local log = read_log()
--- The index saves copying large states into the script.
-local entries = log.indexed == log.seq - log.counted and redis.call('HMGET', INDEX, unpack(ARGV, 4)) or {}
+local keys = { unpack(ARGV, 4) }
+local known = read_ends(read_log(), keys)
 local reply = { 'ok' }
-for at = 4, #ARGV do
-    local stored = entries[at - 3]
-    -- An older release deletes a record without its index entry.
-    if not stored or stored == '' or redis.call('HEXISTS', SHARED, ARGV[at]) == 0 then
-        stored = redis.call('HGET', SHARED, ARGV[at])
-    end
+for at, key in ipairs(keys) do
+    local stored = known[at] or redis.call('HGET', SHARED, key)
     reply[#reply + 1] = stored and string.sub(stored, REVISION_BYTES + 1, REVISION_BYTES + MAX_STAMP_BYTES)
 end
 return reply

@@ -1,6 +1,9 @@
 //! Reads of stamps are current, transfer no state, and work on a full store.
 
-use pogo_core::{membership::Put, store::encode};
+use pogo_core::{
+    membership::{Expect, Put, PutOutcome},
+    store::encode,
+};
 
 use crate::{
     etcd::{EtcdServer, Settings},
@@ -93,10 +96,20 @@ async fn redis_ignores_index_entries_that_an_older_release_has_outdated() {
     let server = RedisServer::start().await;
     let member = Member::join(&redis::process(&[server.endpoint()]), CLUSTER, "ash").await;
     let mut puts = store(&member).await;
-    let deleted = puts.pop().unwrap().key;
-    server.admin(&["hdel", &shared, deleted.as_str()]).await;
-    assert_eq!(member.records.stamps(&[deleted]).await.unwrap(), [None]);
+    let replace = async |mut put: Put| {
+        put.expect = Expect::Exactly(put.record.stamp);
+        put.record.stamp.version.hlc = 1_000;
+        member.records.put(vec![put]).await.unwrap()
+    };
+
+    let deleted = puts.pop().unwrap();
+    server.admin(&["hdel", &shared, deleted.key.as_str()]).await;
+    assert_eq!(member.records.stamps(std::slice::from_ref(&deleted.key)).await.unwrap(), [None]);
+    assert_eq!(replace(deleted).await, [PutOutcome::Stale { current: None }]);
+
     server.admin(&["eval", OLDER, "2", &shared, &meta]).await;
+    let current = Some(puts[1].record.clone());
+    assert_eq!(replace(puts[0].clone()).await, [PutOutcome::Stale { current }]);
     puts[0].record.stamp = puts[1].record.stamp;
     assert_stamps(&member, &puts).await;
 }

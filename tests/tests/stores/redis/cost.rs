@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::membership::{Expect, Put};
+use pogo_core::membership::{Expect, Put, PutOutcome};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -46,19 +46,23 @@ async fn scripts_with(
     }
 }
 
+/// Returns a write that replaces exactly the record of `put`.
+fn successor(put: &Put) -> Put {
+    let mut next = put.clone();
+    next.expect = Expect::Exactly(put.record.stamp);
+    next.record.stamp.version.hlc += 1;
+    next
+}
+
 #[tokio::test]
 async fn batch_of_checkpoints_takes_eight_commands() {
     let server = RedisServer::start().await;
     let [member]: [Member; 1] = members(&server, "cost").await;
     for count in [1, 50] {
-        let mut puts: Vec<Put> =
-            checkpoints(&member, (0..count).map(|it| format!("state/{count}/{it}")));
+        let puts = checkpoints(&member, (0..count).map(|it| format!("state/{count}/{it}")));
         member.applies(puts.clone()).await;
-        for put in &mut puts {
-            put.expect = Expect::Exactly(put.record.stamp);
-            put.record.stamp.version.hlc += 1;
-        }
-        let scripts = scripts_with(&server, "state/", member.applies(puts)).await;
+        let next = puts.iter().map(successor).collect();
+        let scripts = scripts_with(&server, "state/", member.applies(next)).await;
         assert_eq!(scripts.iter().map(Vec::len).collect::<Vec<_>>(), [8]);
     }
 }
@@ -68,6 +72,23 @@ async fn store(by: &Member, name: &str, count: usize, bytes: usize) -> Vec<Put> 
     let puts = checkpoints_of(bytes, by, (0..count).map(|it| format!("state/{name}/{it}")));
     by.applies(puts.clone()).await;
     puts
+}
+
+#[tokio::test]
+async fn large_checkpoint_reads_the_stored_state_only_for_a_conflict() {
+    let server = RedisServer::start().await;
+    let [member] = members(&server, "cost").await;
+    let second = successor(&store(&member, "large", 1, LARGE).await[0]);
+    let commands = scripts_with(&server, "state/", member.applies(vec![second.clone()])).await;
+    let commands = commands.concat();
+    let uses =
+        |command| commands.iter().any(|it| it.contains(&format!(r#"{command}" "{SHARED}""#)));
+    assert!(uses("HSET") && !uses("GET"), "{commands:?}");
+
+    let mut rival = second.clone();
+    rival.record.stamp.version.hlc += 1;
+    let outcomes = member.records.put(vec![rival]).await.unwrap();
+    assert_eq!(outcomes, [PutOutcome::Stale { current: Some(second.record) }]);
 }
 
 /// Joins, and checks that the member receives exactly the `expected` states. Returns whether the server read those
