@@ -122,7 +122,9 @@ stage_pure() {
     echo "summary: pogo-core builds without its runtime"
 }
 
+# With an example, cargo resolves the same features as for clippy, and so reuses the checked dependencies.
 stage_doc() {
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --quiet --no-deps --workspace --document-private-items
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --quiet --no-deps --workspace --document-private-items \
+        --lib --example hello
     echo "summary: no warnings"
 }

@@ -200,6 +200,8 @@ stage_stores() {
         echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
         options+=(--skip partitions::)
     fi
+    # The long random plans repeat faults that other tests cover, and the fixture checks run no code of Pogo.
+    if ! is_soak; then options+=(--skip random_outages:: --skip fixture_checks::); fi
     export_store_images
     build_programs
     # Not nextest: with a process for each test, the conformance cases could not share a server container.
