@@ -200,7 +200,7 @@ stage_stores() {
         echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
         options+=(--skip partitions::)
     fi
-    # The long random plans repeat faults that other tests cover, and the fixture checks run no code of Pogo.
+    # The random outages take long, and the fixture checks test only the test servers and proxies.
     if ! is_soak; then options+=(--skip random_outages:: --skip fixture_checks::); fi
     export_store_images
     build_programs
