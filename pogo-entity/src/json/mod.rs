@@ -1,6 +1,6 @@
 //! Converts the application's values to JSON, and detects what the conversion would lose.
 
-mod nulls;
+mod digest;
 #[cfg(test)]
 mod tests;
 
@@ -12,7 +12,7 @@ use serde_json::{
     value::{RawValue, to_raw_value},
 };
 
-use self::nulls::count_ambiguous;
+use self::digest::digest;
 use crate::{Cause, Json, error::Failure};
 
 pub(crate) type Raw = Arc<RawValue>;
@@ -27,28 +27,53 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(json: &'a RawValue) -> serde_json::
     serde_json::from_str(json.get()).or_else(|_| pogo_core::json::decode(json.get().as_bytes()))
 }
 
-/// Returns the JSON of `value` and the value that is read back from it. `what` names the value in an error.
+/// Returns the JSON of `value` and the value that is read back from it, unless that differs. `what` names the value in an error.
 pub(crate) fn round_trip<T: Json>(value: &T, what: &str, max: usize) -> Result<(Raw, T), Failure> {
-    let invalid =
-        |problem: String| Failure::permanent(Cause::InvalidValue, format!("{what} {problem}"));
-    let unwritable = |error| invalid(format!("cannot be written as JSON: {error}"));
-    let json = to_raw_value(value).map_err(unwritable)?;
+    let json = limit(to_raw_value(value), what, max)?;
+    let copy = match decode(&json) {
+        Ok(copy) => copy,
+        Err(error) => return Err(unreadable(what, &error)),
+    };
+    compare(&|| digest(value), digest(&copy), what)?;
+    Ok((json, copy))
+}
+
+// The following functions are not generic, so that they are compiled only once.
+
+fn limit(json: serde_json::Result<Box<RawValue>>, what: &str, max: usize) -> Result<Raw, Failure> {
+    let json = json.map_err(|it| unwritable(what, &it))?;
     let len = json.get().len();
     if len > max {
         return Err(Failure::too_large(what, len, max));
     }
-    let copy = decode(&json).map_err(|error| {
-        invalid(format!("cannot be read back from its JSON, as happens with NaN: {error}"))
-    })?;
-    if json.get().contains("null") {
-        let count = count_ambiguous(value).map_err(unwritable)?;
-        // A type with its own `Deserialize` may restore such values.
-        if count > 0 && count != count_ambiguous(&copy).map_err(unwritable)? {
-            let problem = "would change in JSON, which turns `Some(None)`, `Some(())` and an optional NaN or infinity into `None`: use an enum instead";
-            return Err(invalid(problem.to_owned()));
-        }
+    Ok(json.into())
+}
+
+fn compare(
+    original: &dyn Fn() -> serde_json::Result<u64>,
+    copy: serde_json::Result<u64>,
+    what: &str,
+) -> Result<(), Failure> {
+    let unwritable = |error| unwritable(what, &error);
+    let expected = original().map_err(unwritable)?;
+    // A value that serializes differently each time, such as one with a random nonce, cannot be compared.
+    if copy.map_err(unwritable)? == expected || original().map_err(unwritable)? != expected {
+        return Ok(());
     }
-    Ok((json.into(), copy))
+    let reason = format!(
+        "{what} would change in JSON: look for `Some(None)`, `Some(())`, an optional NaN or infinity, integer keys inside a \
+         flattened field, or an untagged variant that an earlier one also matches"
+    );
+    Err(Failure::permanent(Cause::InvalidValue, reason))
+}
+
+fn unwritable(what: &str, error: &serde_json::Error) -> Failure {
+    Failure::permanent(Cause::InvalidValue, format!("{what} cannot be written as JSON: {error}"))
+}
+
+fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
+    let reason = format!("{what} cannot be read back from its JSON, as happens with NaN: {error}");
+    Failure::permanent(Cause::InvalidValue, reason)
 }
 
 /// Returns the JSON without whitespace, and with the fields of each object in order.
