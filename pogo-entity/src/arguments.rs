@@ -9,6 +9,9 @@
 //! | One | Its value |
 //! | Several, of which at least two are required | `[a, b, c]` |
 //! | Several, of which one is required | `{"$args": [a, b]}`, because that argument could itself be an array |
+//!
+//! A release that makes all but the first argument optional still gets `[a, b]` from older callers. It therefore reads an array
+//! as the list of arguments if that array is not a valid first argument.
 
 use std::vec;
 
@@ -60,12 +63,18 @@ pub(crate) fn join(mut values: Vec<Raw>, required: usize) -> serde_json::Result<
 
 /// The arguments of a request that are not decoded yet.
 #[derive(Debug)]
-pub struct Arguments<'a>(vec::IntoIter<&'a RawValue>);
+pub struct Arguments<'a> {
+    values: vec::IntoIter<&'a RawValue>,
+    /// The number of parameters, while the next value may instead be the list of all arguments.
+    possible_list: Option<usize>,
+}
 
 impl<'a> Arguments<'a> {
     pub(crate) fn split(json: &'a RawValue, parameters: Parameters) -> Result<Self, Failure> {
         let Parameters { required, total } = parameters;
-        let values = match marked(json) {
+        let list = marked(json);
+        let possible_list = (list.is_none() && required < 2).then_some(total);
+        let values = match list {
             Some(values) => values,
             None if required >= 2 => serde_json::from_str(json.get()).unwrap_or_default(),
             None => vec![json],
@@ -82,7 +91,7 @@ impl<'a> Arguments<'a> {
             );
             return Err(Failure::temporary(Cause::UnknownHandler, reason));
         }
-        Ok(Self(values.into_iter()))
+        Ok(Self { values: values.into_iter(), possible_list })
     }
 
     /// Decodes the next argument. An omitted one is `null`.
@@ -90,7 +99,30 @@ impl<'a> Arguments<'a> {
     /// # Errors
     /// Returns an error if the argument has another type.
     pub fn decode<T: Json>(&mut self) -> Result<T, Failure> {
-        decode_args(self.0.next().unwrap_or(RawValue::NULL))
+        let json = self.next();
+        let possible_list = self.possible_list.take();
+        let result = decode_args(json);
+        if result.is_err()
+            && self.unpack(json, possible_list)
+            && let Ok(first) = decode_args(self.next())
+        {
+            return Ok(first);
+        }
+        result
+    }
+
+    fn next(&mut self) -> &'a RawValue {
+        self.values.next().unwrap_or(RawValue::NULL)
+    }
+
+    /// Continues with the elements of `json`, if that is a list of several arguments and of at most `total`.
+    fn unpack(&mut self, json: &'a RawValue, total: Option<usize>) -> bool {
+        let list: Vec<&RawValue> = serde_json::from_str(json.get()).unwrap_or_default();
+        let is_list = total.is_some_and(|it| (2..=it).contains(&list.len()));
+        if is_list {
+            self.values = list.into_iter();
+        }
+        is_list
     }
 }
 
@@ -137,6 +169,21 @@ mod tests {
             let failure = receive(&request(json!(1)), required, required).unwrap_err();
             assert_eq!((failure.cause, failure.is_retryable), (Cause::UnknownHandler, true));
         }
+    }
+
+    #[test]
+    fn arguments_that_have_become_optional_arrive_from_an_older_caller() {
+        fn gift<T: Json>(sent: &[Value], required: usize) -> Option<(T, Option<u8>)> {
+            let json = send(sent, required);
+            let mut it = Arguments::split(&json, Parameters { required: 1, total: 2 }).unwrap();
+            Some((it.decode().ok()?, it.decode().ok()?))
+        }
+        assert_eq!(gift(&[json!(5), json!(6)], 2), Some((5, Some(6))));
+        assert_eq!(gift(&[json!([5]), json!(6)], 2), Some((vec![5], Some(6))));
+        assert_eq!(gift(&[json!([5, 6])], 1), Some((vec![5, 6], None)));
+        assert_eq!(gift::<u8>(&[json!([5])], 1), None);
+        assert_eq!(gift::<u8>(&[json!(5), json!(6), json!(7)], 3), None);
+        assert_eq!(gift::<u8>(&[json!([5, 6]), json!(7)], 1), None);
     }
 
     #[test]

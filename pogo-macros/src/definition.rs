@@ -37,12 +37,13 @@ pub(crate) struct Definition {
     pub(crate) name: Ident,
     pub(crate) handlers: Vec<Handler>,
     pub(crate) effects: Vec<Listed>,
-    pub(crate) alarm: Option<Method>,
-    pub(crate) has_configure: bool,
+    /// The definitions of `alarm` and of `configure`. Their `cfg` attributes leave at most one of each.
+    pub(crate) alarms: Vec<(Listed, Method)>,
+    pub(crate) configures: Vec<Listed>,
     pub(crate) settings: Vec<ImplItemConst>,
 }
 
-/// A function in the entity's table of handlers and effects.
+/// A function of the block that the generated code calls.
 pub(crate) struct Listed {
     pub(crate) ident: Ident,
     /// The name in requests and in the outbox.
@@ -73,8 +74,8 @@ impl Definition {
             name,
             handlers: Vec::new(),
             effects: Vec::new(),
-            alarm: None,
-            has_configure: false,
+            alarms: Vec::new(),
+            configures: Vec::new(),
             settings: Vec::new(),
         };
         for item in &mut items {
@@ -122,7 +123,7 @@ impl Definition {
             let message = "`alarm` handles the entity's alarm, and can take only the context";
             return Err(Error::new_spanned(&argument.owned, message));
         } else {
-            self.alarm = Some(method);
+            self.alarms.push((listed, method));
         }
         Ok(())
     }
@@ -139,7 +140,10 @@ impl Definition {
                 "the alarm handler needs `&mut self`",
             ));
         }
-        self.has_configure |= signature.ident == "configure";
+        if signature.ident == "configure" {
+            self.configures.push(listed);
+            return Ok(());
+        }
         let is_id = |it: &FnArg| matches!(it, FnArg::Typed(it) if is_named(&it.ty, "EffectId"));
         if !signature.inputs.iter().any(is_id) {
             return Ok(());

@@ -41,15 +41,17 @@ fn implementation(definition: &Definition) -> TokenStream {
     let effects = definition.effects.iter().map(|Listed { ident, wire_name, conditions }| {
         quote!(#(#conditions)* let on = on.effect(#wire_name, Self::#ident);)
     });
-    let alarm = definition.alarm.as_ref().map(alarm);
-    let configure = definition.has_configure.then(|| {
+    let alarms = definition.alarms.iter().map(|(listed, method)| alarm(listed, method));
+    let configures = definition.configures.iter().map(|Listed { conditions, .. }| {
         quote! {
+            #(#conditions)*
             fn configure(spec: pogo::entity::expansion::ChildSpec) -> pogo::entity::expansion::ChildSpec {
                 Self::configure(spec)
             }
         }
     });
-    // `Self::item` means the user's item, because inherent items take precedence over those of a trait.
+    // `Self::item` means the user's item, because inherent items take precedence over those of a trait. If a `cfg`
+    // attribute removes that item, it must also remove the generated one, which would otherwise call itself.
     quote! {
         #[automatically_derived]
         impl pogo::entity::Entity for #entity {
@@ -65,8 +67,8 @@ fn implementation(definition: &Definition) -> TokenStream {
                 on
             }
 
-            #alarm
-            #configure
+            #(#alarms)*
+            #(#configures)*
         }
     }
 }
@@ -129,11 +131,12 @@ fn invocation(method: &Method) -> TokenStream {
     quote!(Self::#ident(state, #(#values),*) #wait)
 }
 
-fn alarm(method: &Method) -> TokenStream {
+fn alarm(Listed { conditions, .. }: &Listed, method: &Method) -> TokenStream {
     let call = invocation(method);
     let reply = &method.output.reply;
     let exit = quote_spanned!(at(reply)=> pogo::entity::expansion::IntoExit::into_exit(result));
     quote! {
+        #(#conditions)*
         async fn alarm(&mut self, cx: &mut pogo::entity::Context<Self>) -> pogo::entity::expansion::Exit {
             let state = self;
             let result = #call;

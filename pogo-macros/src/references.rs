@@ -9,7 +9,8 @@ use syn::{Error, Expr, Ident, ImplItem, Path, Token, parse::Parser, punctuated::
 use crate::definition::Definition;
 
 pub(crate) fn check(definition: &Definition) -> Vec<Error> {
-    let methods = definition.handlers.iter().map(|it| &it.method).chain(&definition.alarm);
+    let alarms = definition.alarms.iter().map(|(_, method)| method);
+    let methods = definition.handlers.iter().map(|it| &it.method).chain(alarms);
     let contexts = methods.filter_map(|it| it.context.as_ref()?.name.as_ref()).collect();
     let mut search = Search { definition, contexts, errors: Vec::new() };
     for item in &definition.block.items {

@@ -173,6 +173,44 @@ fn settings_are_safe_unless_an_option_changes_them() {
     assert_eq!(<Log as Entity>::configure(spec.clone()), spec.label("made", "here"));
 }
 
+#[test]
+fn cfg_attributes_select_the_alarm_handler_and_the_configuration() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Conditional(bool);
+    #[pogo::entity(kind = "conditional")]
+    impl Conditional {
+        #[cfg(not(test))]
+        fn configure(spec: ChildSpec) -> ChildSpec {
+            spec.label("in", "production")
+        }
+
+        fn arm(&mut self, cx: &mut Context<Self>) {
+            cx.set_alarm(SECOND);
+        }
+
+        fn has_rung(&self) -> bool {
+            self.0
+        }
+
+        #[cfg(test)]
+        fn alarm(&mut self) {
+            self.0 = true;
+        }
+
+        #[cfg(not(test))]
+        async fn alarm(&mut self, _: &mut Context<Self>) {}
+    }
+
+    let spec = ChildSpec::new::<EntityKind<Conditional>>("a", &()).unwrap();
+    assert_eq!(Conditional::configure(spec.clone()), spec);
+    let mut sim =
+        SimCluster::new(1, 1, || ChildKinds::default().kind(Conditional::kind())).unwrap();
+    let entity = Conditional::named(&sim.supervisor("m0").unwrap(), "a").unwrap();
+    sim.block_on(entity.arm()).unwrap().unwrap();
+    sim.run_for(SECOND * 2).unwrap();
+    assert_eq!(sim.block_on(entity.has_rung()).unwrap(), Ok(true));
+}
+
 /// The first release of a kind, written for Pogo 0.4.0.
 #[derive(Default, Serialize, Deserialize)]
 struct Listed(u64);
