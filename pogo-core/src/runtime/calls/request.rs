@@ -22,10 +22,11 @@ use crate::runtime::{
 pub(in crate::runtime) trait CallRequest: Send + Sync {
     type Reply: Send;
 
-    /// The kind that the child must have, or `None` to accept any kind.
-    const KIND: Option<&'static str>;
     /// True if the caller waits for a reply; false if the request is complete once it is queued.
     const REPLIES: bool;
+
+    /// Returns the kind that the child must have, or `None` to accept any kind.
+    fn kind(&self) -> Option<&'static str>;
 
     /// Queues the request in the mailbox of a local run.
     fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<Self::Reply>, Unread>;
@@ -50,24 +51,29 @@ pub(super) enum PendingReply<R> {
     Nothing(R),
 }
 
-/// A call with the request and reply types of the kind `C`.
-pub(in crate::runtime) struct Call<'a, C: Callable>(pub(in crate::runtime) &'a C::Request);
+/// A call with the request and reply types of `C`.
+pub(in crate::runtime) struct Call<'a, C: Callable> {
+    pub(in crate::runtime) kind: &'static str,
+    pub(in crate::runtime) request: &'a C::Request,
+}
 
 impl<C: Callable> CallRequest for Call<'_, C> {
     type Reply = C::Reply;
-    const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = true;
+
+    fn kind(&self) -> Option<&'static str> {
+        Some(self.kind)
+    }
 
     fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<C::Reply>, Unread> {
         let (responder, answer) = oneshot::channel();
-        let asked =
-            Box::new(TypedRequest::<C> { request: self.0.clone(), responder: Some(responder) });
+        let asked = Box::new(TypedRequest::new::<C>(self.request.clone(), Some(responder)));
         let envelope = run.mailbox.put(run, Envelope::new(deadline, Payload::Value(asked)))?;
         Ok(Queued { envelope, answer: PendingReply::Value(answer) })
     }
 
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
-        serde_json::to_vec(self.0)
+        serde_json::to_vec(self.request)
     }
 
     fn read(reply: &[u8]) -> Result<C::Reply, serde_json::Error> {
@@ -80,11 +86,14 @@ pub(in crate::runtime) struct Cast<'a, C: Callable>(pub(in crate::runtime) &'a C
 
 impl<C: Callable> CallRequest for Cast<'_, C> {
     type Reply = ();
-    const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = false;
 
+    fn kind(&self) -> Option<&'static str> {
+        Some(C::KIND)
+    }
+
     fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<()>, Unread> {
-        let asked = Box::new(TypedRequest::<C> { request: self.0.clone(), responder: None });
+        let asked = Box::new(TypedRequest::new::<C>(self.0.clone(), None));
         let envelope = run.mailbox.put(run, Envelope::new(deadline, Payload::Value(asked)))?;
         Ok(Queued { envelope, answer: PendingReply::Nothing(()) })
     }
@@ -103,8 +112,11 @@ pub(in crate::runtime) struct Untyped<'a>(pub(in crate::runtime) &'a RawValue);
 
 impl CallRequest for Untyped<'_> {
     type Reply = Box<RawValue>;
-    const KIND: Option<&'static str> = None;
     const REPLIES: bool = true;
+
+    fn kind(&self) -> Option<&'static str> {
+        None
+    }
 
     fn put(&self, run: &Arc<Run>, deadline: Instant) -> Result<Queued<Self::Reply>, Unread> {
         let (responder, answer) = oneshot::channel();

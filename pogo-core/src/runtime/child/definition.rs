@@ -1,6 +1,6 @@
 //! The [`Child`] and [`Callable`] traits, which applications implement to define supervised work.
 
-use std::{error::Error, fmt::Display, future::Future};
+use std::{any::TypeId, error::Error, fmt::Display, future::Future};
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -128,6 +128,12 @@ pub trait Callable: Child {
 
     /// The reply type. It is sent as JSON between members.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Identifies the types that accept each other's local calls. They must have the same request and reply types.
+    #[doc(hidden)]
+    fn protocol() -> TypeId {
+        TypeId::of::<Self>()
+    }
 }
 
 impl ChildSpec {

@@ -23,6 +23,9 @@ use crate::{
 /// Takes an entity's checkpoint, if it has one, and a new state. Returns the checkpoint that replaces it, or why there is none.
 type StateEdit = fn(Option<&[u8]>, &[u8]) -> Result<Vec<u8>, String>;
 
+/// Returns the name of a kind, and the names under which its turns are counted.
+type MetricLabels = fn() -> (&'static str, Vec<&'static str>);
+
 /// The settings of a kind of entity.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
@@ -33,18 +36,25 @@ pub struct EntitySettings {
     pub(in crate::runtime) set_state: Option<StateEdit>,
     /// The edit for an earlier checkpoint.
     pub(in crate::runtime) restore_state: Option<StateEdit>,
+    pub(in crate::runtime) metric_labels: Option<MetricLabels>,
 }
 
 impl EntitySettings {
     /// Creates the settings from the items of the trait `Entity`.
     pub const fn new(consistency: Consistency, configure: fn(ChildSpec) -> ChildSpec) -> Self {
-        Self { consistency, configure, set_state: None, restore_state: None }
+        Self { consistency, configure, set_state: None, restore_state: None, metric_labels: None }
     }
 
     /// Lets an operator replace the state with the application's JSON (`set`), or with that of a checkpoint (`restore`).
     #[must_use]
     pub const fn with_state_edits(self, set: StateEdit, restore: StateEdit) -> Self {
         Self { set_state: Some(set), restore_state: Some(restore), ..self }
+    }
+
+    /// Makes a member export the kind's metrics before any of its entities has run.
+    #[must_use]
+    pub const fn with_metric_labels(self, labels: MetricLabels) -> Self {
+        Self { metric_labels: Some(labels), ..self }
     }
 
     /// Returns the spec with which this release would create the entity `id`.
@@ -101,6 +111,12 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
 }
 
 impl<S> ChildContext<S> {
+    /// Returns the same context with another state type.
+    #[doc(hidden)]
+    pub fn with_state<T>(self) -> ChildContext<T> {
+        ChildContext::new(self.run)
+    }
+
     /// Returns whether [`confirm`](Self::confirm) would succeed without a request to the backend.
     #[doc(hidden)]
     pub fn is_confirmed(&self) -> bool {

@@ -95,6 +95,13 @@ impl Kinds {
             .collect()
     }
 
+    /// Returns the name and the handlers of each kind of entity.
+    pub(in crate::runtime) fn metric_labels(
+        &self,
+    ) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
+        self.0.values().filter_map(|code| Some(code.entity_settings()?.metric_labels?()))
+    }
+
     /// Validates a spec locally, including its arguments if the kind is registered here (R26).
     pub(in crate::runtime) fn check(&self, spec: &ChildSpec) -> Result<(), StartChildError> {
         spec.validate()?;

@@ -21,7 +21,7 @@ pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Calling<'a, C: Callable> {
     router: &'a Router,
     target: Target<'a>,
-    request: &'a C::Request,
+    call: Call<'a, C>,
     within: Duration,
 }
 
@@ -29,9 +29,10 @@ impl<'a, C: Callable> Calling<'a, C> {
     pub(super) const fn new(
         router: &'a Router,
         target: Target<'a>,
+        kind: &'static str,
         request: &'a C::Request,
     ) -> Self {
-        Self { router, target, request, within: DEFAULT_TIMEOUT }
+        Self { router, target, call: Call { kind, request }, within: DEFAULT_TIMEOUT }
     }
 
     /// Sets the timeout of the call. The child can read the remaining time.
@@ -50,8 +51,8 @@ impl<'a, C: Callable> Calling<'a, C> {
     /// # Cancel safety
     /// Dropping the future withdraws the request if the child has not read it yet.
     pub fn replied(self) -> impl Future<Output = Result<Replied<C::Reply>, CallError>> + Send {
-        let Self { router, target, request, within } = self;
-        async move { router.send(target, &Call::<C>(request), within).await }
+        let Self { router, target, call, within } = self;
+        async move { router.send(target, &call, within).await }
     }
 
     /// Sends a request that the child answers only after an event. Its latency would distort the call metrics.
@@ -60,9 +61,9 @@ impl<'a, C: Callable> Calling<'a, C> {
     /// Returns [`CallError`] if there is no reply.
     #[doc(hidden)]
     pub async fn long_poll(self) -> Result<C::Reply, CallError> {
-        let Self { router, target, request, within } = self;
+        let Self { router, target, call, within } = self;
         let began = tokio::time::Instant::now();
-        Ok(router.send_unmeasured(target, &Call::<C>(request), began, within).await?.reply)
+        Ok(router.send_unmeasured(target, &call, began, within).await?.reply)
     }
 }
 
@@ -71,10 +72,10 @@ impl<'a, C: Callable> IntoFuture for Calling<'a, C> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { router, target, request, within } = self;
-        Box::pin(async move {
-            router.send(target, &Call::<C>(request), within).await.map(|replied| replied.reply)
-        })
+        let Self { router, target, call, within } = self;
+        Box::pin(
+            async move { router.send(target, &call, within).await.map(|replied| replied.reply) },
+        )
     }
 }
 

@@ -45,7 +45,9 @@ pub struct ChildRef<C> {
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
     entity: Option<EntityMode>,
-    kind: PhantomData<fn() -> C>,
+    /// `C::KIND`, unless the reference has been [converted](Self::with_protocol).
+    kind: &'static str,
+    protocol: PhantomData<fn() -> C>,
 }
 
 /// # Call children
@@ -70,7 +72,8 @@ impl<B> Supervisor<B> {
             id,
             spec: None,
             entity: None,
-            kind: PhantomData,
+            kind: C::KIND,
+            protocol: PhantomData,
         }
     }
 
@@ -171,7 +174,7 @@ impl<C: Callable> ChildRef<C> {
     /// # Cancel safety
     /// Dropping the future withdraws the request if the child has not read it yet. The child may still start.
     pub fn call<'a>(&'a self, request: &'a C::Request) -> Calling<'a, C> {
-        Calling::new(&self.router, self.target(), request)
+        Calling::new(&self.router, self.target(), self.kind, request)
     }
 
     /// Sends a request to the child without waiting for a reply.
@@ -202,6 +205,14 @@ impl<C: Callable> ChildRef<C> {
         Self { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..self }
     }
 
+    /// Returns a reference whose calls have the types of `P`, and still need a child of this kind. All entities thus share the
+    /// router's code.
+    #[doc(hidden)]
+    pub fn with_protocol<P: Callable>(self) -> ChildRef<P> {
+        let Self { router, id, spec, entity, kind, .. } = self;
+        ChildRef { router, id, spec, entity, kind, protocol: PhantomData }
+    }
+
     const fn target(&self) -> Target<'_> {
         Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity }
     }
@@ -214,7 +225,8 @@ impl<C> Clone for ChildRef<C> {
             id: self.id.clone(),
             spec: self.spec.clone(),
             entity: self.entity,
-            kind: PhantomData,
+            kind: self.kind,
+            protocol: PhantomData,
         }
     }
 }

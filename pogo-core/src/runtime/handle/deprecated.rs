@@ -34,7 +34,7 @@ impl<B> Supervisor<B> {
         id: &'a ChildId,
         request: &'a C::Request,
     ) -> Calling<'a, C> {
-        Calling::new(&self.inner.router, id.into(), request)
+        Calling::new(&self.inner.router, id.into(), C::KIND, request)
     }
 
     #[doc(hidden)]

@@ -6,7 +6,11 @@ use super::{declared::Disagreement, events::Events, supervisor::Supervisor};
 use crate::{
     membership::Health,
     node::{CrashSuspects, StuckWrites, mode_changes::ModeChange},
-    runtime::{error::Stopped, messages::command::Command, metrics::Metrics},
+    runtime::{
+        error::Stopped,
+        messages::command::Command,
+        metrics::{Metrics, entities::totals::KindTotals},
+    },
 };
 
 /// # Monitor the cluster
@@ -26,6 +30,10 @@ impl<B> Supervisor<B> {
     pub async fn metrics(&self) -> Result<Metrics, Stopped> {
         let mut metrics = self.inner.ask(Command::Metrics).await?;
         metrics.entities = self.inner.facts.meters.totals(Instant::now());
+        // Prometheus misses the first increase of a series that does not begin at zero.
+        for (kind, handlers) in self.inner.kinds.metric_labels() {
+            metrics.entities.entry(kind).or_insert_with(|| KindTotals::new(handlers.into_iter()));
+        }
         Ok(metrics)
     }
 

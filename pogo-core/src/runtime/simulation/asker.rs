@@ -69,7 +69,8 @@ impl Asker {
         request: &C::Request,
         within: Duration,
     ) -> Result<C::Reply, CallError> {
-        self.0.send(id.into(), &Call::<C>(request), within).await.map(|replied| replied.reply)
+        let call = Call::<C> { kind: C::KIND, request };
+        self.0.send(id.into(), &call, within).await.map(|replied| replied.reply)
     }
 }
 

@@ -51,13 +51,14 @@ impl From<Stopped> for AttemptError {
 /// Converts a response with a JSON body into a typed reply or an error.
 pub(super) fn decode_response<E: CallRequest>(
     id: &ChildId,
+    call: &E,
     (outcome, body): (Outcome, Bytes),
 ) -> Result<Replied<E::Reply>, AttemptError> {
     let reply = |reason: String| AttemptError::Fatal(CallError::Reply { id: id.clone(), reason });
     let token = match outcome {
         Outcome::Replied { token } => token.map(FencingToken::new),
         Outcome::Taken => None,
-        Outcome::Unread(why) => return Err(rejection::<E>(id, why)),
+        Outcome::Unread(why) => return Err(rejection(id, call.kind(), why)),
         Outcome::Lost => {
             return Err(AttemptError::unanswered(
                 id,
@@ -70,11 +71,11 @@ pub(super) fn decode_response<E: CallRequest>(
     Ok(Replied { reply: read, token })
 }
 
-pub(super) fn rejection<E: CallRequest>(id: &ChildId, why: Unread) -> AttemptError {
+pub(super) fn rejection(id: &ChildId, kind: Option<&'static str>, why: Unread) -> AttemptError {
     let id = id.clone();
     AttemptError::Fatal(match why {
         Unread::NotHere | Unread::Expired => return AttemptError::Retry,
-        Unread::OtherKind => CallError::OtherKind { id, kind: E::KIND.unwrap_or_default() },
+        Unread::OtherKind => CallError::OtherKind { id, kind: kind.unwrap_or_default() },
         Unread::Busy => CallError::Busy { id },
         Unread::Illegible(reason) => CallError::Illegible { id, reason },
     })

@@ -25,17 +25,17 @@ impl Router {
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, AttemptError> {
         let id = &run.start.child;
-        if E::KIND.is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
-            return Err(rejection::<E>(id, Unread::OtherKind));
+        if call.kind().is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
+            return Err(rejection(id, call.kind(), Unread::OtherKind));
         }
-        let queued = call.put(run, deadline).map_err(|why| rejection::<E>(id, why))?;
+        let queued = call.put(run, deadline).map_err(|why| rejection(id, call.kind(), why))?;
         progress.set_may_be_delivered(true);
         let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
         let response = match queued.answer {
             PendingReply::Value(answer) => {
-                answer.await.map(|it| it.map_err(|why| rejection::<E>(id, why)))
+                answer.await.map(|it| it.map_err(|why| rejection(id, call.kind(), why)))
             }
-            PendingReply::Json(answer) => answer.await.map(|it| decode_response::<E>(id, it)),
+            PendingReply::Json(answer) => answer.await.map(|it| decode_response(id, call, it)),
             PendingReply::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
         };
         open.is_over = true;

@@ -108,8 +108,8 @@ impl Router {
     ) -> Result<Replied<E::Reply>, CallError> {
         let began = Instant::now();
         let result = self.send_unmeasured(target, call, began, within).await;
-        let known = if E::KIND.is_none() { self.known_kind(target.id) } else { None };
-        let kind = E::KIND.or_else(|| known.as_ref().map(Kind::as_str)).unwrap_or_default();
+        let known = if call.kind().is_none() { self.known_kind(target.id) } else { None };
+        let kind = call.kind().or_else(|| known.as_ref().map(Kind::as_str)).unwrap_or_default();
         self.counter.record(kind, result.as_ref().err(), began.elapsed());
         result
     }

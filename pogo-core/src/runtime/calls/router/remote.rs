@@ -39,7 +39,7 @@ impl Router {
     ) -> Result<Replied<E::Reply>, AttemptError> {
         let status = self.status(id).await?;
         let is_degraded = self.is_degraded.load(Ordering::Relaxed);
-        let member = holder::<E>(id, status.borrow().as_ref(), is_degraded)?;
+        let member = holder(id, call.kind(), status.borrow().as_ref(), is_degraded)?;
         let slot = self.pool.slot(&member);
         let failure = slot.watch_failure();
         let connection = tokio::select! {
@@ -59,7 +59,7 @@ impl Router {
             number,
             within_ms: u64::try_from(left).unwrap_or(u64::MAX),
             child: id.clone(),
-            kind: E::KIND.unwrap_or_default().to_owned(),
+            kind: call.kind().unwrap_or_default().to_owned(),
             replies: E::REPLIES,
         };
         progress.set_may_be_delivered(true);
@@ -86,7 +86,7 @@ impl Router {
         if matches!(answer.0, Outcome::Unread(_)) {
             progress.set_may_be_delivered(false);
         }
-        let replied = decode_response::<E>(id, answer)?;
+        let replied = decode_response(id, call, answer)?;
         // After a failover the successor may lack the state that this reply is based on.
         let is_replaced = failure.has_occurred()
             && (self.local_runs.run(id).is_some()
@@ -125,14 +125,15 @@ impl Router {
 }
 
 /// Returns the member to send a request to, given the child's status in the local view.
-fn holder<E: CallRequest>(
+fn holder(
     id: &ChildId,
+    kind: Option<&'static str>,
     child: Option<&ChildInfo>,
     is_degraded: bool,
 ) -> Result<MemberName, AttemptError> {
     let child = child.ok_or_else(|| AttemptError::Fatal(CallError::NotFound { id: id.clone() }))?;
-    if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
-        return Err(rejection::<E>(id, Unread::OtherKind));
+    if kind.is_some_and(|kind| child.kind.as_str() != kind) {
+        return Err(rejection(id, kind, Unread::OtherKind));
     }
     if matches!(child.status, Status::Idle) {
         return Err(AttemptError::Idle);

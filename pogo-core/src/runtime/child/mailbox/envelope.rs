@@ -73,7 +73,7 @@ impl Envelope {
         let deadline = self.deadline;
         let run = &ticket.run;
         let (request, responder) = match self.payload {
-            Payload::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
+            Payload::Value(asked) if !asked.is_for(C::protocol()) => {
                 if asked.is_cast() {
                     let reason = "the request is for another Rust type with the same kind name";
                     run.report(Topic::CastsDropped, 1, reason.to_owned());
@@ -82,8 +82,8 @@ impl Envelope {
                 return None;
             }
             Payload::Value(asked) => {
-                let TypedRequest { request, responder } =
-                    *asked.into_any().downcast::<TypedRequest<C>>().ok()?;
+                let TypedRequest { request, responder, .. } =
+                    *asked.into_any().downcast::<TypedRequest<C::Request, C::Reply>>().ok()?;
                 (request, responder.map_or(ReplyChannel::Discard, ReplyChannel::Value))
             }
             Payload::Json(_, responder) if !responder.is_cast() && deadline <= Instant::now() => {
@@ -109,23 +109,33 @@ impl Envelope {
 
 /// A type-erased [`TypedRequest`].
 pub(in crate::runtime) trait ErasedRequest: Send {
-    /// Returns true if the request is for this child type. The kind name is not enough, because two
-    /// types can share it.
-    fn is_for(&self, kind: TypeId) -> bool;
+    /// Returns true if the request has this [protocol](Callable::protocol). The kind name is not enough,
+    /// because two types can share it.
+    fn is_for(&self, protocol: TypeId) -> bool;
     fn is_cast(&self) -> bool;
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn reject(self: Box<Self>, why: Unread);
 }
 
 /// A typed request and its reply channel. A cast has no channel.
-pub(in crate::runtime) struct TypedRequest<C: Callable> {
-    pub(in crate::runtime) request: C::Request,
-    pub(in crate::runtime) responder: Option<oneshot::Sender<LocalResult<C::Reply>>>,
+pub(in crate::runtime) struct TypedRequest<Q, R> {
+    protocol: TypeId,
+    request: Q,
+    responder: Option<oneshot::Sender<LocalResult<R>>>,
 }
 
-impl<C: Callable> ErasedRequest for TypedRequest<C> {
-    fn is_for(&self, kind: TypeId) -> bool {
-        kind == TypeId::of::<C>()
+impl<Q, R> TypedRequest<Q, R> {
+    pub(in crate::runtime) fn new<C: Callable<Request = Q, Reply = R>>(
+        request: Q,
+        responder: Option<oneshot::Sender<LocalResult<R>>>,
+    ) -> Self {
+        Self { protocol: C::protocol(), request, responder }
+    }
+}
+
+impl<Q: Send + 'static, R: Send + 'static> ErasedRequest for TypedRequest<Q, R> {
+    fn is_for(&self, protocol: TypeId) -> bool {
+        protocol == self.protocol
     }
 
     fn is_cast(&self) -> bool {

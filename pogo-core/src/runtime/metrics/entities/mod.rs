@@ -20,7 +20,7 @@ use self::{
     activity::{KindActivity, STEP},
     recent::{Load, Recent},
     totals::KindTotals,
-    turn::{HandlerIndex, TurnOutcome, TurnTime},
+    turn::{TurnOutcome, TurnTime},
 };
 use crate::id::ChildId;
 
@@ -83,7 +83,7 @@ impl EntityMeters {
 
 impl KindMeter {
     fn new(handlers: impl Iterator<Item = &'static str>, wall: Duration) -> Self {
-        let totals = KindTotals::new(HandlerIndex::names(handlers));
+        let totals = KindTotals::new(handlers);
         let recent = Recent::new(totals.handlers.len());
         Self {
             created: Instant::now(),

@@ -1,4 +1,4 @@
-use super::{totals::register, *};
+use super::{totals::register, turn::HandlerIndex, *};
 use crate::runtime::metrics::registry::MetricsRegistry;
 
 const SECOND: Duration = Duration::from_secs(1);

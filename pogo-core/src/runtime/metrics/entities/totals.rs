@@ -43,7 +43,9 @@ pub(super) struct Sizes {
 }
 
 impl KindTotals {
-    pub(super) fn new(names: impl Iterator<Item = &'static str>) -> Self {
+    /// Creates empty totals for a kind that lists these handlers.
+    pub(in crate::runtime) fn new(listed: impl Iterator<Item = &'static str>) -> Self {
+        let names = HandlerIndex::names(listed);
         let handlers = names.map(|name| HandlerTotals { name, ..HandlerTotals::default() });
         Self { handlers: handlers.collect(), states: Sizes::default(), outbox_age: Duration::ZERO }
     }
@@ -105,7 +107,7 @@ pub(in crate::runtime) fn register(
         used.map(move |(outcome, count)| ([kind, handler, outcome], count))
     });
     let name = "pogo_entity_requests_total";
-    let help = "Requests, messages, results and alarms that entities on this member have handled.";
+    let help = "Requests, messages, results, alarms and effects that entities on this member have handled.";
     registry.add_counts(MetricKind::Counter, name, help, ["kind", "handler", "outcome"], outcomes);
 
     let times = handlers.iter().map(|(labels, it)| (*labels, it.times.to_proto()));
