@@ -70,6 +70,10 @@ pub struct Arguments<'a> {
 }
 
 impl<'a> Arguments<'a> {
+    pub(crate) fn single(json: &'a RawValue) -> Self {
+        Self { values: vec![json].into_iter(), possible_list: None }
+    }
+
     pub(crate) fn split(json: &'a RawValue, parameters: Parameters) -> Result<Self, Failure> {
         let Parameters { required, total } = parameters;
         let list = marked(json);

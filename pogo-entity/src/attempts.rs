@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    Cause, Entity, EntityKind, Request, Response,
+    Cause, Request, Response,
     error::Failure,
+    kind::{AnyEntity, Settings},
     protocol::{
         inquiry::{Inquiry, Observation, Obstacle, OpenTickets, Step},
         tickets::Ticket,
@@ -30,22 +31,22 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// The most time that a call gives up, so that its timeout does not interrupt an attempt.
 const LONGEST_MARGIN: Duration = Duration::from_secs(3);
 
-/// A member in its role as a caller.
-#[derive(Clone)]
+/// A member in its role as a caller of one kind.
 pub(crate) struct Client {
     pub(crate) member: Supervisor<()>,
+    pub(crate) settings: &'static Settings,
     tickets: Arc<Mutex<OpenTickets>>,
 }
 
 impl Client {
-    pub(crate) fn new<B>(member: &Supervisor<B>) -> Self {
-        Self { member: member.detached(), tickets: member.extension() }
+    pub(crate) fn new(member: Supervisor<()>, settings: &'static Settings) -> Self {
+        Self { tickets: member.extension(), member, settings }
     }
 
     /// Returns the response that concludes a call.
-    pub(crate) async fn call<E: Entity>(
+    pub(crate) async fn call(
         &self,
-        child: &ChildRef<EntityKind<E>>,
+        child: &ChildRef<AnyEntity>,
         request: Request,
         is_write: bool,
         within: Option<Duration>,
@@ -84,9 +85,9 @@ impl Client {
     }
 }
 
-struct Attempts<'a, E: Entity> {
+struct Attempts<'a> {
     client: &'a Client,
-    child: &'a ChildRef<EntityKind<E>>,
+    child: &'a ChildRef<AnyEntity>,
     request: Request,
     is_write: bool,
     began: Instant,
@@ -94,7 +95,7 @@ struct Attempts<'a, E: Entity> {
     ticket: Option<Ticket>,
 }
 
-impl<E: Entity> Attempts<'_, E> {
+impl Attempts<'_> {
     async fn run(&mut self) -> Response {
         let mut inquiry = Inquiry::default();
         let mut pause = Duration::ZERO;
@@ -115,7 +116,7 @@ impl<E: Entity> Attempts<'_, E> {
                 self.close_ticket();
                 Step::Repeat
             } else {
-                inquiry.observe(observation(&response), E::REPEATABLE)
+                inquiry.observe(observation(&response), self.client.settings.is_repeatable)
             };
             if step == Step::Return {
                 return response;
@@ -141,8 +142,13 @@ impl<E: Entity> Attempts<'_, E> {
     }
 
     fn timeout(&self) -> Duration {
-        let failover =
-            || if E::REPEATABLE { self.client.member.failover_time() } else { Duration::ZERO };
+        let failover = || {
+            if self.client.settings.is_repeatable {
+                self.client.member.failover_time()
+            } else {
+                Duration::ZERO
+            }
+        };
         self.within.unwrap_or_else(|| DEFAULT_TIMEOUT + failover())
     }
 
@@ -160,10 +166,10 @@ impl<E: Entity> Attempts<'_, E> {
     /// Returns whether the request may be sent again although it may have arrived.
     fn may_repeat(&self) -> bool {
         if !self.is_write {
-            E::REPEATABLE
+            self.client.settings.is_repeatable
         } else if self.request.key.is_some() {
             // The key must outlast every attempt.
-            E::REPEATABLE && self.timeout() < E::KEY_LIFETIME
+            self.client.settings.is_repeatable && self.timeout() < self.client.settings.key_lifetime
         } else {
             // A member of 0.4.0 may have run the entity meanwhile, and dropped its tickets.
             self.ticket.is_some() && self.client.has_tickets()
@@ -206,7 +212,7 @@ impl<E: Entity> Attempts<'_, E> {
     }
 }
 
-impl<E: Entity> Drop for Attempts<'_, E> {
+impl Drop for Attempts<'_> {
     fn drop(&mut self) {
         self.close_ticket();
     }

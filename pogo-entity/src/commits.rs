@@ -11,15 +11,16 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
 use pogo_core::{
-    runtime::{CheckpointError, ChildContext, ChildError, CommitKind, Exit, ReplyTo},
+    runtime::{CheckpointError, ChildError, CommitKind, Exit, ReplyTo},
     spec::limits,
 };
 use tokio::time::Instant;
 
 use crate::{
-    Cause, Entity, Response, Stored,
+    Cause, Response,
     error::Failure,
     gate,
+    kind::{EntityChild, Settings},
     meter::{Meter, Timed},
     relay::Relay,
     stored::Contents,
@@ -70,8 +71,9 @@ pub(crate) struct Retry {
     pub(crate) at: Time,
 }
 
-pub(crate) struct Commits<E: Entity> {
-    child: ChildContext<Stored<E>>,
+pub(crate) struct Commits {
+    child: EntityChild,
+    settings: &'static Settings,
     pub(crate) stored: Contents,
     /// The contents after the latest successful turn.
     pub(crate) draft: Contents,
@@ -94,23 +96,25 @@ pub(crate) struct Commits<E: Entity> {
     /// The number of refused writes that the entity's condition does not reflect yet.
     pub(crate) refused_writes: u32,
     pub(crate) meter: Meter,
-    pub(crate) relay: Relay<E>,
+    pub(crate) relay: Relay,
     /// `None` until a member watches this run.
     pub(crate) waiters: Option<Box<Waiters>>,
 }
 
-impl<E: Entity> Commits<E> {
+impl Commits {
     pub(crate) fn new(
-        child: ChildContext<Stored<E>>,
+        child: EntityChild,
+        settings: &'static Settings,
         stored: Contents,
         wake: Option<Time>,
-        relay: Relay<E>,
+        relay: Relay,
         meter: Meter,
     ) -> Self {
         // Only a failed handler leaves the child's alarm behind the entity's.
         let retry = stored.alarm.zip(wake).filter(|(alarm, at)| alarm < at);
         Self {
             child,
+            settings,
             draft: stored.clone(),
             stored,
             changes: None,
@@ -187,7 +191,9 @@ impl<E: Entity> Commits<E> {
         turn: Option<Timed>,
     ) {
         // The write in flight is no proof, because it was sent before the request arrived.
-        if (self.changes.is_some() && basis == Basis::Draft) || !gate::is_open(&self.child) {
+        if (self.changes.is_some() && basis == Basis::Draft)
+            || !gate::is_open(&self.child, self.settings)
+        {
             self.waiting.push((to, response, basis, turn));
         } else if let Some(write) = self.write.as_mut().filter(|_| basis == Basis::Draft) {
             write.replies.push((to, response, basis, turn));
@@ -281,7 +287,7 @@ impl<E: Entity> Commits<E> {
         if let Some(origin) = self.changes.take() {
             self.store_draft(origin);
         } else if !self.waiting.is_empty() {
-            let result = Box::pin(gate::pass(&self.child).map_ok(|()| None));
+            let result = Box::pin(gate::pass(&self.child, self.settings).map_ok(|()| None));
             self.write = Some(Write {
                 result,
                 has_changes: false,
@@ -299,7 +305,7 @@ impl<E: Entity> Commits<E> {
         let keeps_alarm = is_early_enough && !self.is_wake_spent;
         let wake = if keeps_alarm { self.wake } else { needed };
         let child = self.child.clone();
-        let stored = Stored::new(self.draft.clone());
+        let stored = self.draft.clone().with_format();
         let alarm = wake.map(SystemTime::from);
         let kind = match origin {
             Origin::Entity => CommitKind::Unranked(alarm),
@@ -308,7 +314,7 @@ impl<E: Entity> Commits<E> {
         };
         let result = Box::pin(async move {
             child.commit(&stored, kind).await?;
-            Ok(Some(stored.contents))
+            Ok(Some(stored))
         });
         self.write =
             Some(Write { result, has_changes: true, wake, replies: mem::take(&mut self.waiting) });

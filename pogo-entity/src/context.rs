@@ -8,23 +8,35 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, FencingToken},
-    runtime::{ChildContext, Supervisor},
+    runtime::Supervisor,
 };
 
 use crate::{
-    Entity, Handlers, Stored,
+    Entity,
+    definition::Definition,
     error::Failure,
+    kind::EntityChild,
     outbox::{Item, Target},
     time::Time,
 };
 
 /// The context of a handler. Its changes are stored together with the state, or not at all.
 pub struct Context<E: Entity> {
-    pub(crate) child: ChildContext<Stored<E>>,
+    pub(crate) scope: Scope,
+    pub(crate) definition: Arc<Definition<E>>,
+}
+
+/// The part of a [`Context`] that does not depend on the entity's type.
+pub(crate) struct Scope {
+    pub(crate) child: EntityChild,
     pub(crate) supervisor: Supervisor<()>,
-    pub(crate) shared: Arc<E::Shared>,
-    pub(crate) handlers: Arc<Handlers<E>>,
-    /// The items that this turn adds to the outbox. An invalid one fails the turn.
+    pub(crate) changes: Changes,
+}
+
+/// What a turn changes besides the state.
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// The items that the turn adds to the outbox. An invalid one fails the turn.
     pub(crate) outgoing: Vec<Result<(Target, Item), Failure>>,
     pub(crate) alarm: Option<Time>,
     pub(crate) is_deleted: bool,
@@ -39,12 +51,12 @@ impl<E: Entity> Context<E> {
 
     /// Returns the id of the entity's child, which is `KIND/name`.
     pub fn id(&self) -> &ChildId {
-        self.child.id()
+        self.scope.child.id()
     }
 
     /// Returns the value that was passed to [`Entity::kind`] on this member.
     pub fn shared(&self) -> &E::Shared {
-        &self.shared
+        &self.definition.shared
     }
 
     /// Returns this member, for example to pass it to [`Entity::named`].
@@ -52,50 +64,50 @@ impl<E: Entity> Context<E> {
     /// If two entities call each other from their handlers at the same time, both calls time out. Use
     /// [`send`](Self::send) to change another entity.
     pub const fn supervisor(&self) -> &Supervisor<()> {
-        &self.supervisor
+        &self.scope.supervisor
     }
 
     /// Returns the time on the clock that alarms use. In a simulated cluster, that is the virtual time.
     pub fn now(&self) -> SystemTime {
-        self.child.now()
+        self.scope.child.now()
     }
 
     /// Returns the fencing token of a strict entity, or `None` in other modes.
     pub fn token(&self) -> Option<FencingToken> {
-        self.child.token()
+        self.scope.child.token()
     }
 
     /// Returns whether the entity was loaded without its latest state, because the backend has lost that.
     pub fn has_lost_state(&self) -> bool {
-        self.child.has_lost_state()
+        self.scope.child.has_lost_state()
     }
 
     /// Returns the due time of the alarm, or `None` if none is set.
     pub fn alarm_time(&self) -> Option<SystemTime> {
-        self.alarm.map(SystemTime::from)
+        self.scope.changes.alarm.map(SystemTime::from)
     }
 
     /// Makes [`Entity::alarm`] run after `delay`, even if the entity is idle by then. This replaces any earlier alarm.
     ///
     /// Postponing the alarm costs nothing extra, so a handler can do that on every request.
     pub fn set_alarm(&mut self, delay: Duration) {
-        self.alarm = Some(Time::from(self.now()).after(delay));
+        self.scope.changes.alarm = Some(Time::from(self.now()).after(delay));
     }
 
     /// Like [`set_alarm`](Self::set_alarm), but with a time. An alarm in the past is due at once.
     pub fn set_alarm_at(&mut self, time: SystemTime) {
-        self.alarm = Some(time.into());
+        self.scope.changes.alarm = Some(time.into());
     }
 
     /// Removes the alarm.
     pub const fn cancel_alarm(&mut self) {
-        self.alarm = None;
+        self.scope.changes.alarm = None;
     }
 
     /// Deletes the state and the alarm if the handler succeeds. Reads then report the entity as missing, and the next write
     /// starts from the default state. Keys last until they expire, and the outbox is still delivered.
     pub const fn delete(&mut self) {
-        self.is_deleted = true;
+        self.scope.changes.is_deleted = true;
     }
 }
 

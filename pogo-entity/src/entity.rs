@@ -1,6 +1,6 @@
 //! The trait that users implement, and the kind of child that runs it.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{any::TypeId, fmt, sync::Arc, time::Duration};
 
 use pogo_core::{
     id::IdError,
@@ -11,7 +11,8 @@ use pogo_core::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    Context, EntityRef, Handlers, Request, Response, Stored, replacement, run, warnings::Warnings,
+    Context, EntityRef, Handlers, Request, Response, Stored, definition::Definition,
+    kind::AnyEntity, replacement, run,
 };
 
 /// The state of one kind of entity, and the handlers that read and change it.
@@ -152,11 +153,7 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// Returns the value to pass to [`Builder::kind`](pogo_core::runtime::Builder::kind) on each member that runs these
     /// entities. A member that only calls them does not need it.
     fn kind(shared: Self::Shared) -> EntityKind<Self> {
-        EntityKind {
-            shared: Arc::new(shared),
-            handlers: Arc::new(Handlers::of_entity()),
-            warnings: Warnings::default(),
-        }
+        EntityKind(Definition::new(shared))
     }
 
     /// Returns a reference to the entity with this name. This creates nothing and involves no I/O.
@@ -177,11 +174,7 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
 }
 
 /// The kind of child that runs the entities `E`. [`Entity::kind`] creates it.
-pub struct EntityKind<E: Entity> {
-    pub(crate) shared: Arc<E::Shared>,
-    pub(crate) handlers: Arc<Handlers<E>>,
-    pub(crate) warnings: Warnings,
-}
+pub struct EntityKind<E: Entity>(Arc<Definition<E>>);
 
 impl<E: Entity> Child for EntityKind<E> {
     const KIND: &'static str = E::KIND;
@@ -197,14 +190,19 @@ impl<E: Entity> Child for EntityKind<E> {
         Some(settings.with_state_edits(replacement::set::<E>, replacement::restore::<E>))
     }
 
-    async fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> Exit {
-        run::run(self, cx).await
+    fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {
+        let inherited = cx.inherited().map(|it| it.map(Stored::erase));
+        run::start(Arc::<Definition<E>>::clone(&self.0), cx.with_state(), inherited)
     }
 }
 
 impl<E: Entity> Callable for EntityKind<E> {
     type Request = Request;
     type Reply = Response;
+
+    fn protocol() -> TypeId {
+        AnyEntity::protocol()
+    }
 }
 
 impl<E: Entity> fmt::Debug for EntityKind<E> {

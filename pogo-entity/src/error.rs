@@ -159,6 +159,14 @@ impl Failure {
         Self { is_retryable: true, ..Self::permanent(cause, reason) }
     }
 
+    pub(crate) fn invalid_value(error: impl std::fmt::Display) -> Self {
+        Self::permanent(Cause::InvalidValue, error.to_string())
+    }
+
+    pub(crate) fn misuse(reason: impl Into<String>) -> Self {
+        Self::permanent(Cause::InvalidRequest, reason)
+    }
+
     pub(crate) fn too_large(what: &str, len: usize, max: usize) -> Self {
         Self::permanent(
             Cause::TooLarge,

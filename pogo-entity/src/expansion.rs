@@ -11,10 +11,11 @@ pub use pogo_core::{
 };
 
 use crate::{
-    Call, Cause, Entity, EntityKind, EntityRef, Json, ReadCall, Request, WriteCall,
+    Entity, EntityKind, EntityRef, Json, ReadCall, Request, WriteCall,
     arguments::join,
     error::Failure,
     json::{Raw, round_trip},
+    reference::RawCall,
     wire::VALUE_BYTES,
 };
 pub use crate::{
@@ -61,18 +62,17 @@ impl NewRequest {
 
     /// Addresses the request to a method that takes `&mut self`.
     pub fn write<E: Entity, R, X>(self, entity: &EntityRef<E>) -> WriteCall<E, R, X> {
-        WriteCall::new(Call::owning(entity, self.finish(), true))
+        WriteCall::new(RawCall::new(&entity.inner, self.finish(), true))
     }
 
     /// Addresses the request to a method that takes `&self`.
     pub fn read<E: Entity, R, X>(self, entity: &EntityRef<E>) -> ReadCall<E, R, X> {
-        ReadCall::new(Call::owning(entity, self.finish(), false))
+        ReadCall::new(RawCall::new(&entity.inner, self.finish(), false))
     }
 
     fn finish(self) -> Result<Request, Failure> {
         let values = self.values.into_iter().collect::<Result<_, _>>()?;
-        let args = join(values, self.required)
-            .map_err(|it| Failure::permanent(Cause::InvalidValue, it.to_string()))?;
+        let args = join(values, self.required).map_err(Failure::invalid_value)?;
         if args.get().len() > VALUE_BYTES {
             return Err(Failure::too_large("the list of arguments", args.get().len(), VALUE_BYTES));
         }

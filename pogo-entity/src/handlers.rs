@@ -1,14 +1,8 @@
-//! The table of an entity's handlers, which erases their types.
+//! The list of an entity's handlers and effects, and the conversion of their values to and from JSON.
 
-use std::{
-    any::{Any, TypeId, type_name},
-    borrow::Borrow,
-    fmt,
-    panic::resume_unwind,
-};
+use std::{any::Any, borrow::Borrow, fmt, panic::resume_unwind};
 
 use futures_util::future::BoxFuture;
-use pogo_core::runtime::{ChildContext, entity_metrics::HandlerIndex};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
@@ -17,6 +11,8 @@ use crate::{
     arguments::{Arguments, Parameters},
     error::Failure,
     json::{Raw, round_trip},
+    kind::{EntityChild, Responding},
+    table::{Function, Table},
     wire::VALUE_BYTES,
 };
 
@@ -85,49 +81,28 @@ type EffectCode<S> = Box<
         + Sync,
 >;
 
-struct Effect<S> {
-    name: &'static str,
-    function: TypeId,
-    code: EffectCode<S>,
-}
-
+/// Decodes the arguments of a handler, calls it and encodes its result.
 type Code<E> = Box<
-    dyn for<'a> Fn(&'a mut E, &'a RawValue, &'a mut Context<E>) -> BoxFuture<'a, Response>
-        + Send
-        + Sync,
+    dyn for<'a> Fn(&'a mut E, Arguments<'a>, &'a mut Context<E>) -> Responding<'a> + Send + Sync,
 >;
 
-/// Decodes the arguments of a method, calls it and encodes its result.
-type MethodCode<E> = for<'a> fn(
-    &'a mut E,
-    Arguments<'a>,
-    &'a mut Context<E>,
-) -> BoxFuture<'a, Result<Response, Failure>>;
-
-/// The parameters of a listed handler.
-const SINGLE: Parameters = Parameters { required: 1, total: 1 };
-
-pub(crate) struct Handler<E: Entity> {
-    pub(crate) name: &'static str,
-    pub(crate) is_write: bool,
-    pub(crate) parameters: Parameters,
-    /// Every function has a type of its own, with which a caller finds the name.
-    function: TypeId,
-    pub(crate) code: Code<E>,
-}
+/// The [`Code`] that the attribute generates.
+type MethodCode<E> = for<'a> fn(&'a mut E, Arguments<'a>, &'a mut Context<E>) -> Responding<'a>;
 
 /// The handlers of an entity that implements [`Entity`] by hand. See [`Entity::handlers`].
 ///
 /// A handler takes one argument. Use `()` for none, and a tuple or struct for several. Its name must stay the same across
 /// releases. To rename it, list it under both names: callers send the first.
 pub struct Handlers<E: Entity> {
-    methods: Vec<Handler<E>>,
-    effects: Vec<Effect<E::Shared>>,
+    pub(crate) table: Table,
+    /// The code for each entry of the table.
+    pub(crate) methods: Vec<Code<E>>,
+    pub(crate) effects: Vec<EffectCode<E::Shared>>,
 }
 
 impl<E: Entity> Handlers<E> {
     pub(crate) fn of_entity() -> Self {
-        E::handlers(Self { methods: Vec::new(), effects: Vec::new() })
+        E::handlers(Self { table: Table::default(), methods: Vec::new(), effects: Vec::new() })
     }
 
     /// Adds a handler that changes the entity, and creates it if necessary.
@@ -136,16 +111,12 @@ impl<E: Entity> Handlers<E> {
     where
         H: for<'a> WriteHandler<'a, E, A, R, X>,
     {
-        let code: Code<E> = Box::new(move |state, args, cx| {
-            Box::pin(respond(args, move |args| handler.run(state, args, cx)))
-        });
-        self.methods.push(Handler {
-            name,
-            is_write: true,
-            parameters: SINGLE,
-            function: TypeId::of::<H>(),
-            code,
-        });
+        self.table.add_handler(name, Function::of::<H>(), true, None);
+        self.methods.push(Box::new(move |state, mut arguments, cx| {
+            Box::pin(
+                async move { encode_result(handler.run(state, arguments.decode()?, cx).await) },
+            )
+        }));
         self
     }
 
@@ -155,18 +126,12 @@ impl<E: Entity> Handlers<E> {
     where
         H: for<'a> ReadHandler<'a, E, A, R, X>,
     {
-        let code: Code<E> = Box::new(move |state, args, cx| {
-            let state = &*state;
-            let cx = &*cx;
-            Box::pin(respond(args, move |args| handler.run(state, args, cx)))
-        });
-        self.methods.push(Handler {
-            name,
-            is_write: false,
-            parameters: SINGLE,
-            function: TypeId::of::<H>(),
-            code,
-        });
+        self.table.add_handler(name, Function::of::<H>(), false, None);
+        self.methods.push(Box::new(move |state, mut arguments, cx| {
+            Box::pin(
+                async move { encode_result(handler.run(state, arguments.decode()?, cx).await) },
+            )
+        }));
         self
     }
 
@@ -181,23 +146,8 @@ impl<E: Entity> Handlers<E> {
         parameters: Parameters,
         call: MethodCode<E>,
     ) -> Self {
-        let code: Code<E> = Box::new(move |state, args, cx| {
-            Box::pin(async move {
-                match Arguments::split(args, parameters) {
-                    Ok(arguments) => {
-                        call(state, arguments, cx).await.unwrap_or_else(Response::NotApplied)
-                    }
-                    Err(failure) => Response::NotApplied(failure),
-                }
-            })
-        });
-        self.methods.push(Handler {
-            name,
-            is_write,
-            parameters,
-            function: TypeId::of::<F>(),
-            code,
-        });
+        self.table.add_handler(name, Function::of::<F>(), is_write, Some(parameters));
+        self.methods.push(Box::new(call));
         self
     }
 
@@ -224,55 +174,15 @@ impl<E: Entity> Handlers<E> {
                     .map_err(|it| it.reason)
             })
         });
-        self.effects.push(Effect { name, function: TypeId::of::<F>(), code });
+        self.table.add_effect(name, Function::of::<F>());
+        self.effects.push(code);
         self
-    }
-
-    pub(crate) fn by_name(&self, name: &str) -> Option<&Handler<E>> {
-        self.methods.iter().find(|it| it.name == name)
-    }
-
-    /// Like [`by_name`](Self::by_name), and also returns the index under which a turn is counted.
-    pub(crate) fn find(&self, name: &str) -> (HandlerIndex, Option<&Handler<E>>) {
-        let found = self.methods.iter().enumerate().find(|(_, it)| it.name == name);
-        found.map_or((HandlerIndex::UNKNOWN, None), |(at, it)| (HandlerIndex::listed(at), Some(it)))
-    }
-
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.methods.iter().map(|it| it.name)
-    }
-
-    pub(crate) fn effect_by_name(&self, name: &str) -> Option<&EffectCode<E::Shared>> {
-        self.effects.iter().find(|it| it.name == name).map(|it| &it.code)
-    }
-
-    /// Returns the name of the handler or effect `F`.
-    pub(crate) fn name_of<F: 'static>(&self) -> Result<&'static str, Failure> {
-        self.functions().find(|it| it.1 == TypeId::of::<F>()).map(|it| it.0).ok_or_else(|| {
-            let reason = format!(
-                "`{}` is not listed in `Entity::handlers`, or in the block with the attribute",
-                type_name::<F>()
-            );
-            Failure::permanent(Cause::InvalidRequest, reason)
-        })
-    }
-
-    /// Returns a name that two different functions have.
-    pub(crate) fn duplicate(&self) -> Option<&'static str> {
-        let is_shared =
-            |name, function| self.functions().any(|it| it.0 == name && it.1 != function);
-        self.functions().find(|it| is_shared(it.0, it.1)).map(|it| it.0)
-    }
-
-    fn functions(&self) -> impl Iterator<Item = (&'static str, TypeId)> {
-        let effects = self.effects.iter().map(|it| (it.name, it.function));
-        self.methods.iter().map(|it| (it.name, it.function)).chain(effects)
     }
 }
 
 /// Has the supervisor log and count a panic like that of a task, and returns the failure for the caller.
-pub(crate) fn report_panic<S>(
-    child: &ChildContext<S>,
+pub(crate) fn report_panic(
+    child: &EntityChild,
     handler: &str,
     panic: &(dyn Any + Send),
 ) -> Failure {
@@ -287,18 +197,6 @@ pub(crate) fn decode_args<A: Json>(args: &RawValue) -> Result<A, Failure> {
     crate::json::decode(args).map_err(|error| {
         Failure::permanent(Cause::InvalidValue, format!("invalid arguments: {error}"))
     })
-}
-
-/// Decodes the arguments, runs the handler and encodes its result.
-async fn respond<'a, A: Json, R: Json, X: Json>(
-    args: &RawValue,
-    handler: impl FnOnce(A) -> BoxFuture<'a, Result<R, X>>,
-) -> Response {
-    let args = match decode_args(args) {
-        Ok(args) => args,
-        Err(failure) => return Response::NotApplied(failure),
-    };
-    encode_result(handler(args).await).unwrap_or_else(Response::NotApplied)
 }
 
 /// Returns the response for what a handler has returned.
@@ -316,6 +214,6 @@ pub fn encode_result<R: Json, X: Json>(result: Result<R, X>) -> Result<Response,
 
 impl<E: Entity> fmt::Debug for Handlers<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.names()).finish()
+        self.table.fmt(f)
     }
 }

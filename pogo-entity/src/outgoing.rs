@@ -4,11 +4,13 @@ use std::{borrow::Borrow, fmt, marker::PhantomData};
 
 use crate::{
     Call, Context, Delivery, Entity, Json, ResultFunction, WriteCall,
+    context::Changes,
     error::Failure,
     json::round_trip,
     outbox::{Item, ResultHandler, Target},
     protocol::channel::UniqueId,
     space,
+    table::Function,
 };
 
 /// Identifies an [effect](Context::effect), and is the same in each of its attempts.
@@ -47,7 +49,7 @@ impl<E: Entity> Context<E> {
         &mut self,
         call: impl IntoMessage<'a, T, R, X>,
     ) -> Outgoing<'_, E, Delivery<R, X>> {
-        self.add(call.into().into_message())
+        self.add(call.into().raw.into_message())
     }
 
     /// Starts an outside effect, such as a payment or a mail, once this handler's changes are stored.
@@ -73,7 +75,7 @@ impl<E: Entity> Context<E> {
         F: AsyncFn(&S, A, EffectId) -> Result<R, X> + 'static,
         E::Shared: Borrow<S>,
     {
-        let item = self.handlers.name_of::<F>().and_then(|name| {
+        let item = self.definition.handlers.table.name_of(Function::of::<F>()).and_then(|name| {
             let (args, _) = round_trip(&args, "the effect's argument", space::TARGET_BYTES)?;
             Ok((Target::Effect(name.into()), Item { name: name.into(), args, then: None }))
         });
@@ -81,7 +83,7 @@ impl<E: Entity> Context<E> {
     }
 
     fn add<T>(&mut self, item: Result<(Target, Item), Failure>) -> Outgoing<'_, E, T> {
-        self.outgoing.push(item);
+        self.scope.changes.outgoing.push(item);
         Outgoing { cx: self, result: PhantomData }
     }
 }
@@ -101,16 +103,24 @@ impl<E: Entity, T> Outgoing<'_, E, T> {
     where
         H: ResultFunction<E, C, T, Shape>,
     {
-        let Context { outgoing, handlers, .. } = self.cx;
-        let completed = outgoing.pop().map(|last| {
-            let (to, item) = last?;
-            let name = handlers.name_of::<H>()?.into();
+        let name = self.cx.definition.handlers.table.name_of(Function::of::<H>());
+        let handler = name.and_then(|name| {
             let (context, _) =
                 round_trip(&value, "the result handler's value", space::TARGET_BYTES)?;
-            let context = H::TAKES_VALUE.then_some(context);
-            Ok((to, Item { then: Some(ResultHandler { name, context }), ..item }))
+            Ok(ResultHandler { name: name.into(), context: H::TAKES_VALUE.then_some(context) })
         });
-        outgoing.extend(completed);
+        self.cx.scope.changes.set_result_handler(handler);
+    }
+}
+
+impl Changes {
+    /// Completes the item that was added last.
+    fn set_result_handler(&mut self, handler: Result<ResultHandler, Failure>) {
+        let completed = self.outgoing.pop().map(|last| {
+            let (to, item) = last?;
+            Ok((to, Item { then: Some(handler?), ..item }))
+        });
+        self.outgoing.extend(completed);
     }
 }
 

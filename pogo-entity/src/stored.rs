@@ -83,6 +83,12 @@ impl Contents {
         Ok(contents)
     }
 
+    /// Returns the contents with the oldest format that can hold them.
+    pub(crate) fn with_format(self) -> Self {
+        let entity_format = if self.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
+        Self { entity_format, ..self }
+    }
+
     fn has_messages(&self) -> bool {
         !self.outbox.is_empty() || !self.inbox.is_empty()
     }
@@ -177,10 +183,12 @@ pub struct Stored<E> {
 }
 
 impl<E> Stored<E> {
-    pub(crate) fn new(mut contents: Contents) -> Self {
-        contents.entity_format =
-            if contents.has_messages() { FORMAT_WITH_MESSAGES } else { FORMAT };
-        Self { contents, is_bare: false, entity: PhantomData }
+    pub(crate) fn new(contents: Contents) -> Self {
+        Self { contents: contents.with_format(), is_bare: false, entity: PhantomData }
+    }
+
+    pub(crate) fn erase(self) -> Box<Stored<()>> {
+        Box::new(Stored { contents: self.contents, is_bare: self.is_bare, entity: PhantomData })
     }
 }
 

@@ -3,18 +3,18 @@
 use std::{fmt::Display, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
-use pogo_core::runtime::ChildContext;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
 use super::{CALL_TIMEOUT, Report};
 use crate::{
-    Cause, Consistency, EffectId, Entity, Handlers, LOG, Request, Response, Stored,
+    Cause, Consistency, EffectId, LOG, Request, Response,
     error::Failure,
     gate,
     handlers::report_panic,
     json::Raw,
+    kind::{EntityChild, Kind},
     outbox::{ReceiverSettings, Route, Target},
     protocol::channel::Generation,
     time::backoff,
@@ -26,10 +26,9 @@ const FIRST_MESSAGE_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_MESSAGE_RETRY: Duration = Duration::from_secs(10);
 const FIRST_EFFECT_RETRY: Duration = Duration::from_secs(1);
 
-pub(super) struct Attempt<E: Entity> {
-    pub(super) child: ChildContext<Stored<E>>,
-    pub(super) shared: Arc<E::Shared>,
-    pub(super) handlers: Arc<Handlers<E>>,
+pub(super) struct Attempt {
+    pub(super) child: EntityChild,
+    pub(super) kind: Arc<dyn Kind>,
     /// A copy of the stored route.
     pub(super) route: Route,
     pub(super) generation: Option<Generation>,
@@ -38,7 +37,7 @@ pub(super) struct Attempt<E: Entity> {
     pub(super) is_last: bool,
 }
 
-impl<E: Entity> Attempt<E> {
+impl Attempt {
     pub(super) async fn run(self) -> Report {
         if let Some(delay) = self.delay() {
             sleep(delay).await;
@@ -118,18 +117,21 @@ impl<E: Entity> Attempt<E> {
     }
 
     async fn run_effect(&self, name: &str) -> Result<Raw, String> {
-        let code = self.handlers.effect_by_name(name).ok_or("this member has no such effect")?;
+        let settings = self.kind.settings();
+        let index = self.kind.table().effect(name).ok_or("this member has no such effect")?;
         let item = self.route.channel.items().front().ok_or("its argument is missing")?;
-        gate::pass(&self.child).await.map_err(describe)?;
+        gate::pass(&self.child, settings).await.map_err(describe)?;
         let id = EffectId(self.route.channel.id());
         let span = tracing::info_span!(target: LOG, "effect", entity = %pogo_core::invisible::Escaped(self.child.id()), effect = name, %id);
-        let effect = AssertUnwindSafe(code(&self.shared, &item.args, id)).catch_unwind();
-        match timeout(E::EFFECT_TIMEOUT, effect.instrument(span)).await {
+        let effect = self.kind.run_effect(index, &item.args, id).ok_or("it has no code")?;
+        let effect = AssertUnwindSafe(effect).catch_unwind();
+        match timeout(settings.effect_timeout, effect.instrument(span)).await {
             Ok(Ok(result)) => result,
             Ok(Err(panic)) => Err(report_panic(&self.child, name, &*panic).reason),
-            Err(_) => {
-                Err(format!("it did not finish within {:?} (`EFFECT_TIMEOUT`)", E::EFFECT_TIMEOUT))
-            }
+            Err(_) => Err(format!(
+                "it did not finish within {:?} (`EFFECT_TIMEOUT`)",
+                settings.effect_timeout
+            )),
         }
     }
 }

@@ -11,14 +11,13 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::runtime::ChildContext;
 use tokio::{sync::Notify, time::Instant};
 
 use self::attempt::Attempt;
 use crate::{
-    Entity, EntityKind, Handlers, Stored,
     error::Failure,
     json::Raw,
+    kind::{EntityChild, Kind},
     outbox::{Outbox, Route},
     protocol::channel::{Generation, UniqueId},
 };
@@ -109,23 +108,16 @@ impl Progress {
     }
 }
 
-pub(crate) struct Relay<E: Entity> {
-    child: ChildContext<Stored<E>>,
-    shared: Arc<E::Shared>,
-    handlers: Arc<Handlers<E>>,
+pub(crate) struct Relay {
+    child: EntityChild,
+    kind: Arc<dyn Kind>,
     pub(crate) reports: Arc<Reports>,
     channels: BTreeMap<UniqueId, Progress>,
 }
 
-impl<E: Entity> Relay<E> {
-    pub(crate) fn new(kind: &EntityKind<E>, child: ChildContext<Stored<E>>) -> Self {
-        Self {
-            child,
-            shared: Arc::clone(&kind.shared),
-            handlers: Arc::clone(&kind.handlers),
-            reports: Arc::default(),
-            channels: BTreeMap::new(),
-        }
+impl Relay {
+    pub(crate) fn new(kind: Arc<dyn Kind>, child: EntityChild) -> Self {
+        Self { child, kind, reports: Arc::default(), channels: BTreeMap::new() }
     }
 
     /// Starts an attempt for each stored channel that has none, unless the draft is already a step further.
@@ -150,8 +142,7 @@ impl<E: Entity> Relay<E> {
     fn start(&self, route: &Route, progress: &mut Progress) {
         let attempt = Attempt {
             child: self.child.clone(),
-            shared: Arc::clone(&self.shared),
-            handlers: Arc::clone(&self.handlers),
+            kind: Arc::clone(&self.kind),
             route: route.clone(),
             generation: progress.generation,
             earlier_attempts: progress.attempts,

@@ -11,10 +11,10 @@ use tracing::Instrument;
 use super::{
     Runner,
     containment::contain,
-    turn::{Room, encode},
+    turn::{Next, Room},
 };
 use crate::{
-    Cause, Entity, LOG,
+    Cause, LOG,
     commits::{Origin, Retry},
     error::Failure,
     gate,
@@ -24,13 +24,13 @@ use crate::{
 
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
-impl<E: Entity> Runner<'_, E> {
+impl Runner<'_> {
     /// Runs the alarm handler if it is due. The child's alarm may be earlier, or the clock may have been set back since.
     pub(super) async fn on_alarm(&mut self) -> Exit {
         self.commits.flush().await?;
         // The gate can wait for a partition to heal, so check the time again afterwards.
         if let Some(alarm) = self.commits.draft.alarm.filter(|_| self.is_alarm_due())
-            && gate::pass(&self.cx.child).await.is_ok()
+            && gate::pass(self.child, self.settings).await.is_ok()
             && self.is_alarm_due()
         {
             let stopwatch = Stopwatch::start(HandlerIndex::ALARM);
@@ -61,15 +61,17 @@ impl<E: Entity> Runner<'_, E> {
 
     async fn take_alarm_turn(&mut self) -> Result<(), Failure> {
         self.commits.draft.expire(self.now());
-        let state = self.begin_turn(None);
-        let cx = &mut self.cx;
-        let span = tracing::info_span!(target: LOG, "alarm", entity = %pogo_core::invisible::Escaped(cx.id()));
+        let instance = self.begin_turn(None);
+        let span = tracing::info_span!(target: LOG, "alarm", entity = %pogo_core::invisible::Escaped(self.child.id()));
         let turn = async move {
-            let mut state = state()?;
-            state.alarm(cx).await.map_err(|it| Failure::temporary(Cause::Other, it.to_string()))?;
-            encode(&state, cx)
+            let mut instance = instance()?;
+            instance
+                .alarm()
+                .await
+                .map_err(|it| Failure::temporary(Cause::Other, it.to_string()))?;
+            Next::of(instance)
         };
-        let limit = E::ALARM_TIMEOUT.unwrap_or(Duration::MAX);
+        let limit = self.settings.alarm_timeout.unwrap_or(Duration::MAX);
         let next = contain(self.child, "alarm", limit, turn).instrument(span).await?;
         self.apply(next, Room::default())
     }
@@ -77,10 +79,10 @@ impl<E: Entity> Runner<'_, E> {
     fn retry_alarm(&mut self, alarm: Time, reason: &str) {
         let now = self.now();
         // Waiting as long as the alarm is late doubles the delay, also across moves and crashes.
-        let delay = backoff(now.since(alarm).max(FIRST_RETRY), (self.cx.id().as_str(), now));
+        let delay = backoff(now.since(alarm).max(FIRST_RETRY), (self.child.id().as_str(), now));
         self.commits.retry = Some(Retry { alarm, at: now.after(delay) });
-        if self.kind.warnings.may_log_retry(now) {
-            tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.cx.id()), reason, retry_in = ?delay, "the alarm handler failed");
+        if self.kind.warnings().may_log_retry(now) {
+            tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, retry_in = ?delay, "the alarm handler failed");
         }
         self.condition.alarm_problem = Some(format!("its alarm handler fails: {reason}"));
     }

@@ -9,7 +9,7 @@ use pogo_core::runtime::entity_metrics::{LARGE_STATE_BYTES, LARGE_STATE_REASON};
 use tokio::time::Instant;
 
 use super::Runner;
-use crate::{Cause, Entity, handlers::Handler, watch::waiters::RENEWAL};
+use crate::{Cause, table::Handler, watch::waiters::RENEWAL};
 
 /// How long the child of a missing entity waits for another request before it finishes.
 const VACANT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -61,7 +61,7 @@ impl Condition {
     }
 
     /// Notes a request or message that was not applied.
-    pub(super) fn note_failure<E: Entity>(&mut self, handler: Option<&Handler<E>>, cause: Cause) {
+    pub(super) fn note_failure(&mut self, handler: Option<&Handler>, cause: Cause) {
         // A refused write counts once, however many turns it covers.
         if let Some(handler) = handler.filter(|_| cause != Cause::StoreRefused) {
             self.extend_series(Some(handler.name).filter(|_| cause != Cause::KeysFull), cause);
@@ -138,7 +138,7 @@ const fn explain(cause: Cause) -> Option<&'static str> {
     })
 }
 
-impl<E: Entity> Runner<'_, E> {
+impl Runner<'_> {
     /// Updates the idle timeout and the health.
     pub(super) fn publish_condition(&mut self) {
         for _ in 0..mem::take(&mut self.commits.refused_writes) {
@@ -158,7 +158,7 @@ impl<E: Entity> Runner<'_, E> {
             }
             // Failed alarms and deliveries are logged with each retry.
             if let Some(reason) = problem.filter(|_| self.retried_problem().is_none()) {
-                self.kind.warnings.unhealthy(self.cx.id(), reason, self.now());
+                self.kind.warnings().unhealthy(self.child.id(), reason, self.now());
             }
             self.condition.published_problem = problem.map(str::to_owned);
         }
@@ -188,9 +188,9 @@ impl<E: Entity> Runner<'_, E> {
         let timeout = if self.commits.draft.is_vacant(|| self.now()) {
             VACANT_TIMEOUT
         } else if self.commits.waiters.as_ref().is_some_and(|it| it.is_watched()) {
-            E::IDLE_TIMEOUT.max(RENEWAL * 2)
+            self.settings.idle_timeout.max(RENEWAL * 2)
         } else {
-            E::IDLE_TIMEOUT
+            self.settings.idle_timeout
         };
         if self.generations.is_some() { timeout.max(RECEIVER_TIMEOUT) } else { timeout }
     }

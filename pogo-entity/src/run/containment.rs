@@ -3,13 +3,12 @@
 use std::{future::pending, panic::AssertUnwindSafe, time::Duration};
 
 use futures_util::FutureExt;
-use pogo_core::runtime::ChildContext;
 
-use crate::{Cause, error::Failure, handlers::report_panic};
+use crate::{Cause, error::Failure, handlers::report_panic, kind::EntityChild};
 
 /// Runs the `turn` of a handler, and cancels it after `limit`. Logs and counts a panic or a cancellation.
-pub(super) async fn contain<S, T>(
-    child: &ChildContext<S>,
+pub(super) async fn contain<T>(
+    child: &EntityChild,
     handler: &str,
     limit: Duration,
     turn: impl Future<Output = Result<T, Failure>>,

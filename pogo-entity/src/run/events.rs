@@ -9,11 +9,12 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use pogo_core::runtime::{ChildContext, ReplyTo};
+use pogo_core::runtime::ReplyTo;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::{
-    Entity, EntityKind, Request, Response, Stored,
+    Request, Response,
+    kind::{AnyEntity, EntityChild},
     relay::{Report, Reports},
 };
 
@@ -40,8 +41,8 @@ enum Source {
 }
 
 /// Serves the sources round-robin. After an alarm or a report, waiting requests get as much time as that has taken.
-pub(super) struct Events<'a, E: Entity> {
-    child: &'a ChildContext<Stored<E>>,
+pub(super) struct Events<'a> {
+    child: &'a EntityChild,
     reports: Arc<Reports>,
     last: Source,
     /// When the last event began, if it was an alarm or a report.
@@ -51,8 +52,8 @@ pub(super) struct Events<'a, E: Entity> {
     recheck: Option<Pin<Box<Sleep>>>,
 }
 
-impl<'a, E: Entity> Events<'a, E> {
-    pub(super) const fn new(child: &'a ChildContext<Stored<E>>, reports: Arc<Reports>) -> Self {
+impl<'a> Events<'a> {
+    pub(super) const fn new(child: &'a EntityChild, reports: Arc<Reports>) -> Self {
         Self { child, reports, last: Source::Mailbox, began: None, share_ends: None, recheck: None }
     }
 
@@ -71,7 +72,7 @@ impl<'a, E: Entity> Events<'a, E> {
         let mut alarm = pin!(self.child.alarm().map(|_| Event::Alarm));
         let mut report = pin!(self.reports.next().map(|it| Event::Report(Box::new(it))));
         let mut request =
-            pin!(self.child.next_request::<EntityKind<E>>().map(|next| {
+            pin!(self.child.next_request::<AnyEntity>().map(|next| {
                 next.map_or(Event::Stop, |(request, to)| Event::Request(request, to))
             }));
         let first_ready = poll_fn(|cx| {

@@ -10,7 +10,7 @@ use super::{
     turn::{Room, Turn},
 };
 use crate::{
-    Cause, Delivery, DeliveryError, Entity, Response,
+    Cause, Delivery, DeliveryError, Response,
     commits::{Basis, Origin},
     error::Failure,
     json::Raw,
@@ -29,9 +29,10 @@ use crate::{
 const RECENT_CONFIRMATIONS: usize = 2_048;
 const REASON_CHARS: usize = 500;
 
-impl<E: Entity> Runner<'_, E> {
+impl Runner<'_> {
     pub(super) async fn on_relayed(&mut self, relayed: &Relayed, to: ReplyTo<Response>) -> Exit {
-        let create = || Box::new(Generations::new(self.ids.issue(&self.cx), RECENT_CONFIRMATIONS));
+        let create =
+            || Box::new(Generations::new(self.ids.issue(self.child), RECENT_CONFIRMATIONS));
         let generations = self.generations.get_or_insert_with(create);
         let Relayed::Batch(batch) = relayed else {
             // This needs no gate, because no other instance accepts this generation.
@@ -98,7 +99,7 @@ impl<E: Entity> Runner<'_, E> {
         &mut self,
         message: &Message,
     ) -> Result<Result<Raw, Failure>, ChildError> {
-        let (index, handler) = self.kind.handlers.find(&message.name);
+        let (index, handler) = self.kind.table().find(&message.name);
         let stopwatch = Stopwatch::start(index);
         let turn =
             self.take_turn(&message.name, &message.args, &Caller::default(), CALL_TIMEOUT).await?;
@@ -112,9 +113,9 @@ impl<E: Entity> Runner<'_, E> {
         Ok(attempt)
     }
 
-    fn apply_message(&mut self, message: &Message, turn: Turn<E>) -> Result<Raw, Failure> {
+    fn apply_message(&mut self, message: &Message, turn: Turn) -> Result<Raw, Failure> {
         match turn {
-            Turn::Changed { reply, state } => {
+            Turn::Changed { reply, next } => {
                 let reply = if message.wants_result { &*reply } else { RawValue::NULL };
                 encode(&Ok(reply)).and_then(|result| {
                     let room = Room {
@@ -122,9 +123,9 @@ impl<E: Entity> Runner<'_, E> {
                         removed: 0,
                         outbox_reserve: space::OUTBOX_RESERVE_BYTES,
                     };
-                    let sends = !self.cx.outgoing.is_empty();
+                    let sends = next.has_outgoing();
                     // Two full entities that waited for each other's outbox would deadlock.
-                    self.apply(state, room)
+                    self.apply(next, room)
                         .map_err(|it| Failure { is_retryable: it.is_retryable && !sends, ..it })?;
                     Ok(result)
                 })
@@ -160,8 +161,7 @@ impl<E: Entity> Runner<'_, E> {
 }
 
 fn encode(result: &Delivery<&RawValue, &RawValue>) -> Result<Raw, Failure> {
-    let json = to_raw_value(result)
-        .map_err(|it| Failure::permanent(Cause::InvalidValue, it.to_string()))?;
+    let json = to_raw_value(result).map_err(Failure::invalid_value)?;
     let len = json.get().len();
     if len > space::RESULT_BYTES {
         return Err(Failure::too_large("the result of the message", len, space::RESULT_BYTES));

@@ -11,11 +11,12 @@ mod turn;
 
 use std::{hash::Hash, panic::catch_unwind, pin::pin, sync::Arc};
 
+use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{ChildContext, ChildError, Exit, ReplyTo},
+    runtime::{ChildError, Exit, ReplyTo, StateError},
     spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
@@ -25,9 +26,10 @@ use self::{
     events::{Event, Events},
 };
 use crate::{
-    Context, Entity, EntityKind, Response, Stored,
+    Response, Stored,
     commits::Commits,
     json::dropped_fields,
+    kind::{EntityChild, Instance, Kind, Settings},
     meter::Meter,
     protocol::{channel::UniqueId, inbox::Generations},
     relay::Relay,
@@ -41,14 +43,16 @@ tokio::task_local! {
     pub(crate) static CURRENT: ChildId;
 }
 
-struct Runner<'a, E: Entity> {
-    kind: &'a EntityKind<E>,
-    /// The same child as in `cx`, which a running handler has borrowed.
-    child: &'a ChildContext<Stored<E>>,
-    cx: Context<E>,
-    commits: Commits<E>,
+/// The checkpoint that a run begins with.
+type Inherited = Option<Box<Stored<()>>>;
+
+struct Runner<'a> {
+    kind: &'a Arc<dyn Kind>,
+    settings: &'static Settings,
+    child: &'a EntityChild,
+    commits: Commits,
     /// The state of the draft, if it is decoded. Each turn takes it, so a failed turn leaves no trace.
-    decoded: Option<E>,
+    decoded: Option<Box<dyn Instance>>,
     ids: Ids,
     /// `None` until a sender contacts this run.
     generations: Option<Box<Generations>>,
@@ -61,17 +65,30 @@ struct Ids {
 }
 
 impl Ids {
-    fn issue<E: Entity>(&mut self, cx: &Context<E>) -> UniqueId {
+    fn issue(&mut self, child: &EntityChild) -> UniqueId {
         self.issued += 1;
         let mut hasher = Xxh3Default::new();
         // The boot id is random, and the id of a run is unique within its process.
-        (cx.supervisor.boot(), cx.child.run(), self.issued).hash(&mut hasher);
+        let boot = child.supervisor().ok().and_then(|it| it.boot());
+        (boot, child.run(), self.issued).hash(&mut hasher);
         UniqueId(hasher.digest128())
     }
 }
 
-pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Stored<E>>) -> Exit {
-    let mut runner = Runner::load(kind, &child).await?;
+/// Returns the future of one run. It is boxed, so that this crate compiles it, and not the application's.
+pub(crate) fn start(
+    kind: Arc<dyn Kind>,
+    child: EntityChild,
+    inherited: Result<Inherited, StateError>,
+) -> BoxFuture<'static, Exit> {
+    match inherited {
+        Ok(stored) => Box::pin(run(kind, child, stored)),
+        Err(error) => Box::pin(async { Err(error.into()) }),
+    }
+}
+
+async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit {
+    let mut runner = Runner::load(&kind, &child, stored).await?;
     runner.check_spec();
     runner.check_fields();
     runner.publish_condition();
@@ -91,12 +108,12 @@ pub(crate) async fn run<E: Entity>(kind: &EntityKind<E>, child: ChildContext<Sto
     Ok(())
 }
 
-impl<'a, E: Entity> Runner<'a, E> {
+impl<'a> Runner<'a> {
     async fn load(
-        kind: &'a EntityKind<E>,
-        child: &'a ChildContext<Stored<E>>,
+        kind: &'a Arc<dyn Kind>,
+        child: &'a EntityChild,
+        stored: Inherited,
     ) -> Result<Self, ChildError> {
-        let stored = child.inherited()?;
         if child.spec().handover == Handover::StartFirst
             || child.spec().restart == Restart::Temporary
         {
@@ -105,32 +122,26 @@ impl<'a, E: Entity> Runner<'a, E> {
             );
         }
         let wake = if stored.is_some() { child.alarm_time().await?.map(Time::from) } else { None };
-        let mut stored = stored.unwrap_or_else(|| Stored::new(Contents::EMPTY));
+        let mut stored = stored.map_or_else(|| Stored::new(Contents::EMPTY), |it| *it);
         if stored.is_bare {
             // A handover would be deleted as soon as this run is ready.
             stored.contents.alarm = wake;
-            child.checkpoint(&stored).await?;
+            child.checkpoint(&stored.contents).await?;
         }
         if is_mutated("restart drops the keys") {
             stored.contents.keys = Contents::EMPTY.keys;
         }
         stored.contents.tickets.open(child.now().into());
-        let relay = Relay::new(kind, child.clone());
-        let supervisor = child.supervisor()?;
-        let meter = supervisor.meter_entity(E::KIND, kind.handlers.names(), child.id().clone());
+        let settings = kind.settings();
+        let relay = Relay::new(Arc::clone(kind), child.clone());
+        let labels = kind.table().labels();
+        let meter =
+            Meter::new(child.supervisor()?.meter_entity(settings.kind, labels, child.id().clone()));
         Ok(Self {
             kind,
+            settings,
             child,
-            cx: Context {
-                child: child.clone(),
-                supervisor,
-                shared: Arc::clone(&kind.shared),
-                handlers: Arc::clone(&kind.handlers),
-                outgoing: Vec::new(),
-                alarm: None,
-                is_deleted: false,
-            },
-            commits: Commits::new(child.clone(), stored.contents, wake, relay, Meter::new(meter)),
+            commits: Commits::new(child.clone(), settings, stored.contents, wake, relay, meter),
             decoded: None,
             ids: Ids { issued: 0 },
             generations: None,
@@ -140,27 +151,28 @@ impl<'a, E: Entity> Runner<'a, E> {
 
     /// Warns if this release would create the entity with other labels or another placement.
     fn check_spec(&self) {
-        let actual = self.cx.child.spec();
+        let actual = self.child.spec();
         let plain = ChildSpec::of_kind(actual.id.clone(), actual.kind.clone(), actual.args.clone());
+        let configure = self.settings.configure;
         // The function may parse a name that it does not expect.
-        let Ok(wanted) = catch_unwind(|| E::configure(plain)) else { return };
+        let Ok(wanted) = catch_unwind(|| configure(plain)) else { return };
         if wanted.labels != actual.labels || wanted.placement != actual.placement {
-            self.kind.warnings.outdated_spec(E::KIND, &actual.id);
+            self.kind.warnings().outdated_spec(self.settings.kind, &actual.id);
         }
     }
 
     /// Decodes the state for the first turn, and warns about stored fields that a write would drop.
     fn check_fields(&mut self) {
         let Some(stored) = &self.commits.stored.state else { return };
-        self.decoded = serde_json::from_str(stored.get()).ok();
-        let Some(Ok(written)) = self.decoded.as_ref().map(serde_json::to_string) else { return };
-        for field in dropped_fields(stored.get(), &written) {
-            self.kind.warnings.dropped_field(E::KIND, self.cx.id(), &field);
+        self.decoded = turn::load(self.kind, self.child, Some(stored)).ok();
+        let Some(Ok(written)) = self.decoded.as_ref().map(|it| it.to_json()) else { return };
+        for field in dropped_fields(stored.get(), written.get()) {
+            self.kind.warnings().dropped_field(self.settings.kind, self.child.id(), &field);
         }
     }
 
     fn now(&self) -> Time {
-        self.cx.now().into()
+        self.child.now().into()
     }
 
     async fn serve(&mut self) -> Exit {
@@ -193,7 +205,7 @@ impl<'a, E: Entity> Runner<'a, E> {
     }
 
     fn on_wait(&mut self, wait: Wait, to: ReplyTo<Response>) {
-        let new = || Box::new(Waiters::new(self.ids.issue(&self.cx)));
+        let new = || Box::new(Waiters::new(self.ids.issue(self.child)));
         self.commits.waiters.get_or_insert_with(new).add(wait, to);
     }
 }

@@ -10,28 +10,28 @@ use pogo_core::{
 use super::{
     Runner,
     containment::contain,
-    turn::{NextState, Room, Turn, decode, time_limit},
+    turn::{Next, Room, Turn, load},
 };
 use crate::{
-    Cause, Entity, Request, Response,
+    Cause, Request, Response,
     commits::{Basis, Origin},
     error::Failure,
-    handlers::Handler,
     json::Raw,
     keys::{self, Key},
     meter::Stopwatch,
     protocol::tickets::{self, Outcome, Ticket, Verdict},
     space,
+    table::Handler,
     time::Time,
 };
 
 /// The room that any ticket needs, including a small reply.
 const TICKET_BYTES: usize = tickets::ROW_BYTES + tickets::OUTCOME_BYTES + space::SMALL_REPLY_BYTES;
 
-impl<E: Entity> Runner<'_, E> {
+impl Runner<'_> {
     pub(super) async fn on_request(&mut self, request: &Request, to: ReplyTo<Response>) -> Exit {
         let time_left = to.time_left();
-        let (index, handler) = self.kind.handlers.find(request.name());
+        let (index, handler) = self.kind.table().find(request.name());
         let stopwatch = Stopwatch::start(index);
         // A key or ticket is looked up even if this member lacks its handler.
         let reader = handler.filter(|it| !it.is_write);
@@ -59,16 +59,20 @@ impl<E: Entity> Runner<'_, E> {
     /// Runs a read handler on the stored state, so that its response depends on no pending write.
     async fn read_stored(
         &mut self,
-        handler: &Handler<E>,
+        handler: &Handler,
         request: &Request,
         time_left: Duration,
     ) -> Result<Response, ChildError> {
         let Some(json) = self.commits.stored.state.clone() else { return Ok(Response::Missing) };
-        let cx = &mut self.cx;
-        cx.alarm = self.commits.stored.alarm;
-        let span = request.trace.span(cx.id(), handler.name);
-        let turn = async move { Ok((handler.code)(&mut decode(&json)?, &request.args, cx).await) };
-        let turn = contain(self.child, handler.name, time_limit::<E>(time_left), turn);
+        let Self { kind, child, .. } = *self;
+        let alarm = self.commits.stored.alarm;
+        let span = request.trace.span(child.id(), handler.name);
+        let turn = async move {
+            let mut instance = load(kind, child, Some(&json))?;
+            instance.changes().alarm = alarm;
+            handler.run(&mut *instance, &request.args).await
+        };
+        let turn = contain(child, handler.name, self.time_limit(time_left), turn);
         let result = self.commits.during(span.around(turn)).await?;
         Ok(result.unwrap_or_else(Response::NotApplied))
     }
@@ -81,15 +85,15 @@ impl<E: Entity> Runner<'_, E> {
         added: usize,
     ) -> Result<Response, ChildError> {
         Ok(match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
-            Turn::Changed { reply, state } => self
-                .apply_request(state, added)
+            Turn::Changed { reply, next } => self
+                .apply_request(next, added)
                 .map_or_else(Response::NotApplied, |()| Response::Ok(reply)),
             Turn::Unchanged(response) => response,
         })
     }
 
-    fn apply_request(&mut self, state: NextState<E>, added: usize) -> Result<(), Failure> {
-        self.apply(state, Room { added, ..Room::default() })?;
+    fn apply_request(&mut self, next: Next, added: usize) -> Result<(), Failure> {
+        self.apply(next, Room { added, ..Room::default() })?;
         self.commits.mark_dirty(Origin::Client);
         Ok(())
     }
@@ -118,7 +122,7 @@ impl<E: Entity> Runner<'_, E> {
     /// Returns the response for a key that has been used, and renews its lifetime.
     fn repeat_key(&mut self, key: Key, now: Time) -> Option<(Response, Basis)> {
         let drafted = self.commits.draft.keys.repeat(key, now)?;
-        if self.commits.draft.keys.renew(key, now.after(E::KEY_LIFETIME)) {
+        if self.commits.draft.keys.renew(key, now.after(self.settings.key_lifetime)) {
             self.commits.mark_dirty(Origin::Entity);
         }
         // A key that is stored does not depend on the draft, which may still be refused.
@@ -137,13 +141,13 @@ impl<E: Entity> Runner<'_, E> {
         if let Some(nonce) = request.nonce.and_then(|it| draft.rejections.challenge(key, it, now)) {
             return Ok(Response::Resend(nonce));
         }
-        if draft.keys.len() >= E::MAX_KEYS {
+        if draft.keys.len() >= self.settings.max_keys {
             return Ok(Response::NotApplied(self.keys_full("raise `MAX_KEYS`")));
         }
         let result =
             match self.take_turn(request.name(), &request.args, &request.trace, time_left).await? {
-                Turn::Changed { reply, state } => {
-                    self.apply_with_key(state, key, &reply).map(|()| Response::Ok(reply))
+                Turn::Changed { reply, next } => {
+                    self.apply_with_key(next, key, &reply).map(|()| Response::Ok(reply))
                 }
                 Turn::Unchanged(response @ Response::Rejected(_)) => {
                     self.record_rejection(key).map(|()| response)
@@ -153,27 +157,26 @@ impl<E: Entity> Runner<'_, E> {
         Ok(result.unwrap_or_else(Response::NotApplied))
     }
 
-    fn apply_with_key(
-        &mut self,
-        state: NextState<E>,
-        key: Key,
-        reply: &Raw,
-    ) -> Result<(), Failure> {
-        let limit = space::key_bytes(state.as_ref().map_or(0, |(json, _)| json.get().len()));
+    fn apply_with_key(&mut self, next: Next, key: Key, reply: &Raw) -> Result<(), Failure> {
+        let limit = space::key_bytes(next.state_bytes());
         // Waiting would not help a reply that exceeds the limit by itself.
         let reply = Some(reply).filter(|it| keys::ENTRY_BYTES + it.get().len() <= limit);
         let added = keys::ENTRY_BYTES + reply.map_or(0, |it| it.get().len());
         if self.commits.draft.keys.bytes() + added > limit {
             return Err(self.keys_full("make the state and the replies smaller"));
         }
-        self.apply_request(state, added)?;
-        self.commits.draft.keys.insert(key, self.now().after(E::KEY_LIFETIME), reply.cloned());
+        self.apply_request(next, added)?;
+        self.commits.draft.keys.insert(
+            key,
+            self.now().after(self.settings.key_lifetime),
+            reply.cloned(),
+        );
         Ok(())
     }
 
     fn record_rejection(&mut self, key: Key) -> Result<(), Failure> {
         self.commits.draft.reserve(keys::ENTRY_BYTES)?;
-        self.commits.draft.rejections.insert(key, self.now().after(E::KEY_LIFETIME));
+        self.commits.draft.rejections.insert(key, self.now().after(self.settings.key_lifetime));
         self.commits.mark_dirty(Origin::Entity);
         Ok(())
     }
@@ -182,7 +185,7 @@ impl<E: Entity> Runner<'_, E> {
         let count = self.commits.draft.keys.len();
         let reason = format!(
             "the entity has {count} keys that are younger than {:?}: wait, {remedy} or shorten `KEY_LIFETIME`",
-            E::KEY_LIFETIME
+            self.settings.key_lifetime
         );
         Failure::temporary(Cause::KeysFull, reason)
     }
@@ -200,14 +203,17 @@ impl<E: Entity> Runner<'_, E> {
                 "a crash or a broken connection interrupted it, and it has been cancelled",
             )
         };
-        let response = match self.commits.draft.tickets.judge(ticket, E::REPEATABLE, now) {
-            Verdict::Known(Outcome::Ok(reply)) => return Ok(Response::Ok(Raw::clone(reply))),
-            Verdict::Known(Outcome::Applied) => return Ok(Response::ReplyLost),
-            Verdict::Known(Outcome::Cancelled) => return Ok(Response::Cancelled(interrupted())),
-            Verdict::Expired(horizon) => return Ok(Response::Expired(horizon)),
-            Verdict::Cancel => Response::NotApplied(interrupted()),
-            Verdict::Run => self.respond(request, time_left, TICKET_BYTES).await?,
-        };
+        let response =
+            match self.commits.draft.tickets.judge(ticket, self.settings.is_repeatable, now) {
+                Verdict::Known(Outcome::Ok(reply)) => return Ok(Response::Ok(Raw::clone(reply))),
+                Verdict::Known(Outcome::Applied) => return Ok(Response::ReplyLost),
+                Verdict::Known(Outcome::Cancelled) => {
+                    return Ok(Response::Cancelled(interrupted()));
+                }
+                Verdict::Expired(horizon) => return Ok(Response::Expired(horizon)),
+                Verdict::Cancel => Response::NotApplied(interrupted()),
+                Verdict::Run => self.respond(request, time_left, TICKET_BYTES).await?,
+            };
         if let Response::Ok(reply) = &response {
             let outcome = if self.may_store(reply) {
                 Outcome::Ok(Raw::clone(reply))

@@ -10,7 +10,7 @@ use super::{
     turn::{Room, Turn},
 };
 use crate::{
-    Entity, LOG,
+    LOG,
     commits::Origin,
     error::Failure,
     json::Raw,
@@ -20,7 +20,7 @@ use crate::{
     trace::Caller,
 };
 
-impl<E: Entity> Runner<'_, E> {
+impl Runner<'_> {
     /// Stores what an attempt has achieved, and lets the relay make the next one.
     pub(super) async fn on_report(&mut self, mut report: Report) -> Exit {
         let now = self.now();
@@ -38,9 +38,9 @@ impl<E: Entity> Runner<'_, E> {
             report.failure = Some(Failure::temporary(failure.cause, reason));
         }
         if let Some(reason) = self.commits.relay.finish(&report, to)
-            && self.kind.warnings.may_log_retry(now)
+            && self.kind.warnings().may_log_retry(now)
         {
-            tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.cx.id()), reason, "a delivery failed and will be retried");
+            tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, "a delivery failed and will be retried");
         }
         self.commits.dispatch_if_stored();
         Ok(())
@@ -59,7 +59,7 @@ impl<E: Entity> Runner<'_, E> {
                 break;
             };
             if let Some(then) = &item.then {
-                let stopwatch = Stopwatch::start(self.kind.handlers.find(&then.name).0);
+                let stopwatch = Stopwatch::start(self.kind.table().find(&then.name).0);
                 let applied = self.take_result_turn(then, result, item.bytes()).await?;
                 let outcome = applied.as_ref().map(|()| TurnOutcome::Ok);
                 self.commits.meter.conclude(stopwatch.stop(), outcome);
@@ -86,13 +86,13 @@ impl<E: Entity> Runner<'_, E> {
         removed: usize,
     ) -> Result<Result<(), Failure>, ChildError> {
         let args = match self.handler(&then.name) {
-            Ok(handler) => then.arguments(result, handler.parameters)?,
+            Ok(handler) => then.arguments(result, handler.parameters())?,
             Err(failure) => return Ok(Err(failure)),
         };
         // A result must not wait for the outbox, which only results can shrink.
         let room = Room { added: 0, removed, outbox_reserve: usize::MAX };
         Ok(match self.take_turn(&then.name, &args, &Caller::default(), CALL_TIMEOUT).await? {
-            Turn::Changed { state, .. } => self.apply(state, room),
+            Turn::Changed { next, .. } => self.apply(next, room),
             Turn::Unchanged(response) => Err(response.into_failure()),
         })
     }
@@ -101,11 +101,7 @@ impl<E: Entity> Runner<'_, E> {
         if let Ok(Err(error)) = serde_json::from_str::<Result<&RawValue, &RawValue>>(result.get())
             && matches!(to, Target::Entity { .. })
         {
-            self.cx.child.report_dead_letter(format!(
-                "{:?} to {to}: {:.500}",
-                item.name,
-                error.get()
-            ));
+            self.child.report_dead_letter(format!("{:?} to {to}: {:.500}", item.name, error.get()));
         }
     }
 }

@@ -1,29 +1,52 @@
 //! One turn: a handler runs on a copy of the draft, and its changes then replace the draft or are discarded.
 
-use std::{mem, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use pogo_core::runtime::ChildError;
 use serde_json::value::RawValue;
 
 use super::{Runner, containment::contain};
 use crate::{
-    Cause, Context, Entity, Response,
+    Cause, Response,
+    context::{Changes, Scope},
     error::Failure,
-    handlers::Handler,
-    json::{Raw, round_trip},
-    space,
+    json::Raw,
+    kind::{EntityChild, Instance, Kind},
+    table::Handler,
     time::Time,
     trace::Caller,
 };
 
-/// The JSON of a changed state and the copy that the next turn uses, or `None` after a deletion.
-pub(super) type NextState<E> = Option<(Raw, E)>;
+/// The changes of a handler that has succeeded.
+pub(super) struct Next {
+    /// The JSON of the state and the copy that the next turn uses, or `None` after a deletion.
+    state: Option<(Raw, Box<dyn Instance>)>,
+    changes: Changes,
+}
 
-pub(super) enum Turn<E> {
-    /// A write handler has succeeded. The context holds its other changes.
+impl Next {
+    /// Encodes the state. This runs the application's code, so it may panic.
+    pub(super) fn of(mut instance: Box<dyn Instance>) -> Result<Self, Failure> {
+        let changes = mem::take(instance.changes());
+        let state =
+            if changes.is_deleted { None } else { Some((instance.round_trip()?, instance)) };
+        Ok(Self { state, changes })
+    }
+
+    pub(super) fn state_bytes(&self) -> usize {
+        self.state.as_ref().map_or(0, |(json, _)| json.get().len())
+    }
+
+    pub(super) const fn has_outgoing(&self) -> bool {
+        !self.changes.outgoing.is_empty()
+    }
+}
+
+pub(super) enum Turn {
+    /// A write handler has succeeded.
     Changed {
         reply: Raw,
-        state: NextState<E>,
+        next: Next,
     },
     Unchanged(Response),
 }
@@ -38,13 +61,13 @@ pub(super) struct Room {
     pub(super) outbox_reserve: usize,
 }
 
-impl<'a, E: Entity> Runner<'a, E> {
-    pub(super) fn handler(&self, name: &str) -> Result<&'a Handler<E>, Failure> {
-        let handlers = &self.kind.handlers;
-        handlers.by_name(name).ok_or_else(|| {
+impl<'a> Runner<'a> {
+    pub(super) fn handler(&self, name: &str) -> Result<&'a Handler, Failure> {
+        let table = self.kind.table();
+        table.handler(name).ok_or_else(|| {
             let reason = format!(
-                "{:?} has no handler {name:?} on this member, only {handlers:?}",
-                self.cx.id()
+                "{:?} has no handler {name:?} on this member, only {table:?}",
+                self.child.id()
             );
             Failure::temporary(Cause::UnknownHandler, reason)
         })
@@ -54,17 +77,15 @@ impl<'a, E: Entity> Runner<'a, E> {
     pub(super) fn begin_turn(
         &mut self,
         alarm: Option<Time>,
-    ) -> impl FnOnce() -> Result<E, Failure> + use<E> {
-        self.cx.alarm = alarm;
-        self.cx.is_deleted = false;
-        self.cx.outgoing.clear();
+    ) -> impl FnOnce() -> Result<Box<dyn Instance>, Failure> + use<'a> {
+        let Self { kind, child, .. } = *self;
         let was_reset = self.commits.refusal.take().is_some();
         let decoded = self.decoded.take().filter(|_| !was_reset);
         let json = self.commits.draft.state.clone();
-        move || match (decoded, json) {
-            (Some(state), _) => Ok(state),
-            (None, Some(json)) => decode(&json),
-            (None, None) => Ok(E::default()),
+        move || {
+            let mut instance = decoded.map_or_else(|| load(kind, child, json.as_deref()), Ok)?;
+            *instance.changes() = Changes { alarm, ..Changes::default() };
+            Ok(instance)
         }
     }
 
@@ -75,58 +96,63 @@ impl<'a, E: Entity> Runner<'a, E> {
         args: &RawValue,
         caller: &Caller,
         time_left: Duration,
-    ) -> Result<Turn<E>, ChildError> {
+    ) -> Result<Turn, ChildError> {
         let failed = |failure| Turn::Unchanged(Response::NotApplied(failure));
         let handler = match self.handler(name) {
             Ok(handler) => handler,
             Err(failure) => return Ok(failed(failure)),
         };
-        let state = self.begin_turn(self.commits.draft.alarm);
-        let Self { child, cx, decoded, commits, .. } = self;
-        let span = caller.span(cx.id(), handler.name);
+        let limit = self.time_limit(time_left);
+        let instance = self.begin_turn(self.commits.draft.alarm);
+        let Self { child, decoded, commits, .. } = self;
+        let span = caller.span(child.id(), handler.name);
         let turn = async move {
-            let mut state = state()?;
-            let response = (handler.code)(&mut state, args, cx).await;
+            let mut instance = instance()?;
+            let response =
+                handler.run(&mut *instance, args).await.unwrap_or_else(Response::NotApplied);
             if !handler.is_write {
-                *decoded = Some(state);
+                *decoded = Some(instance);
             } else if let Response::Ok(reply) = response {
-                return Ok(Turn::Changed { reply, state: encode(&state, cx)? });
+                return Ok(Turn::Changed { reply, next: Next::of(instance)? });
             }
             Ok(Turn::Unchanged(response))
         };
-        let turn = contain(child, name, time_limit::<E>(time_left), turn);
-        let result = commits.during(span.around(turn)).await?;
+        let result = commits.during(span.around(contain(child, name, limit, turn))).await?;
         Ok(self.commits.refusal.clone().map_or(result, Err).unwrap_or_else(failed))
     }
 
     /// Makes the changes of a successful turn the draft, unless they do not fit. The caller marks the draft as dirty.
-    pub(super) fn apply(&mut self, next: NextState<E>, room: Room) -> Result<(), Failure> {
-        let (json, state) = next.unzip();
+    pub(super) fn apply(&mut self, next: Next, room: Room) -> Result<(), Failure> {
+        let state_bytes = next.state_bytes();
+        let (json, instance) = next.state.unzip();
         let draft = &mut self.commits.draft;
-        let items = mem::take(&mut self.cx.outgoing).into_iter().collect::<Result<Vec<_>, _>>()?;
+        let items = next.changes.outgoing.into_iter().collect::<Result<Vec<_>, _>>()?;
         let item_bytes = draft.outbox.check_room(&items, room.outbox_reserve)?;
-        let state_bytes = json.as_ref().map_or(0, |it| it.get().len());
         draft.make_room(state_bytes.saturating_sub(room.removed), room.added + item_bytes)?;
         for (to, item) in items {
-            draft.outbox.push(to, item, || self.ids.issue(&self.cx));
+            draft.outbox.push(to, item, || self.ids.issue(self.child));
         }
-        draft.alarm = self.cx.alarm.filter(|_| json.is_some());
+        draft.alarm = next.changes.alarm.filter(|_| json.is_some());
         draft.purge |= json.is_none();
         draft.state = json;
-        self.decoded = state;
+        self.decoded = instance;
         Ok(())
+    }
+
+    /// Returns how long a handler may run if its call has `time_left`.
+    pub(super) const fn time_limit(&self, time_left: Duration) -> Duration {
+        time_left.saturating_add(self.settings.handler_timeout)
     }
 }
 
-/// Returns how long a handler may run if its call has `time_left`.
-pub(super) const fn time_limit<E: Entity>(time_left: Duration) -> Duration {
-    time_left.saturating_add(E::HANDLER_TIMEOUT)
-}
-
-pub(super) fn decode<E: Entity>(json: &RawValue) -> Result<E, Failure> {
-    crate::json::decode(json).map_err(|it| Failure::permanent(Cause::InvalidValue, it.to_string()))
-}
-
-pub(super) fn encode<E: Entity>(state: &E, cx: &Context<E>) -> Result<NextState<E>, Failure> {
-    (!cx.is_deleted).then(|| round_trip(state, "the state", space::STATE_BYTES)).transpose()
+/// Decodes a state, or creates the default one. This runs the application's code, so it may panic.
+pub(super) fn load(
+    kind: &Arc<dyn Kind>,
+    child: &EntityChild,
+    json: Option<&RawValue>,
+) -> Result<Box<dyn Instance>, Failure> {
+    let supervisor =
+        child.supervisor().map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string()))?;
+    let scope = Scope { child: child.clone(), supervisor, changes: Changes::default() };
+    Arc::clone(kind).load(json, scope)
 }

@@ -16,7 +16,7 @@ use tokio::{sync::Notify, task::AbortHandle};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::waiters::{RENEWAL, Version, Wait};
-use crate::{Entity, EntityRef, Request, Response, json::canonical};
+use crate::{Request, Response, json::canonical, reference::Reference};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// This is also how often a feed reads an entity whose member runs release 0.4.0, which reports no changes.
@@ -64,8 +64,8 @@ enum End {
 }
 
 /// One stream's share of a feed.
-pub(super) struct Subscription<E: Entity> {
-    entity: EntityRef<E>,
+pub(super) struct Subscription {
+    entity: Arc<Reference>,
     request: Request,
     feed: Arc<Feed>,
     number: u64,
@@ -73,8 +73,8 @@ pub(super) struct Subscription<E: Entity> {
     seen: Option<u128>,
 }
 
-impl<E: Entity> Subscription<E> {
-    pub(super) fn new(entity: EntityRef<E>, request: Request) -> Self {
+impl Subscription {
+    pub(super) fn new(entity: Arc<Reference>, request: Request) -> Self {
         let feed = Feed::find_or_start(&entity, &request);
         let number = feed.shared.subscribe();
         Self { entity, request, feed, number, seen: None }
@@ -110,7 +110,7 @@ impl<E: Entity> Subscription<E> {
 }
 
 impl Feed {
-    fn find_or_start<E: Entity>(entity: &EntityRef<E>, request: &Request) -> Arc<Self> {
+    fn find_or_start(entity: &Arc<Reference>, request: &Request) -> Arc<Self> {
         let all = entity.client.member.extension::<Feeds>();
         let key = (entity.id().clone(), request.name().to_owned(), request.args.get().to_owned());
         // Declared before the guard, because dropping a feed takes the same lock.
@@ -122,7 +122,7 @@ impl Feed {
         }
         let shared = Arc::<Shared>::default();
         let reader = Reader {
-            entity: entity.clone(),
+            entity: Arc::clone(entity),
             request: request.clone(),
             shared: Arc::clone(&shared),
             version: None,
@@ -185,8 +185,8 @@ impl Shared {
 }
 
 /// The task of a feed. It has one read at a time, so each result is at least as new as the previous one.
-struct Reader<E: Entity> {
-    entity: EntityRef<E>,
+struct Reader {
+    entity: Arc<Reference>,
     request: Request,
     shared: Arc<Shared>,
     /// A version that the entity had before the latest read.
@@ -194,7 +194,7 @@ struct Reader<E: Entity> {
     pause: Duration,
 }
 
-impl<E: Entity> Reader<E> {
+impl Reader {
     async fn run(mut self) {
         let stopped = self.member().stopped();
         tokio::select! {
@@ -221,7 +221,7 @@ impl<E: Entity> Reader<E> {
     async fn read(&mut self) {
         loop {
             let served = lock(&self.shared.state).subscriptions;
-            let EntityRef { client, existing, .. } = &self.entity;
+            let Reference { client, existing, .. } = &*self.entity;
             let response = client.call(existing, self.request.clone(), false, None).await;
             if is_result(&response) {
                 return self.shared.publish(response, served);
@@ -281,12 +281,12 @@ impl<E: Entity> Reader<E> {
         self.member().sleep(self.pause).await;
     }
 
-    const fn member(&self) -> &Supervisor<()> {
+    fn member(&self) -> &Supervisor<()> {
         &self.entity.client.member
     }
 }
 
-impl<E: Entity> Drop for Reader<E> {
+impl Drop for Reader {
     fn drop(&mut self) {
         self.shared.end(End::TaskDropped);
     }

@@ -18,7 +18,7 @@ use futures_util::{
 };
 
 use self::feed::Subscription;
-use crate::{Entity, EntityError, EntityRef, Json, Never, Request, call::decode, error::Failure};
+use crate::{EntityError, Json, Never, Response, call::decode, error::Failure, reference::RawCall};
 
 /// The results of a read: the current one, and then each one that differs. [`ReadCall::watch`](crate::ReadCall::watch) creates it.
 ///
@@ -33,19 +33,14 @@ use crate::{Entity, EntityError, EntityRef, Json, Never, Request, call::decode, 
 /// * The read is repeated when the stored state or alarm changes, and not when time passes.
 /// * A watched entity stays in memory, and delays no drain.
 #[must_use = "nothing is read until this is polled"]
-pub struct Watch<R, X = Never>(BoxStream<'static, Result<R, EntityError<X>>>);
+pub struct Watch<R, X = Never> {
+    responses: BoxStream<'static, Response>,
+    decode: fn(Response) -> Result<R, EntityError<X>>,
+}
 
 impl<R: Json, X: Json> Watch<R, X> {
-    pub(crate) fn new<E: Entity>(entity: EntityRef<E>, request: Result<Request, Failure>) -> Self {
-        let results = stream::once(async move {
-            match request.and_then(|it| entity.refuse_own_handler().map(|()| it)) {
-                Ok(request) => {
-                    stream::unfold(Subscription::new(entity, request), next).left_stream()
-                }
-                Err(failure) => stream::iter([Err(failure.into_error())]).right_stream(),
-            }
-        });
-        Self(results.flatten().fuse().boxed())
+    pub(crate) fn new(call: RawCall) -> Self {
+        Self { responses: responses(call), decode: |it| decode(it, false) }
     }
 
     /// Waits for the next result. Returns `None` at the end of the stream.
@@ -53,22 +48,35 @@ impl<R: Json, X: Json> Watch<R, X> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<R, EntityError<X>>> {
-        self.0.next().await
+        self.responses.next().await.map(self.decode)
     }
 }
 
-async fn next<E: Entity, R: Json, X: Json>(
-    mut subscription: Subscription<E>,
-) -> Option<(Result<R, EntityError<X>>, Subscription<E>)> {
-    let response = subscription.next().await?;
-    Some((decode(response, false), subscription))
+fn responses(RawCall { entity, request, is_write, .. }: RawCall) -> BoxStream<'static, Response> {
+    let request =
+        if is_write { Err(Failure::misuse("only a read can be watched")) } else { request };
+    let responses = stream::once(async move {
+        match request.and_then(|it| entity.refuse_own_handler().map(|()| it)) {
+            Ok(mut request) => {
+                // A stale read could return an older value after a newer one.
+                request.stale = false;
+                stream::unfold(Subscription::new(entity, request), next).left_stream()
+            }
+            Err(failure) => stream::iter([Response::NotApplied(failure)]).right_stream(),
+        }
+    });
+    responses.flatten().fuse().boxed()
+}
+
+async fn next(mut subscription: Subscription) -> Option<(Response, Subscription)> {
+    Some((subscription.next().await?, subscription))
 }
 
 impl<R, X> Stream for Watch<R, X> {
     type Item = Result<R, EntityError<X>>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0.as_mut().poll_next(cx)
+        self.responses.as_mut().poll_next(cx).map(|it| it.map(self.decode))
     }
 }
 
