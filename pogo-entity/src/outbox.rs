@@ -18,6 +18,8 @@ use crate::{
 /// Upper bounds on the stored size of the fixed parts.
 const ROUTE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 56;
+/// The name of the effect as which a parked result is stored. Release 0.5.0 keeps an unknown effect, and never runs it.
+const PARKED: &str = "(parked result)";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -38,7 +40,7 @@ pub(crate) struct ReceiverSettings {
     pub(crate) is_available: bool,
 }
 
-/// A message or an effect.
+/// A message, an effect or a parked result. A parked result replaces the `args` of its message or effect.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Item {
     pub(crate) name: Cow<'static, str>,
@@ -128,6 +130,12 @@ impl Outbox {
         self.0.iter().map(Route::bytes).sum()
     }
 
+    /// Checks that a parked result can replace an item of `removed` bytes. Returns a bound on the growth of the outbox.
+    pub(crate) fn check_parking(&self, parked: &Item, removed: usize) -> Option<usize> {
+        let added = (Target::PARKED.route_bytes() + parked.bytes()).saturating_sub(removed);
+        (self.bytes() + added <= space::OUTBOX_BYTES + space::OUTBOX_RESERVE_BYTES).then_some(added)
+    }
+
     /// Checks that the items of one turn exceed no limit by more than `reserve`. Returns a bound on their stored size.
     pub(crate) fn check_room(
         &self,
@@ -180,6 +188,13 @@ impl Item {
 }
 
 impl Target {
+    /// The target of a result whose handler has failed. Only that handler is retried.
+    pub(crate) const PARKED: Self = Self::Effect(Cow::Borrowed(PARKED));
+
+    pub(crate) fn is_parked(&self) -> bool {
+        matches!(self, Self::Effect(name) if name == PARKED)
+    }
+
     const fn is_effect(&self) -> bool {
         matches!(self, Self::Effect(_))
     }
@@ -207,6 +222,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Entity { id, .. } => write!(f, "{id:?}"),
+            Self::Effect(_) if self.is_parked() => f.write_str("a parked result"),
             Self::Effect(name) => write!(f, "the effect {name:?}"),
         }
     }

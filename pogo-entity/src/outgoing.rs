@@ -96,8 +96,9 @@ impl<E: Entity, T> Outgoing<'_, E, T> {
     ///
     /// That method is a write like any other, so keep it private if callers must not use it.
     ///
-    /// Like any write, that handler starts from the default state if the entity has been deleted. If it panics or
-    /// [times out](Entity::HANDLER_TIMEOUT), it is retried, and later messages to the same receiver wait.
+    /// Like any write, that handler starts from the default state if the entity has been deleted. If it panics,
+    /// [times out](Entity::HANDLER_TIMEOUT) or cannot decode the result, the result is *parked* in the outbox. Only the handler is
+    /// then retried, and later results can overtake it.
     #[expect(clippy::needless_pass_by_value, reason = "callers pass what the handler takes")]
     pub fn then<H, C: Json, Shape>(self, _handler: H, value: C)
     where

@@ -17,13 +17,16 @@ pub(crate) const SMALL_REPLY_BYTES: usize = 64;
 
 /// The limit for the reply or error that a result handler receives from a message.
 pub(crate) const RESULT_BYTES: usize = 16 * KIB;
-/// The size of the unconfirmed results above which further messages must wait.
-pub(crate) const INBOX_BYTES: usize = 64 * KIB;
+/// The size of the unconfirmed results above which a message must wait, unless its result is small.
+pub(crate) const CROWDED_INBOX_BYTES: usize = 64 * KIB;
+pub(crate) const SMALL_RESULT_BYTES: usize = KIB;
+/// The size above which every message must wait.
+pub(crate) const INBOX_BYTES: usize = 256 * KIB;
 
 /// The limits for the items of one receiver or effect, and for all items.
 pub(crate) const TARGET_BYTES: usize = 128 * KIB;
 pub(crate) const OUTBOX_BYTES: usize = 384 * KIB;
-/// The bytes by which the handler of a message may exceed both.
+/// The bytes by which the handler of a message may exceed both, and parked results the second.
 pub(crate) const OUTBOX_RESERVE_BYTES: usize = 64 * KIB;
 
 /// Returns the limit for the keys. They leave half of the remaining room for the state to grow.

@@ -72,7 +72,7 @@ impl<T> Channel<T> {
         self.items.front().filter(|_| position == self.settled)
     }
 
-    /// Removes the oldest item. The same commit must store the changes of its result handler.
+    /// Removes the oldest item. The same commit must store the changes of its result handler, or park its result.
     pub(crate) fn settle(&mut self) {
         self.settled += u64::from(self.items.pop_front().is_some());
     }

@@ -1,4 +1,4 @@
-//! One attempt to deliver messages or to run an effect.
+//! One attempt to deliver messages, to run an effect or to handle a parked result.
 
 use std::{fmt::Display, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     handlers::report_panic,
     json::Raw,
     kind::{EntityChild, Kind},
-    outbox::{ReceiverSettings, Route, Target},
+    outbox::{Item, ReceiverSettings, Route, Target},
     protocol::channel::Generation,
     time::backoff,
     wire::{Batch, Message, Receipt, Relayed},
@@ -42,33 +42,28 @@ impl Attempt {
         if let Some(delay) = self.delay() {
             sleep(delay).await;
         }
-        let Route { to, channel } = &self.route;
-        let empty = || Report {
-            channel: channel.id(),
-            position: channel.settled(),
-            results: Vec::new(),
-            failure: None,
-            generation: None,
-        };
-        let report = match to {
-            Target::Entity { settings, .. } => self.deliver(settings).await.map(|it| Report {
-                results: it.results,
-                failure: it.failure,
-                generation: Some(it.generation),
-                ..empty()
+        let mut report = Report::of(&self.route);
+        let result = match &self.route.to {
+            Target::Entity { settings, .. } => self.deliver(settings).await.map(|receipt| {
+                report.results = receipt.results;
+                report.failure = receipt.failure;
+                report.generation = Some(receipt.generation);
             }),
-            Target::Effect(name) => {
-                self.run_effect(name).await.map(|it| Report { results: vec![it], ..empty() })
+            Target::Effect(_) if report.is_parked => {
+                self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
             }
+            Target::Effect(name) => self.run_effect(name).await.map(|it| report.results.push(it)),
         };
-        report.unwrap_or_else(|reason| Report {
-            failure: Some(Failure::temporary(Cause::Unavailable, reason)),
-            ..empty()
-        })
+        if let Err(reason) = result {
+            report.failure = Some(Failure::temporary(Cause::Unavailable, reason));
+        }
+        report
     }
 
     fn delay(&self) -> Option<Duration> {
-        let factor = 2_u32.saturating_pow(self.earlier_attempts.checked_sub(1)?);
+        // The handler of a parked result has failed before.
+        let failures = self.earlier_attempts.saturating_add(self.route.to.is_parked().into());
+        let factor = 2_u32.saturating_pow(failures.checked_sub(1)?);
         let delay = match self.route.to {
             Target::Entity { .. } => (FIRST_MESSAGE_RETRY * factor).min(LONGEST_MESSAGE_RETRY),
             Target::Effect(_) => FIRST_EFFECT_RETRY * factor,
@@ -116,11 +111,16 @@ impl Attempt {
         }
     }
 
+    /// Returns the single item of the channel, once this instance is known to be current.
+    async fn pass_gate(&self) -> Result<&Item, String> {
+        gate::pass(&self.child, self.kind.settings()).await.map_err(describe)?;
+        Ok(self.route.channel.items().front().ok_or("its argument is missing")?)
+    }
+
     async fn run_effect(&self, name: &str) -> Result<Raw, String> {
         let settings = self.kind.settings();
         let index = self.kind.table().effect(name).ok_or("this member has no such effect")?;
-        let item = self.route.channel.items().front().ok_or("its argument is missing")?;
-        gate::pass(&self.child, settings).await.map_err(describe)?;
+        let item = self.pass_gate().await?;
         let id = EffectId(self.route.channel.id());
         let span = tracing::info_span!(target: LOG, "effect", entity = %pogo_core::invisible::Escaped(self.child.id()), effect = name, %id);
         let effect = self.kind.run_effect(index, &item.args, id).ok_or("it has no code")?;

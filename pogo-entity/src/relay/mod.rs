@@ -39,6 +39,21 @@ pub(crate) struct Report {
     /// Why the next item has none. Only its own handler causes a failure that is not retryable.
     pub(crate) failure: Option<Failure>,
     generation: Option<Generation>,
+    is_parked: bool,
+}
+
+impl Report {
+    /// Returns the report of an attempt that has achieved nothing yet.
+    fn of(Route { to, channel }: &Route) -> Self {
+        Self {
+            channel: channel.id(),
+            position: channel.settled(),
+            results: Vec::new(),
+            failure: None,
+            generation: None,
+            is_parked: to.is_parked(),
+        }
+    }
 }
 
 /// A queue of reports. Unlike a tokio channel, it allocates no buffer in an entity that sends nothing.
@@ -57,11 +72,18 @@ impl Reports {
     /// Waits for the next report. This method is cancel safe.
     pub(crate) async fn next(&self) -> Report {
         loop {
-            if let Some(report) = self.lock().pop_front() {
+            if let Some(report) = self.pop() {
                 return report;
             }
             self.arrived.notified().await;
         }
+    }
+
+    /// Parked results come last, because the retries of a handler that hangs would delay all other results.
+    fn pop(&self) -> Option<Report> {
+        let mut queue = self.lock();
+        let next = queue.iter().position(|it| !it.is_parked).unwrap_or(0);
+        queue.remove(next)
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Report>> {

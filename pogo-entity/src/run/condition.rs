@@ -19,6 +19,8 @@ const RECEIVER_TIMEOUT: Duration = Duration::from_secs(15);
 const QUIET: Duration = Duration::from_secs(60);
 /// The number of failures in a series that makes the entity unhealthy.
 const REPEATED: u32 = 5;
+/// How long a full inbox is ordinary backpressure. Senders that are running confirm their results sooner.
+const INBOX_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) struct Condition {
     /// Why the alarm handler last failed.
@@ -26,6 +28,8 @@ pub(super) struct Condition {
     /// Oldest first. There is at most one for each handler and cause.
     series: Vec<Series>,
     size: Size,
+    /// When the inbox first refused a message, unless it has had room since.
+    inbox_full_since: Option<Instant>,
     published_timeout: Duration,
     published_problem: Option<String>,
 }
@@ -55,6 +59,7 @@ impl Condition {
             alarm_problem: None,
             series: Vec::new(),
             size: Size::Normal,
+            inbox_full_since: None,
             published_timeout: Duration::MAX,
             published_problem: None,
         }
@@ -66,6 +71,17 @@ impl Condition {
         if let Some(handler) = handler.filter(|_| cause != Cause::StoreRefused) {
             self.extend_series(Some(handler.name).filter(|_| cause != Cause::KeysFull), cause);
         }
+    }
+
+    /// Notes a message that must wait for room in the inbox.
+    pub(super) fn note_inbox_is_full(&mut self) {
+        if self.inbox_full_since.get_or_insert_with(Instant::now).elapsed() >= INBOX_DELAY {
+            self.extend_series(None, Cause::Busy);
+        }
+    }
+
+    pub(super) const fn note_inbox_has_room(&mut self) {
+        self.inbox_full_since = None;
     }
 
     fn extend_series(&mut self, handler: Option<&'static str>, cause: Cause) {
@@ -128,10 +144,12 @@ const fn explain(cause: Cause) -> Option<&'static str> {
              the state and the replies smaller"
         }
         Cause::StoreRefused => "the backend keeps refusing its writes; the store may be full",
+        Cause::Busy => {
+            "its inbox is full of results that paused or stopped senders have not confirmed"
+        }
         Cause::Other
         | Cause::Unavailable
         | Cause::Interrupted
-        | Cause::Busy
         | Cause::Paused
         | Cause::UnknownHandler
         | Cause::InvalidRequest => return None,

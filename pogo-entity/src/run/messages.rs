@@ -63,20 +63,25 @@ impl Runner<'_> {
         let began = Instant::now();
         let known = self.commits.draft.inbox.results(header).len();
         for (index, message) in messages.iter().enumerate().skip(known) {
-            if index > 0 && (began.elapsed() > BATCH_TIME || self.has_large_results(header)) {
+            let limit = self.result_limit();
+            if limit == space::RESULT_BYTES {
+                self.condition.note_inbox_has_room();
+            }
+            // A sender that has used its share of the inbox must confirm its results first.
+            if index > 0 && (began.elapsed() > BATCH_TIME || self.result_bytes(header) > limit) {
                 break;
             }
-            if self.commits.draft.inbox_bytes() >= space::INBOX_BYTES {
-                receipt.failure = Some(Failure::temporary(
-                    Cause::Busy,
-                    "too many of its senders have not confirmed their results",
-                ));
-                break;
-            }
-            let attempt = self.take_message_turn(message).await?;
+            let attempt = if limit == 0 {
+                Err(inbox_full())
+            } else {
+                self.take_message_turn(message).await?
+            };
             match self.conclude(attempt, *is_last_attempt && index == 0) {
                 Ok(result) => self.commits.draft.inbox.record(header, result),
                 Err(failure) => {
+                    if failure.cause == Cause::Busy {
+                        self.condition.note_inbox_is_full();
+                    }
                     receipt.failure = Some(failure);
                     break;
                 }
@@ -88,10 +93,19 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Returns whether one sender has used its share of the inbox.
-    fn has_large_results(&self, header: &Header) -> bool {
-        let results = self.commits.draft.inbox.results(header);
-        results.iter().map(|it| it.get().len()).sum::<usize>() > space::RESULT_BYTES
+    /// Returns the size of the largest result that the inbox admits now.
+    ///
+    /// Stopped senders never confirm their results. The room for small results keeps a few large ones from blocking all senders.
+    fn result_limit(&self) -> usize {
+        match self.commits.draft.inbox_bytes() {
+            ..space::CROWDED_INBOX_BYTES => space::RESULT_BYTES,
+            space::CROWDED_INBOX_BYTES..space::INBOX_BYTES => space::SMALL_RESULT_BYTES,
+            _ => 0,
+        }
+    }
+
+    fn result_bytes(&self, header: &Header) -> usize {
+        self.commits.draft.inbox.results(header).iter().map(|it| it.get().len()).sum()
     }
 
     /// Runs the handler of a message, applies its changes and counts the attempt.
@@ -106,6 +120,10 @@ impl Runner<'_> {
         let is_rejected = matches!(turn, Turn::Unchanged(Response::Rejected(_)));
         let outcome = if is_rejected { TurnOutcome::Rejected } else { TurnOutcome::Ok };
         let attempt = self.apply_message(message, turn);
+        if attempt.as_ref().is_err_and(|it| it.cause == Cause::Busy) {
+            // Waiting for room in the inbox is backpressure, and not a failure of the handler.
+            return Ok(attempt);
+        }
         self.commits.meter.conclude(stopwatch.stop(), attempt.as_ref().map(|_| outcome));
         if let Err(failure) = &attempt {
             self.condition.note_failure(handler, failure.cause);
@@ -117,7 +135,7 @@ impl Runner<'_> {
         match turn {
             Turn::Changed { reply, next } => {
                 let reply = if message.wants_result { &*reply } else { RawValue::NULL };
-                encode(&Ok(reply)).and_then(|result| {
+                self.encode(&Ok(reply)).and_then(|result| {
                     let room = Room {
                         added: row_bytes(&result),
                         removed: 0,
@@ -154,19 +172,26 @@ impl Runner<'_> {
     }
 
     fn refuse(&mut self, error: DeliveryError<&RawValue>) -> Result<Raw, Failure> {
-        let result = encode(&Err(error))?;
+        let result = self.encode(&Err(error))?;
         self.commits.draft.reserve(row_bytes(&result))?;
         Ok(result)
     }
+
+    fn encode(&self, result: &Delivery<&RawValue, &RawValue>) -> Result<Raw, Failure> {
+        let json = to_raw_value(result).map_err(Failure::invalid_value)?;
+        let len = json.get().len();
+        if len > space::RESULT_BYTES {
+            return Err(Failure::too_large("the result of the message", len, space::RESULT_BYTES));
+        }
+        if len > space::SMALL_RESULT_BYTES && len > self.result_limit() {
+            return Err(inbox_full());
+        }
+        Ok(json.into())
+    }
 }
 
-fn encode(result: &Delivery<&RawValue, &RawValue>) -> Result<Raw, Failure> {
-    let json = to_raw_value(result).map_err(Failure::invalid_value)?;
-    let len = json.get().len();
-    if len > space::RESULT_BYTES {
-        return Err(Failure::too_large("the result of the message", len, space::RESULT_BYTES));
-    }
-    Ok(json.into())
+fn inbox_full() -> Failure {
+    Failure::temporary(Cause::Busy, "too many of its senders have not confirmed their results")
 }
 
 fn row_bytes(result: &RawValue) -> usize {

@@ -10,7 +10,7 @@ use super::{
     turn::{Room, Turn},
 };
 use crate::{
-    LOG,
+    Cause, LOG,
     commits::Origin,
     error::Failure,
     json::Raw,
@@ -33,9 +33,8 @@ impl Runner<'_> {
             self.commits.draft.outbox.remove(report.channel);
             self.commits.mark_dirty(Origin::Entity);
         } else if let Err(failure) = self.settle(&report, &to).await? {
-            let reason = format!("its result handler fails: {}", failure.reason);
             report.results.clear();
-            report.failure = Some(Failure::temporary(failure.cause, reason));
+            report.failure = Some(failure);
         }
         if let Some(reason) = self.commits.relay.finish(&report, to)
             && self.kind.warnings().may_log_retry(now)
@@ -46,7 +45,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Removes each item that has a result, until a result handler fails or the batch's time is up.
+    /// Removes each item that has a result, until a result can be neither handled nor parked, or the batch's time is up.
     async fn settle(
         &mut self,
         report: &Report,
@@ -63,8 +62,13 @@ impl Runner<'_> {
                 let applied = self.take_result_turn(then, result, item.bytes()).await?;
                 let outcome = applied.as_ref().map(|()| TurnOutcome::Ok);
                 self.commits.meter.conclude(stopwatch.stop(), outcome);
-                if applied.is_err() {
-                    return Ok(applied);
+                if let Err(Failure { cause, reason, .. }) = applied {
+                    // A refused write has reset the draft, which is not the fault of this handler.
+                    let is_reset = matches!(cause, Cause::StoreRefused | Cause::Unavailable);
+                    if is_reset || to.is_parked() || !self.park(&item, result) {
+                        let reason = format!("its result handler {:?} fails: {reason}", then.name);
+                        return Ok(Err(Failure::temporary(cause, reason)));
+                    }
                 }
             } else {
                 self.report_if_failed(&item, to, result);
@@ -76,6 +80,18 @@ impl Runner<'_> {
             }
         }
         Ok(Ok(()))
+    }
+
+    /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
+    fn park(&mut self, item: &Item, result: &Raw) -> bool {
+        let draft = &mut self.commits.draft;
+        let parked = Item { args: Raw::clone(result), ..item.clone() };
+        let added = draft.outbox.check_parking(&parked, item.bytes());
+        let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
+        if fits {
+            draft.outbox.push(Target::PARKED, parked, || self.ids.issue(self.child));
+        }
+        fits
     }
 
     /// Runs a result handler and applies its changes. The same commit removes an item of `removed` bytes.

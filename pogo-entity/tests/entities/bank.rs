@@ -52,6 +52,9 @@ pub(crate) enum Act {
     All(Vec<Self>),
 }
 
+/// The reply to `Act::Print(3)`, on which the result handler hangs.
+const HANGS: &str = "xxx";
+
 pub(crate) fn send(to: &str, act: Act) -> Act {
     Act::Send(to.to_owned(), Box::new(act))
 }
@@ -126,6 +129,9 @@ impl Purse {
         ((), result): ((), Delivery<String, String>),
         cx: &mut Context<Self>,
     ) -> Reply<()> {
+        if result.as_ref().is_ok_and(|it| it == HANGS) {
+            work(MINUTE * 60).await;
+        }
         self.results.push(result);
         assert!(!cx.shared().breaks_result_handlers.load(Relaxed), "a bug in the result handler");
         Ok(())
@@ -194,6 +200,13 @@ impl Bank {
 
     pub(crate) fn act(&mut self, name: &str, act: Act) -> Acted {
         self.sim.block_on(self.acting(name, act)).unwrap()
+    }
+
+    pub(crate) fn act_within(&mut self, timeout: Duration, name: &str, act: Act) -> Acted {
+        let purse = self.purse(name);
+        self.sim
+            .block_on(async move { purse.write(Purse::act, act).within(timeout).await })
+            .unwrap()
     }
 
     pub(crate) fn act_with(&mut self, key: usize, name: &str, act: Act) -> Acted {

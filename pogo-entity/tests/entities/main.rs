@@ -29,6 +29,8 @@ mod metrics;
 #[cfg(test)]
 mod overload;
 #[cfg(test)]
+mod parking;
+#[cfg(test)]
 mod refusals;
 #[cfg(test)]
 mod replacement;

@@ -190,14 +190,37 @@ fn full_inbox_refuses_messages_and_admits_confirmations() {
     let mut bank = Bank::new();
     bank.act("b", Act::Add(0)).unwrap();
     let learned = generation(&mut bank);
-    let deliver = |bank: &mut Bank, channel| {
-        attempt(bank, channel, 0, &learned, &[Act::Print(10_000)])["failure"].take()
+    let deliver = |bank: &mut Bank, channel, bytes| {
+        let act = Act::All(vec![Act::Add(1), Act::Print(bytes)]);
+        attempt(bank, channel, 0, &learned, &[act])["failure"].take()
     };
-    assert!((0..7).all(|it| deliver(&mut bank, it).is_null()));
-    assert_eq!(deliver(&mut bank, 7)["retryable"], true);
-    bank.act("b", Act::Add(1)).unwrap();
+    assert!((0..7).all(|it| deliver(&mut bank, it, 10_000).is_null()));
+    assert_eq!(deliver(&mut bank, 7, 10_000)["retryable"], true);
+    assert_eq!(bank.act("b", Act::Add(0)).unwrap(), "7");
     assert!(attempt(&mut bank, 0, 1, &learned, &[])["failure"].is_null());
-    assert!(deliver(&mut bank, 7).is_null());
+    assert!(deliver(&mut bank, 7, 10_000).is_null());
+    // Small results have further room, which is also limited.
+    let admitted = (8..=u8::MAX).take_while(|it| deliver(&mut bank, *it, 1_000).is_null()).count();
+    assert!((170..180).contains(&admitted), "{admitted}");
+}
+
+#[test]
+fn stopped_senders_block_only_large_results_and_make_the_receiver_unhealthy() {
+    let mut bank = Bank::new();
+    bank.act("b", Act::Add(0)).unwrap();
+    let learned = generation(&mut bank);
+    for channel in 0..7 {
+        attempt(&mut bank, channel, 0, &learned, &[Act::Print(10_000)]);
+    }
+    bank.act("large", send("b", Act::Print(10_000))).unwrap();
+    bank.act("small", Act::All(vec![send("b", Act::Add(1)); 100])).unwrap();
+    bank.run_for(SECOND * 4);
+    assert_eq!((bank.balance("b"), bank.problem("b")), (100, String::new()));
+    bank.run_for(MINUTE);
+    assert!(bank.problem("b").contains("its inbox is full"));
+    attempt(&mut bank, 0, 1, &learned, &[]);
+    bank.run_for(MINUTE * 2);
+    assert_eq!((bank.results("large").len(), bank.problem("b")), (1, String::new()));
 }
 
 #[test]
@@ -254,13 +277,17 @@ fn full_entities_that_answer_each_other_do_not_deadlock() {
 #[test]
 fn checkpoint_has_a_new_format_only_while_messages_are_pending() {
     let mut bank = Bank::new();
-    bank.provider.breaks_result_handlers.store(true, Relaxed);
-    bank.act("a", send("b", Act::Add(1))).unwrap();
-    for format in [2, 1] {
-        bank.run_for(SECOND * 2);
-        assert!(["a", "b"].iter().all(|it| bank.stored(it)["entity_format"] == format));
-        bank.provider.breaks_result_handlers.store(false, Relaxed);
-    }
+    let formats = |bank: &mut Bank| ["a", "b"].map(|it| bank.stored(it)["entity_format"].take());
+    bank.pause("c");
+    bank.act("a", send("c", Act::Add(1))).unwrap();
+    bank.act("b", Act::Add(0)).unwrap();
+    let learned = generation(&mut bank);
+    attempt(&mut bank, 1, 0, &learned, &[Act::Add(1)]);
+    assert_eq!(formats(&mut bank), [2, 2]);
+    bank.resume("c");
+    attempt(&mut bank, 1, 1, &learned, &[]);
+    bank.run_for(SECOND * 5);
+    assert_eq!(formats(&mut bank), [1, 1]);
 }
 
 async fn lone_member(scope: &str) -> Supervisor<MemoryOnly> {

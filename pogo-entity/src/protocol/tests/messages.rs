@@ -3,6 +3,8 @@
 //! An attempt can be lost or handled in part, and its receipt can be lost. A copy of it can arrive at any later time and any
 //! number of times, as from an instance that froze after its gate. The receiver can restart. If its inbox is empty, that
 //! equals its re-creation. A sender whose channel is finished keeps nothing, so its next message equals that of a new life.
+//!
+//! The result handler of the first sender can fail in any attempt. Its results are then parked, and retried in any order.
 
 use super::{Model, explore};
 use crate::protocol::{
@@ -17,6 +19,14 @@ enum Flaw {
     GenerationIsLearnedAfterTheGate,
     NewRunAcceptsOldGenerations,
     ConfirmationIsNotRepeated,
+    FailedResultIsNotParked,
+    ParkedResultIsNotStored,
+}
+
+#[derive(Clone, Copy)]
+enum Handler {
+    Works,
+    Fails,
 }
 
 #[derive(Debug, Clone, Hash)]
@@ -31,9 +41,10 @@ struct Sender {
     channel: Option<Channel<u8>>,
     generation: Option<Generation>,
     sent: u8,
-    /// The messages that the receiver has applied, and the results that the sender has stored.
+    /// The messages that the receiver has applied, and the results that the sender has handled.
     applied: Vec<u8>,
     results: Vec<u8>,
+    parked: Vec<u8>,
 }
 
 #[derive(Debug, Clone, Hash)]
@@ -93,21 +104,43 @@ impl World {
         self.inbox.results(&header)[..count].to_vec()
     }
 
-    fn round_trip(&mut self, attempt: &Attempt, count: usize) {
+    fn round_trip(&mut self, attempt: &Attempt, count: usize, handler: Handler) {
         let results = self.receive(attempt, count);
         let sender = &mut self.senders[attempt.sender];
         let channel = sender.channel.as_mut().unwrap();
         sender.generation = Some(self.generations.current());
         for (position, result) in (attempt.header.confirmed..).zip(results) {
             assert_eq!(channel.awaiting(position), Some(&result));
+            match handler {
+                Handler::Works => {
+                    assert!(sender.results.iter().all(|it| *it < result), "only parking reorders");
+                    sender.results.push(result);
+                }
+                Handler::Fails if self.flaw == Some(Flaw::FailedResultIsNotParked) => break,
+                Handler::Fails => sender.parked.push(result),
+            }
             channel.settle();
-            sender.results.push(result);
         }
         let is_abandoned =
             self.flaw == Some(Flaw::ConfirmationIsNotRepeated) && channel.items().is_empty();
         if channel.is_finished(attempt.header.confirmed) || is_abandoned {
             sender.channel = None;
             sender.generation = None;
+        }
+    }
+
+    fn retry_parked(&mut self, sender: usize, index: usize) {
+        let Sender { parked, results, .. } = &mut self.senders[sender];
+        results.push(parked.remove(index));
+        // States that differ only in this order are equivalent.
+        results.sort_unstable();
+    }
+
+    /// A successor has only the stored outbox.
+    fn restart_sender(&mut self, sender: usize) {
+        self.senders[sender].generation = None;
+        if self.flaw == Some(Flaw::ParkedResultIsNotStored) {
+            self.senders[sender].parked.clear();
         }
     }
 
@@ -118,10 +151,10 @@ impl World {
     }
 
     /// Gives each sender three attempts without faults: to learn the generation, to deliver and to confirm.
-    fn finish(&mut self) {
+    fn finish(&mut self, handler: Handler) {
         for sender in [0, 0, 0, 1, 1, 1] {
             if let Some(attempt) = self.attempt(sender) {
-                self.round_trip(&attempt, attempt.messages.len());
+                self.round_trip(&attempt, attempt.messages.len(), handler);
             }
         }
     }
@@ -133,12 +166,17 @@ impl Model for World {
             if self.senders[sender].sent < MESSAGES {
                 next.push(self.after(|it| it.send(sender)));
             }
+            for index in 0..self.senders[sender].parked.len() {
+                next.push(self.after(|it| it.retry_parked(sender, index)));
+            }
             let Some(attempt) = self.attempt(sender) else { continue };
-            // A successor has only the stored channel.
-            next.push(self.after(|it| it.senders[sender].generation = None));
+            next.push(self.after(|it| it.restart_sender(sender)));
             next.push(self.after(|it| it.delayed = Some(attempt.clone())));
             for count in 0..=attempt.messages.len() {
-                next.push(self.after(|it| it.round_trip(&attempt, count)));
+                next.push(self.after(|it| it.round_trip(&attempt, count, Handler::Works)));
+                if sender == 0 && count > 0 {
+                    next.push(self.after(|it| it.round_trip(&attempt, count, Handler::Fails)));
+                }
                 next.push(self.after(|it| drop(it.receive(&attempt, count))));
             }
         }
@@ -153,9 +191,13 @@ impl Model for World {
     }
 
     fn violation(&self) -> Option<&'static str> {
-        let end = self.after(Self::finish);
-        let is_exact =
-            |it: &Sender| it.applied.iter().copied().eq(0..it.sent) && it.results == it.applied;
+        // Every message must arrive, and the inbox must become empty, even if no result handler succeeds again.
+        let end = self.after(|it| it.finish(Handler::Fails));
+        let is_exact = |it: &Sender| {
+            let mut results = [&it.results[..], &it.parked].concat();
+            results.sort_unstable();
+            it.applied.iter().copied().eq(0..it.sent) && results == it.applied
+        };
         if !end.senders.iter().all(is_exact) {
             return Some("a message or its result was lost, repeated or reordered");
         }
@@ -175,6 +217,8 @@ fn each_safeguard_is_necessary() {
         Flaw::GenerationIsLearnedAfterTheGate,
         Flaw::NewRunAcceptsOldGenerations,
         Flaw::ConfirmationIsNotRepeated,
+        Flaw::FailedResultIsNotParked,
+        Flaw::ParkedResultIsNotStored,
     ] {
         assert!(explore(World::new(Some(flaw))).is_err(), "{flaw:?}");
     }
@@ -187,10 +231,10 @@ fn sender_that_is_restored_alone_repeats_its_message_and_is_not_blocked() {
     let snapshot = world.senders[0].channel.clone();
     world.send(0);
     for _ in 0..2 {
-        world.round_trip(&world.attempt(0).unwrap(), 1);
+        world.round_trip(&world.attempt(0).unwrap(), 1, Handler::Works);
     }
     world.senders[0].channel = snapshot;
-    world.finish();
+    world.finish(Handler::Works);
     assert_eq!(world.senders[0].applied, [0, 1, 0]);
     assert!(world.inbox.is_empty() && world.senders[0].channel.is_none());
 }
