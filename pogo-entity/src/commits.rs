@@ -11,7 +11,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
 use pogo_core::{
-    runtime::{CheckpointError, ChildError, CommitKind, Exit, ReplyTo},
+    runtime::{BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo},
     spec::limits,
 };
 use tokio::time::Instant;
@@ -83,6 +83,8 @@ pub(crate) struct Commits {
     gathers_until: Option<Instant>,
     /// The replies that wait for the next write or confirmation.
     waiting: Replies,
+    /// The guards of the effects whose results wait for the next write.
+    guards: Vec<BusyGuard>,
     write: Option<Write>,
     /// The child's stored alarm. It is earlier than necessary if a handler has postponed the entity's alarm.
     wake: Option<Time>,
@@ -120,6 +122,7 @@ impl Commits {
             changes: None,
             gathers_until: None,
             waiting: Vec::new(),
+            guards: Vec::new(),
             write: None,
             wake,
             is_wake_spent: false,
@@ -168,6 +171,11 @@ impl Commits {
             self.gathers_until = is_large.then(|| Instant::now() + GATHERING_TIME);
         }
         self.changes = self.changes.max(Some(origin));
+    }
+
+    /// Keeps the guard of an effect until the draft's changes are stored or refused.
+    pub(crate) fn hold_until_stored(&mut self, guard: Option<BusyGuard>) {
+        self.guards.extend(guard.filter(|_| self.changes.is_some()));
     }
 
     /// Starts the deliveries that are due. If a write is pending, its end does that instead.
@@ -312,8 +320,10 @@ impl Commits {
             Origin::Client if keeps_alarm => CommitKind::State,
             Origin::Client => CommitKind::WithAlarm(alarm),
         };
+        let guards = mem::take(&mut self.guards);
         let result = Box::pin(async move {
             child.commit(&stored, kind).await?;
+            drop(guards);
             Ok(Some(stored))
         });
         self.write =
@@ -374,6 +384,7 @@ impl Commits {
         }
         self.draft = self.stored.clone();
         self.changes = None;
+        self.guards.clear();
         self.refusal = Some(failure);
         self.is_refusing |= write.has_changes;
         self.refused_writes += u32::from(write.has_changes);

@@ -60,6 +60,8 @@ impl<E: Entity> Context<E> {
     /// It runs beside the entity's handlers and its other effects. It can run more than once, so pass its [`EffectId`] to the
     /// other system as an idempotency key. Use [`then`](Outgoing::then) to receive the value in its `Ok`.
     ///
+    /// A planned move waits until the results of the effects in progress are stored, and no further effect begins meanwhile.
+    ///
     /// After an error, a panic or a [timeout](Entity::EFFECT_TIMEOUT), it is retried without a limit: after about 1, 2 and 4 s, and
     /// so on up to 60 s. The error is logged, and makes the entity unhealthy. So return a final refusal, such as a declined card,
     /// inside `Ok`. To give up after some time, put a deadline in the argument, and return `Ok` once that has passed.

@@ -7,7 +7,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
-use super::{CALL_TIMEOUT, Report};
+use super::{CALL_TIMEOUT, Report, moves};
 use crate::{
     Cause, Consistency, EffectId, LOG, Request, Response,
     error::Failure,
@@ -52,7 +52,10 @@ impl Attempt {
             Target::Effect(_) if report.is_parked => {
                 self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
             }
-            Target::Effect(name) => self.run_effect(name).await.map(|it| report.results.push(it)),
+            Target::Effect(name) => {
+                report.guard = Some(moves::begin_effect(&self.child).await);
+                self.run_effect(name).await.map(|it| report.results.push(it))
+            }
         };
         if let Err(reason) = result {
             report.failure = Some(Failure::temporary(Cause::Unavailable, reason));

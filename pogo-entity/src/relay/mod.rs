@@ -3,6 +3,7 @@
 //! Each channel has at most one attempt. That ends with a [`Report`], from which the entity's loop stores the results.
 
 mod attempt;
+mod moves;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use pogo_core::runtime::BusyGuard;
 use tokio::{sync::Notify, time::Instant};
 
 use self::attempt::Attempt;
@@ -38,6 +40,8 @@ pub(crate) struct Report {
     pub(crate) results: Vec<Raw>,
     /// Why the next item has none. Only its own handler causes a failure that is not retryable.
     pub(crate) failure: Option<Failure>,
+    /// Delays a move until the result of an effect is stored.
+    pub(crate) guard: Option<BusyGuard>,
     generation: Option<Generation>,
     is_parked: bool,
 }
@@ -50,6 +54,7 @@ impl Report {
             position: channel.settled(),
             results: Vec::new(),
             failure: None,
+            guard: None,
             generation: None,
             is_parked: to.is_parked(),
         }

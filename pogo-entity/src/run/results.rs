@@ -41,6 +41,7 @@ impl Runner<'_> {
         {
             tracing::warn!(target: LOG, entity = %pogo_core::invisible::Escaped(self.child.id()), reason, "a delivery failed and will be retried");
         }
+        self.commits.hold_until_stored(report.guard);
         self.commits.dispatch_if_stored();
         Ok(())
     }

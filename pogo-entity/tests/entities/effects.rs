@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
 
-use pogo_sim::plan::{Op, StoreOp};
+use pogo_sim::plan::{BackendKind, Op, StoreOp};
 
 use crate::{
     bank::{Act, Bank},
@@ -62,4 +62,76 @@ fn instance_that_cannot_pass_the_gate_starts_no_attempt() {
     bank.sim.happen(Op::Store(StoreOp::Outage(true))).unwrap();
     bank.run_for(MINUTE);
     assert_eq!(attempts(&bank), (1, 1));
+}
+
+#[test]
+fn rolling_restart_repeats_no_effect() {
+    for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
+        let mut bank = Bank::over(backend);
+        for name in 0..30 {
+            bank.act(&name.to_string(), Act::Charge(SECOND * 4)).unwrap();
+        }
+        for member in bank.sim.members() {
+            restart(&mut bank, member.as_str());
+        }
+        bank.run_for(SECOND * 10);
+        assert!((0..30).all(|it| bank.results(&it.to_string()).len() == 1), "{backend:?}");
+        assert_eq!(attempts(&bank), (30, 30), "{backend:?}");
+    }
+}
+
+fn restart(bank: &mut Bank, member: &str) {
+    bank.sim.drain(member, MINUTE).unwrap();
+    bank.run_for(SECOND * 10);
+    bank.sim.boot(member).unwrap();
+    bank.run_for(SECOND * 3);
+}
+
+/// Starts 40 effects of 2 s that overlap, and returns the members that have run the entity meanwhile.
+fn keep_charging(bank: &mut Bank) -> BTreeSet<String> {
+    let charge = |_| {
+        bank.act("a", Act::Charge(SECOND * 2)).unwrap();
+        bank.run_for(SECOND / 2);
+        bank.sim.holders("purse/a").unwrap()
+    };
+    (0..40).flat_map(charge).map(|it| it.to_string()).collect()
+}
+
+#[test]
+fn overlapping_effects_postpone_neither_a_drain_nor_a_rebalancing() {
+    let mut bank = Bank::new();
+    bank.act("a", Act::Charge(SECOND * 2)).unwrap();
+    let owner = bank.avoid_holder("a");
+    bank.sim.drain(&owner, MINUTE).unwrap();
+    assert_eq!(keep_charging(&mut bank).len(), 2);
+    bank.sim.boot(&owner).unwrap();
+    assert!(keep_charging(&mut bank).contains(&owner));
+    bank.run_for(SECOND * 5);
+    assert_eq!((attempts(&bank), bank.results("a").len()), ((81, 81), 81));
+}
+
+#[test]
+fn effect_that_waits_for_its_retry_delays_no_move() {
+    let mut bank = Bank::new();
+    bank.provider.is_down.store(true, Relaxed);
+    bank.act("a", Act::Charge(SECOND / 10)).unwrap();
+    bank.run_for(SECOND * 20);
+    let holder = bank.avoid_holder("a");
+    bank.sim.drain(&holder, MINUTE).unwrap();
+    bank.run_for(SECOND * 2);
+    assert_ne!(bank.avoid_holder("a"), holder);
+}
+
+#[test]
+fn drain_reports_the_entity_whose_effect_it_cuts_off() {
+    let mut bank = Bank::new();
+    bank.act("a", Act::Charge(SECOND * 50)).unwrap();
+    let holder = bank.avoid_holder("a");
+    bank.sim.drain(&holder, SECOND * 5).unwrap();
+    bank.run_for(SECOND * 20);
+    let member = bank.member();
+    let drain = async move { member.last_drain(&holder.parse().unwrap()).await };
+    let (_, result) = bank.sim.block_on(drain).unwrap().unwrap().unwrap();
+    assert_eq!(result.interrupted, ["purse/a".parse().unwrap()]);
+    assert_eq!(attempts(&bank), (2, 1));
 }
