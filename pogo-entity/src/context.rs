@@ -45,8 +45,7 @@ pub(crate) struct Changes {
 impl<E: Entity> Context<E> {
     /// Returns the name that was passed to [`Entity::named`].
     pub fn name(&self) -> &str {
-        let id = self.id().as_str();
-        id.strip_prefix(E::KIND).and_then(|it| it.strip_prefix('/')).unwrap_or(id)
+        name_in(self.id(), E::KIND)
     }
 
     /// Returns the id of the entity's child, which is `KIND/name`.
@@ -109,6 +108,12 @@ impl<E: Entity> Context<E> {
     pub const fn delete(&mut self) {
         self.scope.changes.is_deleted = true;
     }
+}
+
+/// Returns the part of an entity's id after its kind.
+pub(crate) fn name_in<'a>(id: &'a ChildId, kind: &str) -> &'a str {
+    let id = id.as_str();
+    id.strip_prefix(kind).and_then(|it| it.strip_prefix('/')).unwrap_or(id)
 }
 
 impl<E: Entity> fmt::Debug for Context<E> {

@@ -7,7 +7,7 @@ use pogo_core::runtime::Exit;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{
-    Context, EffectId, Entity, Handlers,
+    Context, EffectContext, Entity, Handlers,
     arguments::Arguments,
     context::{Changes, Scope},
     error::Failure,
@@ -61,9 +61,9 @@ impl<E: Entity> Kind for Definition<E> {
         &'a self,
         index: usize,
         args: &'a RawValue,
-        id: EffectId,
-    ) -> Option<BoxFuture<'a, Result<Raw, String>>> {
-        Some(self.handlers.effects.get(index)?(&self.shared, args, id))
+        cx: EffectContext,
+    ) -> Option<BoxFuture<'a, Result<Raw, Failure>>> {
+        Some(self.handlers.effects.get(index)?(&self.shared, args, cx))
     }
 }
 

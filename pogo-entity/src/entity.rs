@@ -111,6 +111,12 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// How long one attempt of an [effect](Context::effect) may take before it is cancelled and retried. The default is 60 s.
     const EFFECT_TIMEOUT: Duration = Duration::from_secs(60);
 
+    /// How many [effects](Context::effect) of one entity run at once. By default there is no limit.
+    ///
+    /// Only the oldest ones run, and an effect keeps its place through its retries. With 1, each effect therefore begins after
+    /// the result of the previous one is stored. The value must not be 0.
+    const EFFECT_CONCURRENCY: usize = usize::MAX;
+
     /// How long an entity stays in memory without a request. The default is 60 s.
     const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -7,7 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use crate::{
-    Cause, Context, EffectId, Entity, Response,
+    Cause, Context, EffectContext, EffectId, EffectWithContext, Entity, Response,
     arguments::{Arguments, Parameters},
     error::Failure,
     json::{Raw, round_trip},
@@ -76,7 +76,7 @@ where
 }
 
 type EffectCode<S> = Box<
-    dyn for<'a> Fn(&'a S, &'a RawValue, EffectId) -> BoxFuture<'a, Result<Raw, String>>
+    dyn for<'a> Fn(&'a S, &'a RawValue, EffectContext) -> BoxFuture<'a, Result<Raw, Failure>>
         + Send
         + Sync,
 >;
@@ -164,19 +164,46 @@ impl<E: Entity> Handlers<E> {
         F: for<'a> EffectFunction<'a, S, A, R, X>,
         E::Shared: Borrow<S>,
     {
-        let code: EffectCode<E::Shared> = Box::new(move |shared, args, id| {
-            Box::pin(async move {
-                let args = decode_args(args).map_err(|it| it.reason)?;
-                let result =
-                    function.run(shared.borrow(), args, id).await.map_err(|it| it.to_string())?;
-                round_trip(&result, "its result", VALUE_BYTES)
-                    .map(|it| it.0)
-                    .map_err(|it| it.reason)
-            })
-        });
         self.table.add_effect(name, Function::of::<F>());
-        self.effects.push(code);
+        self.effects.push(Box::new(move |shared, args, cx| {
+            Box::pin(async move {
+                encode_effect(function.run(shared.borrow(), decode_args(args)?, cx.id()).await)
+            })
+        }));
         self
+    }
+
+    /// Like [`effect`](Self::effect), for a function that takes an [`EffectContext`].
+    #[must_use]
+    pub fn effect_with_context<
+        F,
+        S: Sync + ?Sized + 'static,
+        A: Json,
+        R: Json,
+        X: fmt::Display + 'static,
+    >(
+        mut self,
+        name: &'static str,
+        function: F,
+    ) -> Self
+    where
+        F: for<'a> EffectWithContext<'a, S, A, R, X>,
+        E::Shared: Borrow<S>,
+    {
+        self.table.add_effect(name, Function::of::<F>());
+        self.effects.push(Box::new(move |shared, args, cx| {
+            Box::pin(async move {
+                encode_effect(function.run(shared.borrow(), decode_args(args)?, cx).await)
+            })
+        }));
+        self
+    }
+}
+
+fn encode_effect<R: Json>(result: Result<R, impl fmt::Display>) -> Result<Raw, Failure> {
+    match result {
+        Ok(value) => Ok(round_trip(&value, "its result", VALUE_BYTES)?.0),
+        Err(error) => Err(Failure::temporary(Cause::Other, error.to_string())),
     }
 }
 

@@ -13,7 +13,7 @@ use pogo_core::{
 use serde_json::value::RawValue;
 
 use crate::{
-    Consistency, EffectId, Entity, Request, Response,
+    Consistency, EffectContext, Entity, Request, Response,
     arguments::Arguments,
     context::{Changes, Scope},
     error::Failure,
@@ -34,6 +34,7 @@ pub(crate) struct Settings {
     pub(crate) handler_timeout: Duration,
     pub(crate) alarm_timeout: Option<Duration>,
     pub(crate) effect_timeout: Duration,
+    pub(crate) effect_concurrency: usize,
     pub(crate) idle_timeout: Duration,
     pub(crate) key_lifetime: Duration,
     pub(crate) max_keys: usize,
@@ -43,6 +44,7 @@ pub(crate) struct Settings {
 impl Settings {
     pub(crate) const fn of<E: Entity>() -> &'static Self {
         const {
+            assert!(E::EFFECT_CONCURRENCY > 0, "`EFFECT_CONCURRENCY` must be at least 1");
             &Self {
                 kind: E::KIND,
                 consistency: E::CONSISTENCY,
@@ -50,6 +52,7 @@ impl Settings {
                 handler_timeout: E::HANDLER_TIMEOUT,
                 alarm_timeout: E::ALARM_TIMEOUT,
                 effect_timeout: E::EFFECT_TIMEOUT,
+                effect_concurrency: E::EFFECT_CONCURRENCY,
                 idle_timeout: E::IDLE_TIMEOUT,
                 key_lifetime: E::KEY_LIFETIME,
                 max_keys: E::MAX_KEYS,
@@ -79,8 +82,8 @@ pub(crate) trait Kind: Send + Sync {
         &'a self,
         index: usize,
         args: &'a RawValue,
-        id: EffectId,
-    ) -> Option<BoxFuture<'a, Result<Raw, String>>>;
+        cx: EffectContext,
+    ) -> Option<BoxFuture<'a, Result<Raw, Failure>>>;
 }
 
 /// A decoded state, with the context of its handlers.

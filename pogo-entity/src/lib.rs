@@ -80,6 +80,7 @@ mod call;
 mod commits;
 mod context;
 mod definition;
+mod effect;
 mod entity;
 mod error;
 #[doc(hidden)]
@@ -114,10 +115,11 @@ pub use pogo_core::node::Consistency;
 pub use self::{
     call::{Call, EntityRef},
     context::Context,
+    effect::{EffectContext, EffectId, EffectSignature, EffectWithContext},
     entity::{Entity, EntityKind},
     error::{Cause, Delivery, DeliveryError, EntityError, Never, Reply},
     handlers::{EffectFunction, Handlers, Json, ReadHandler, WriteHandler},
-    outgoing::{EffectId, IntoMessage, Outgoing},
+    outgoing::{IntoMessage, Outgoing},
     result_functions::ResultFunction,
     scan::{Scan, ScanError},
     typed_calls::{ReadCall, WriteCall},

@@ -13,11 +13,13 @@ use crate::{
     protocol::channel::{Channel, UniqueId},
     space,
     stored::even_if_null,
+    time::Time,
 };
 
 /// Upper bounds on the stored size of the fixed parts.
 const ROUTE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 56;
+const SINCE_BYTES: usize = 24;
 /// The name of the effect as which a parked result is stored. Release 0.5.0 keeps an unknown effect, and never runs it.
 const PARKED: &str = "(parked result)";
 
@@ -47,6 +49,9 @@ pub(crate) struct Item {
     pub(crate) args: Raw,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) then: Option<ResultHandler>,
+    /// When a handler started this effect. Release 0.5.0 drops this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<Time>,
 }
 
 /// The sender's handler for the result of an item.
@@ -76,7 +81,7 @@ impl ResultHandler {
     }
 }
 
-/// A channel and its target. Effects are not ordered, so each has a channel of its own.
+/// A channel and its target. Each effect has a channel of its own, whose id is the effect's.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Route {
     pub(crate) to: Target,
@@ -123,6 +128,19 @@ impl Outbox {
 
     pub(crate) fn remove(&mut self, id: UniqueId) {
         self.0.retain(|it| it.channel.id() != id);
+    }
+
+    /// Returns a copy in which every effect has a start time, or `None` if none lacks that. Missing times become `now`.
+    pub(crate) fn with_start_times(&self, now: Time) -> Option<Self> {
+        let mut copy = self.clone();
+        let effects = copy.0.iter_mut().filter(|it| it.to.runs_effect());
+        let items = effects.filter_map(|it| it.channel.oldest_mut());
+        let mut has_changed = false;
+        for item in items.filter(|it| it.since.is_none()) {
+            item.since = Some(now);
+            has_changed = true;
+        }
+        has_changed.then_some(copy)
     }
 
     /// Returns an upper bound on the stored size.
@@ -183,7 +201,8 @@ impl Route {
 impl Item {
     pub(crate) fn bytes(&self) -> usize {
         let then = self.then.as_ref().map_or(0, ResultHandler::bytes);
-        ITEM_BYTES + self.name.len() + self.args.get().len() + then
+        let since = self.since.map_or(0, |_| SINCE_BYTES);
+        ITEM_BYTES + self.name.len() + self.args.get().len() + then + since
     }
 }
 
@@ -193,6 +212,10 @@ impl Target {
 
     pub(crate) fn is_parked(&self) -> bool {
         matches!(self, Self::Effect(name) if name == PARKED)
+    }
+
+    pub(crate) fn runs_effect(&self) -> bool {
+        self.is_effect() && !self.is_parked()
     }
 
     const fn is_effect(&self) -> bool {

@@ -3,21 +3,14 @@
 use std::{borrow::Borrow, fmt, marker::PhantomData};
 
 use crate::{
-    Call, Context, Delivery, Entity, Json, ResultFunction, WriteCall,
+    Call, Context, Delivery, EffectSignature, Entity, Json, ResultFunction, WriteCall,
     context::Changes,
     error::Failure,
     json::round_trip,
     outbox::{Item, ResultHandler, Target},
-    protocol::channel::UniqueId,
     space,
     table::Function,
 };
-
-/// Identifies an [effect](Context::effect), and is the same in each of its attempts.
-///
-/// It is displayed as 32 hexadecimal digits. Pass that to the other system as an idempotency key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct EffectId(pub(crate) UniqueId);
 
 /// A message or effect that has been added to the outbox. Its result is a `T`.
 pub struct Outgoing<'a, E: Entity, T> {
@@ -55,31 +48,33 @@ impl<E: Entity> Context<E> {
     /// Starts an outside effect, such as a payment or a mail, once this handler's changes are stored.
     ///
     /// The function is an `async fn(&Shared, A, EffectId) -> Result<R, X>` in the entity's block, and is named as
-    /// `Self::function`. An entity without the attribute must [list](crate::Handlers::effect) it.
+    /// `Self::function`. An entity without the attribute must [list](crate::Handlers::effect) it. Its last parameter can instead be an
+    /// [`EffectContext`](crate::EffectContext), which also has its entity, its age and the supervisor.
     ///
-    /// It runs beside the entity's handlers and its other effects. It can run more than once, so pass its [`EffectId`] to the
-    /// other system as an idempotency key. Use [`then`](Outgoing::then) to receive the value in its `Ok`.
+    /// It runs beside the entity's handlers and, up to [`Entity::EFFECT_CONCURRENCY`], its other effects. It can run more than once, so
+    /// pass its [`EffectId`](crate::EffectId) to the other system as an idempotency key. Use [`then`](Outgoing::then) to receive the value in its `Ok`.
     ///
     /// A planned move waits until the results of the effects in progress are stored, and no further effect begins meanwhile.
     ///
     /// After an error, a panic or a [timeout](Entity::EFFECT_TIMEOUT), it is retried without a limit: after about 1, 2 and 4 s, and
     /// so on up to 60 s. The error is logged, and makes the entity unhealthy. So return a final refusal, such as a declined card,
-    /// inside `Ok`. To give up after some time, put a deadline in the argument, and return `Ok` once that has passed.
+    /// inside `Ok`. To give up after some time, return `Ok` once its [age](crate::EffectContext::age) exceeds that.
     ///
     /// None of this handler's changes are applied if the outbox is full or the argument is invalid.
     #[expect(clippy::needless_pass_by_value, reason = "callers pass what the function takes")]
-    pub fn effect<F, S: ?Sized, A: Json, R: Json, X>(
+    pub fn effect<F, S: ?Sized, A: Json, R: Json, Shape: ?Sized>(
         &mut self,
         _function: F,
         args: A,
     ) -> Outgoing<'_, E, R>
     where
-        F: AsyncFn(&S, A, EffectId) -> Result<R, X> + 'static,
+        F: EffectSignature<S, A, R, Shape>,
         E::Shared: Borrow<S>,
     {
         let item = self.definition.handlers.table.name_of(Function::of::<F>()).and_then(|name| {
             let (args, _) = round_trip(&args, "the effect's argument", space::TARGET_BYTES)?;
-            Ok((Target::Effect(name.into()), Item { name: name.into(), args, then: None }))
+            let item = Item { name: name.into(), args, then: None, since: Some(self.now().into()) };
+            Ok((Target::Effect(name.into()), item))
         });
         self.add(item)
     }
@@ -124,12 +119,6 @@ impl Changes {
             Ok((to, Item { then: Some(handler?), ..item }))
         });
         self.outgoing.extend(completed);
-    }
-}
-
-impl fmt::Display for EffectId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

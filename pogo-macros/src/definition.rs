@@ -17,6 +17,7 @@ use crate::{
 /// The constants of the trait `Entity` that the block may define.
 const SETTINGS: &[&str] = &[
     "ALARM_TIMEOUT",
+    "EFFECT_CONCURRENCY",
     "EFFECT_TIMEOUT",
     "HANDLER_TIMEOUT",
     "IDLE_TIMEOUT",
@@ -36,7 +37,7 @@ pub(crate) struct Definition {
     /// The name of the entity's type.
     pub(crate) name: Ident,
     pub(crate) handlers: Vec<Handler>,
-    pub(crate) effects: Vec<Listed>,
+    pub(crate) effects: Vec<Effect>,
     /// The definitions of `alarm` and of `configure`. Their `cfg` attributes leave at most one of each.
     pub(crate) alarms: Vec<(Listed, Method)>,
     pub(crate) configures: Vec<Listed>,
@@ -50,6 +51,12 @@ pub(crate) struct Listed {
     pub(crate) wire_name: String,
     /// Its `cfg` attributes.
     pub(crate) conditions: Vec<Attribute>,
+}
+
+pub(crate) struct Effect {
+    pub(crate) listed: Listed,
+    /// Whether it takes an `EffectContext` instead of an `EffectId`.
+    pub(crate) takes_context: bool,
 }
 
 pub(crate) struct Handler {
@@ -144,23 +151,26 @@ impl Definition {
             self.configures.push(listed);
             return Ok(());
         }
-        let is_id = |it: &FnArg| matches!(it, FnArg::Typed(it) if is_named(&it.ty, "EffectId"));
+        let has_type = |it: &FnArg, name| matches!(it, FnArg::Typed(it) if is_named(&it.ty, name));
+        let takes_context = signature.inputs.last().is_some_and(|it| has_type(it, "EffectContext"));
+        let is_id = |it: &FnArg| has_type(it, "EffectId") || has_type(it, "EffectContext");
         if !signature.inputs.iter().any(is_id) {
             return Ok(());
         }
         let ends_with_id = signature.inputs.last().is_some_and(is_id);
         if signature.asyncness.is_none() || signature.inputs.len() != 3 || !ends_with_id {
-            let message = "an effect is an `async fn` with three parameters: `&Shared`, one argument and `EffectId`\n\
+            let message = "an effect is an `async fn` with three parameters: `&Shared`, one argument, and `EffectId` or `EffectContext`\n\
                 Use `&()` if the entity has no shared value, and a tuple for several arguments";
             return Err(Error::new_spanned(&signature.ident, message));
         }
-        self.effects.push(listed);
+        self.effects.push(Effect { listed, takes_context });
         Ok(())
     }
 
     fn check_wire_names(&self) -> syn::Result<()> {
         let mut names = BTreeSet::new();
-        let all = self.handlers.iter().map(|it| &it.listed).chain(&self.effects);
+        let effects = self.effects.iter().map(|it| &it.listed);
+        let all = self.handlers.iter().map(|it| &it.listed).chain(effects);
         match all.filter(|it| it.conditions.is_empty()).find(|it| !names.insert(&it.wire_name)) {
             Some(Listed { ident, wire_name, .. }) => {
                 Err(Error::new_spanned(ident, format!("two handlers have the name {wire_name:?}")))

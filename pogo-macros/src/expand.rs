@@ -5,7 +5,7 @@ use quote::{format_ident, quote, quote_spanned};
 use syn::{Ident, ImplItemConst, Type, Visibility, spanned::Spanned};
 
 use crate::{
-    definition::{Definition, Handler, Listed},
+    definition::{Definition, Effect, Handler, Listed},
     method::{Argument, Method, Output, Passing},
     types::without_self,
 };
@@ -38,8 +38,10 @@ fn implementation(definition: &Definition) -> TokenStream {
         quote!(#(#conditions)* const #ident: #ty = Self::#ident;)
     });
     let handlers = definition.handlers.iter().map(|it| table_entry(it, entity));
-    let effects = definition.effects.iter().map(|Listed { ident, wire_name, conditions }| {
-        quote!(#(#conditions)* let on = on.effect(#wire_name, Self::#ident);)
+    let effects = definition.effects.iter().map(|Effect { listed, takes_context }| {
+        let Listed { ident, wire_name, conditions } = listed;
+        let add = if *takes_context { quote!(effect_with_context) } else { quote!(effect) };
+        quote!(#(#conditions)* let on = on.#add(#wire_name, Self::#ident);)
     });
     let alarms = definition.alarms.iter().map(|(listed, method)| alarm(listed, method));
     let configures = definition.configures.iter().map(|Listed { conditions, .. }| {

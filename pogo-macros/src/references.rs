@@ -56,7 +56,7 @@ impl Search<'_> {
             _ => None,
         };
         let is_context = matches!(receiver, TokenTree::Ident(it) if self.contexts.contains(&it));
-        let is_effect = effects.iter().any(|it| Some(&it.ident) == own);
+        let is_effect = effects.iter().any(|it| Some(&it.listed.ident) == own);
         let is_handler = handlers.iter().any(|it| Some(&it.method.ident) == own);
         let message = if method == "effect" && is_context && !is_effect {
             "an effect must be a function in this block, and is named as `Self::function`\n\

@@ -59,6 +59,10 @@ impl<T> Channel<T> {
         &self.items
     }
 
+    pub(crate) fn oldest_mut(&mut self) -> Option<&mut T> {
+        self.items.front_mut()
+    }
+
     pub(crate) fn push(&mut self, item: T) {
         self.items.push_back(item);
     }

@@ -3,13 +3,14 @@
 use std::{fmt::Display, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
+use pogo_core::invisible::Escaped;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
 
 use super::{CALL_TIMEOUT, Report, moves};
 use crate::{
-    Cause, Consistency, EffectId, LOG, Request, Response,
+    Cause, Consistency, EffectContext, EffectId, LOG, Request, Response,
     error::Failure,
     gate,
     handlers::report_panic,
@@ -17,7 +18,7 @@ use crate::{
     kind::{EntityChild, Kind},
     outbox::{Item, ReceiverSettings, Route, Target},
     protocol::channel::Generation,
-    time::backoff,
+    time::{Time, backoff},
     wire::{Batch, Message, Receipt, Relayed},
 };
 
@@ -52,10 +53,7 @@ impl Attempt {
             Target::Effect(_) if report.is_parked => {
                 self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
             }
-            Target::Effect(name) => {
-                report.guard = Some(moves::begin_effect(&self.child).await);
-                self.run_effect(name).await.map(|it| report.results.push(it))
-            }
+            Target::Effect(name) => self.attempt_effect(name, &mut report).await,
         };
         if let Err(reason) = result {
             report.failure = Some(Failure::temporary(Cause::Unavailable, reason));
@@ -120,22 +118,35 @@ impl Attempt {
         Ok(self.route.channel.items().front().ok_or("its argument is missing")?)
     }
 
-    async fn run_effect(&self, name: &str) -> Result<Raw, String> {
-        let settings = self.kind.settings();
+    /// Returns an error if the effect has not begun. Otherwise the report has its outcome.
+    async fn attempt_effect(&self, name: &str, report: &mut Report) -> Result<(), String> {
         let index = self.kind.table().effect(name).ok_or("this member has no such effect")?;
+        report.guard = Some(moves::begin_effect(&self.child).await);
         let item = self.pass_gate().await?;
-        let id = EffectId(self.route.channel.id());
-        let span = tracing::info_span!(target: LOG, "effect", entity = %pogo_core::invisible::Escaped(self.child.id()), effect = name, %id);
-        let effect = self.kind.run_effect(index, &item.args, id).ok_or("it has no code")?;
-        let effect = AssertUnwindSafe(effect).catch_unwind();
-        match timeout(settings.effect_timeout, effect.instrument(span)).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(panic)) => Err(report_panic(&self.child, name, &*panic).reason),
-            Err(_) => Err(format!(
-                "it did not finish within {:?} (`EFFECT_TIMEOUT`)",
-                settings.effect_timeout
-            )),
+        let cx = EffectContext {
+            id: EffectId(self.route.channel.id()),
+            kind: self.kind.settings().kind,
+            entity: self.child.id().clone(),
+            supervisor: self.child.supervisor().map_err(describe)?,
+            age: item.since.map_or(Duration::ZERO, |it| Time::from(self.child.now()).since(it)),
+        };
+        let span = tracing::info_span!(target: LOG, "effect", entity = %Escaped(self.child.id()), effect = name, id = %cx.id);
+        let effect = self.kind.run_effect(index, &item.args, cx).ok_or("it has no code")?;
+        let limit = self.kind.settings().effect_timeout;
+        let result =
+            match timeout(limit, AssertUnwindSafe(effect).catch_unwind().instrument(span)).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(panic)) => Err(report_panic(&self.child, name, &*panic)),
+                Err(_) => {
+                    let reason = format!("it did not finish within {limit:?} (`EFFECT_TIMEOUT`)");
+                    Err(Failure::temporary(Cause::TimedOut, reason))
+                }
+            };
+        match result {
+            Ok(value) => report.results.push(value),
+            Err(failure) => report.failure = Some(failure),
         }
+        Ok(())
     }
 }
 

@@ -147,12 +147,19 @@ impl Relay {
         Self { child, kind, reports: Arc::default(), channels: BTreeMap::new() }
     }
 
-    /// Starts an attempt for each stored channel that has none, unless the draft is already a step further.
+    /// Starts an attempt for each stored channel that has none, unless the draft is already a step further. Only the oldest
+    /// effects get one.
     pub(crate) fn dispatch(&mut self, stored: &Outbox, draft: &Outbox) {
         let mut earlier = mem::take(&mut self.channels);
         let drafted: BTreeMap<_, _> =
             draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
+        let mut free_places = self.kind.settings().effect_concurrency;
+        // The routes are in the order of their creation.
         for route in stored.routes() {
+            if route.to.runs_effect() {
+                let Some(left) = free_places.checked_sub(1) else { continue };
+                free_places = left;
+            }
             let id = route.channel.id();
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {

@@ -27,7 +27,7 @@ use self::{
 };
 use crate::{
     Response, Stored,
-    commits::Commits,
+    commits::{Commits, Origin},
     json::dropped_fields,
     kind::{EntityChild, Instance, Kind, Settings},
     meter::Meter,
@@ -91,6 +91,7 @@ async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit
     let mut runner = Runner::load(&kind, &child, stored).await?;
     runner.check_spec();
     runner.check_fields();
+    runner.date_effects();
     runner.publish_condition();
     child.ready();
     runner.commits.dispatch_if_stored();
@@ -168,6 +169,18 @@ impl<'a> Runner<'a> {
         let Some(Ok(written)) = self.decoded.as_ref().map(|it| it.to_json()) else { return };
         for field in dropped_fields(stored.get(), written.get()) {
             self.kind.warnings().dropped_field(self.settings.kind, self.child.id(), &field);
+        }
+    }
+
+    /// Starts the age of the effects that release 0.5.0 has stored. It is stored at once, or each move would reset it.
+    fn date_effects(&mut self) {
+        let now = self.now();
+        let draft = &mut self.commits.draft;
+        if let Some(dated) = draft.outbox.with_start_times(now)
+            && draft.reserve(dated.bytes() - draft.outbox.bytes()).is_ok()
+        {
+            draft.outbox = dated;
+            self.commits.mark_dirty(Origin::Entity);
         }
     }
 

@@ -86,7 +86,7 @@ impl Runner<'_> {
     /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
     fn park(&mut self, item: &Item, result: &Raw) -> bool {
         let draft = &mut self.commits.draft;
-        let parked = Item { args: Raw::clone(result), ..item.clone() };
+        let parked = Item { args: Raw::clone(result), since: None, ..item.clone() };
         let added = draft.outbox.check_parking(&parked, item.bytes());
         let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
         if fits {
