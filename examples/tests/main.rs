@@ -5,6 +5,8 @@
 mod conformance;
 #[path = "../custom_backend/directory.rs"]
 mod directory;
+#[path = "../webhooks/endpoint.rs"]
+mod endpoint;
 #[path = "../custom_backend/feed.rs"]
 mod feed;
 #[path = "../custom_backend/files.rs"]
@@ -64,4 +66,11 @@ fn strict_singleton_moves_and_its_old_token_is_refused() {
     let output = run("strict_singleton");
     assert!(output.contains("a write with the old token is refused"), "{output}");
     assert!(output.contains("ash wrote entry") && output.contains("birch wrote entry"), "{output}");
+}
+
+#[test]
+fn webhooks_arrive_in_order_after_a_retry() {
+    let output = run("webhooks");
+    let attempts: Vec<_> = output.lines().filter_map(|it| it.rsplit(": ").next()).collect();
+    assert_eq!(attempts, ["ordered 503", "ordered 200", "paid 200", "shipped 200"]);
 }

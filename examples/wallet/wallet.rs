@@ -76,18 +76,34 @@ impl Wallet {
 
 #[cfg(test)]
 mod tests {
-    use pogo::entity::DeliveryError;
+    use pogo::entity::{DeliveryError, testing::TestContext};
 
     use super::*;
 
-    #[test]
-    fn arithmetic_needs_no_cluster() {
-        let mut wallet = Wallet(5_000);
-        assert_eq!(wallet.withdraw(5_001), Err(Refusal::Overdrawn));
-        assert_eq!(wallet.withdraw(3_000), Ok(()));
-        wallet.refund_if_failed(2_000, Ok(()));
-        wallet.refund_if_failed(1_000, Err(DeliveryError::Rejected(Refusal::AboveLimit)));
-        wallet.add_interest();
-        assert_eq!(wallet.balance(), 3_003);
+    #[tokio::test]
+    async fn transfer_is_sent_and_refunded_only_if_it_fails() {
+        let refusal = Err(DeliveryError::Rejected(Refusal::AboveLimit));
+        for (result, balance) in [(Ok(()), 70), (refusal, 100)] {
+            let mut ada = Wallet(100);
+            let mut cx = TestContext::new("ada", ()).unwrap();
+            assert_eq!(ada.transfer("bob", 101, &mut cx), Err(Refusal::Overdrawn));
+            assert_eq!(ada.transfer("bob", 30, &mut cx), Ok(()));
+
+            let bob = Wallet::named(cx.supervisor(), "bob").unwrap();
+            let [message] = &cx.take_outbox().unwrap()[..] else { panic!("expected one item") };
+            assert!(message.is_message(bob.receive(30)));
+            cx.handle_result(&mut ada, message, result).await.unwrap();
+            assert_eq!(ada.balance(), balance);
+        }
+    }
+
+    #[tokio::test]
+    async fn interest_is_paid_daily() {
+        let mut ada = Wallet::default();
+        let mut cx = TestContext::new("ada", ()).unwrap();
+        let opened = cx.now();
+        ada.deposit(3_000, &mut cx);
+        cx.run_alarm(&mut ada).await.unwrap();
+        assert_eq!((ada.balance(), cx.alarm_time()), (3_003, Some(opened + DAY * 2)));
     }
 }

@@ -28,9 +28,39 @@ pub struct Context<E: Entity> {
 
 /// The part of a [`Context`] that does not depend on the entity's type.
 pub(crate) struct Scope {
-    pub(crate) child: EntityChild,
+    pub(crate) host: Host,
     pub(crate) supervisor: Supervisor<()>,
     pub(crate) changes: Changes,
+}
+
+/// What runs a handler.
+pub(crate) enum Host {
+    Child(EntityChild),
+    /// A [`TestContext`](crate::testing::TestContext).
+    Test {
+        id: ChildId,
+        now: SystemTime,
+    },
+}
+
+impl Host {
+    fn id(&self) -> &ChildId {
+        match self {
+            Self::Child(child) => child.id(),
+            Self::Test { id, .. } => id,
+        }
+    }
+
+    fn now(&self) -> SystemTime {
+        match self {
+            Self::Child(child) => child.now(),
+            Self::Test { now, .. } => *now,
+        }
+    }
+
+    const fn child(&self) -> Option<&EntityChild> {
+        if let Self::Child(child) = self { Some(child) } else { None }
+    }
 }
 
 /// What a turn changes besides the state.
@@ -50,7 +80,7 @@ impl<E: Entity> Context<E> {
 
     /// Returns the id of the entity's child, which is `KIND/name`.
     pub fn id(&self) -> &ChildId {
-        self.scope.child.id()
+        self.scope.host.id()
     }
 
     /// Returns the value that was passed to [`Entity::kind`] on this member.
@@ -68,17 +98,17 @@ impl<E: Entity> Context<E> {
 
     /// Returns the time on the clock that alarms use. In a simulated cluster, that is the virtual time.
     pub fn now(&self) -> SystemTime {
-        self.scope.child.now()
+        self.scope.host.now()
     }
 
     /// Returns the fencing token of a strict entity, or `None` in other modes.
     pub fn token(&self) -> Option<FencingToken> {
-        self.scope.child.token()
+        self.scope.host.child()?.token()
     }
 
     /// Returns whether the entity was loaded without its latest state, because the backend has lost that.
     pub fn has_lost_state(&self) -> bool {
-        self.scope.child.has_lost_state()
+        self.scope.host.child().is_some_and(EntityChild::has_lost_state)
     }
 
     /// Returns the due time of the alarm, or `None` if none is set.

@@ -55,6 +55,7 @@
 //! | Follow its changes | [`Watch`] |
 //! | Read all entities of a kind without waking them | [`Scan`] |
 //! | Use its name, its alarm or its outbox in a method | [`Context`] |
+//! | Test a method without a cluster | [`testing`] |
 //! | Change timeouts and limits | The constants of [`Entity`] |
 //!
 //! # Guarantees
@@ -103,6 +104,7 @@ mod scan;
 mod space;
 mod stored;
 mod table;
+pub mod testing;
 mod time;
 mod trace;
 mod typed_calls;

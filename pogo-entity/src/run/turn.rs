@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::{Runner, containment::contain};
 use crate::{
     Cause, Response,
-    context::{Changes, Scope},
+    context::{Changes, Host, Scope},
     error::Failure,
     json::Raw,
     kind::{EntityChild, Instance, Kind},
@@ -153,6 +153,6 @@ pub(super) fn load(
 ) -> Result<Box<dyn Instance>, Failure> {
     let supervisor =
         child.supervisor().map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string()))?;
-    let scope = Scope { child: child.clone(), supervisor, changes: Changes::default() };
+    let scope = Scope { host: Host::Child(child.clone()), supervisor, changes: Changes::default() };
     Arc::clone(kind).load(json, scope)
 }

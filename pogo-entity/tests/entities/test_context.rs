@@ -1,0 +1,89 @@
+//! Testing methods without a cluster. The examples `wallet` and `webhooks` show the ordinary use.
+
+use std::{sync::Arc, time::UNIX_EPOCH};
+
+use pogo_entity::{Cause, Context, Delivery, Entity, testing::TestContext};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    bank::{Act, Purse, notify, send},
+    fixture::{MINUTE, SECOND},
+    pogo,
+};
+
+fn context() -> TestContext<Purse> {
+    TestContext::new("a", Arc::default()).unwrap()
+}
+
+#[tokio::test]
+async fn items_are_listed_in_order_and_match_only_their_own_call() {
+    let mut cx = context();
+    let acts = vec![notify("b", Act::Add(1)), Act::Charge(SECOND)];
+    Purse::default().act(Act::All(acts), &mut cx).await.unwrap();
+    let [message, effect] = &cx.take_outbox().unwrap()[..] else { panic!("two items") };
+    let is_sent = |to, cents| {
+        let receiver = Purse::named(cx.supervisor(), to).unwrap();
+        message.is_message(receiver.write(Purse::act, Act::Add(cents)))
+    };
+    assert!(is_sent("b", 1) && !is_sent("b", 2) && !is_sent("c", 1));
+    assert_eq!(
+        (effect.receiver(), effect.name(), effect.args().ok()),
+        (None, "charge", Some(SECOND))
+    );
+    assert!(cx.take_outbox().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn misuse_is_an_error_that_names_its_cause() {
+    let mut cx = context();
+    let mut purse = Purse::default();
+    let acts = vec![notify("b", Act::Add(1)), send("b", Act::Add(1))];
+    purse.act(Act::All(acts), &mut cx).await.unwrap();
+    let items = cx.take_outbox().unwrap();
+    purse.act(Act::SendRead, &mut cx).await.unwrap();
+    let result: Delivery<String, String> = Ok("1".to_owned());
+    let errors = [
+        (cx.take_outbox().err(), "needs a write"),
+        (cx.run_alarm(&mut purse).await.err(), "no alarm"),
+        (cx.run_effect::<()>(&items[0]).await.err(), "not an effect"),
+        (cx.handle_result(&mut purse, &items[0], result.clone()).await.err(), "no result handler"),
+        (cx.handle_result(&mut purse, &items[1], 5).await.err(), "invalid arguments"),
+        (TestContext::<Purse>::new("", Arc::default()).err(), "empty"),
+    ];
+    for (error, cause) in errors {
+        assert!(error.is_some_and(|it| it.to_string().contains(cause)), "{cause}");
+    }
+    cx.handle_result(&mut purse, &items[1], result.clone()).await.unwrap();
+    assert_eq!(purse.results, [result]);
+}
+
+#[tokio::test]
+async fn call_of_another_entity_fails_without_a_retry() {
+    let other = Purse::named(context().supervisor(), "b").unwrap();
+    let error = other.write(Purse::act, Act::Add(1)).await.unwrap_err();
+    assert_eq!((error.cause(), error.is_retryable()), (Some(Cause::Unavailable), false));
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Session;
+
+#[pogo::entity(kind = "session")]
+impl Session {
+    fn touch(&mut self, cx: &mut Context<Self>) {
+        cx.set_alarm(MINUTE);
+    }
+
+    fn alarm(&mut self, cx: &mut Context<Self>) {
+        cx.delete();
+    }
+}
+
+#[test]
+fn alarm_runs_at_its_time_without_a_runtime() {
+    let mut cx = TestContext::new("a", ()).unwrap();
+    cx.set_now(UNIX_EPOCH);
+    Session.touch(&mut cx);
+    assert_eq!((cx.name(), cx.is_deleted()), ("a", false));
+    futures_util::FutureExt::now_or_never(cx.run_alarm(&mut Session)).unwrap().unwrap();
+    assert_eq!((cx.now(), cx.alarm_time(), cx.is_deleted()), (UNIX_EPOCH + MINUTE, None, true));
+}
