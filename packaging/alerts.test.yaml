@@ -307,3 +307,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="PogoEntityOutboxStuck", kind="account"}', value: 1}
       - {expr: *firing, eval_time: 9m, exp_samples: []}
+
+  - name: one message fails without a result handler
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_dead_letters_total{job="pogo", instance="a"}'
+        values: 0x4 1x75
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoEntityDeadLetters"}', value: 1}
+      - {expr: *firing, eval_time: 66m, exp_samples: []}

@@ -166,3 +166,12 @@ groups:
           description: >-
             `pogo status` names the sender, the receiver and the error. Delivery continues once the cause is fixed.
             Do not stop the sender, because that deletes its outbox.
+
+      - alert: PogoEntityDeadLetters
+        expr: sum by (job, instance) (increase(pogo_dead_letters_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages of entities on {{ $labels.instance }} failed for good within the last hour"
+          description: >-
+            No result handler received their errors. The member's log names the sender, the receiver and the error.
+            See "A message has failed" in the runbook for entities.

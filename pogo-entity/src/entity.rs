@@ -192,7 +192,8 @@ impl<E: Entity> Child for EntityKind<E> {
     }
 
     fn entity_settings(&self) -> Option<EntitySettings> {
-        let settings = EntitySettings::new(E::CONSISTENCY, E::configure);
+        let settings = EntitySettings::new(E::CONSISTENCY, E::configure)
+            .with_metric_labels(|| (E::KIND, Handlers::<E>::of_entity().table.labels()));
         Some(settings.with_state_edits(replacement::set::<E>, replacement::restore::<E>))
     }
 

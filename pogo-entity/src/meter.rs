@@ -1,6 +1,6 @@
 //! Counts each turn once its outcome is final, so that a write that the store refuses is not a success.
 
-use std::mem;
+use std::{mem, time::Duration};
 
 use pogo_core::runtime::{
     ReplyTo,
@@ -77,6 +77,12 @@ impl Meter {
             Ok(outcome) => self.drafted.push((turn.time, outcome)),
             Err(failure) => self.run.record(turn.ended, [(turn.time, of_cause(failure.cause))]),
         }
+    }
+
+    /// Counts an attempt of an effect. It runs beside the handlers, so it occupies its entity for no time.
+    pub(crate) fn count_effect(&mut self, handler: HandlerIndex, failure: Option<&Failure>) {
+        let outcome = failure.map_or(TurnOutcome::Ok, |it| of_cause(it.cause));
+        self.run.record(Instant::now(), [(TurnTime { handler, took: Duration::ZERO }, outcome)]);
     }
 
     pub(crate) fn begin_write(&mut self) {

@@ -92,9 +92,14 @@ impl Table {
         self.effects.iter().position(|it| it.0 == name)
     }
 
-    /// Returns the names under which turns are counted.
-    pub(crate) fn labels(&self) -> impl Iterator<Item = &'static str> {
-        self.handlers.iter().map(|it| it.name)
+    /// Returns the names under which turns and effects are counted.
+    pub(crate) fn labels(&self) -> Vec<&'static str> {
+        self.functions().map(|it| it.0).collect()
+    }
+
+    /// Returns the index under which the attempts of the effect at `index` are counted.
+    pub(crate) const fn effect_label(&self, index: usize) -> HandlerIndex {
+        HandlerIndex::listed(self.handlers.len() + index)
     }
 
     /// Returns the name of a handler or an effect.

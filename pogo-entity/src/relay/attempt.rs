@@ -142,6 +142,7 @@ impl Attempt {
                     Err(Failure::temporary(Cause::TimedOut, reason))
                 }
             };
+        report.effect = Some(self.kind.table().effect_label(index));
         match result {
             Ok(value) => report.results.push(value),
             Err(failure) => report.failure = Some(failure),

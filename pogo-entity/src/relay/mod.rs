@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::runtime::BusyGuard;
+use pogo_core::runtime::{BusyGuard, entity_metrics::HandlerIndex};
 use tokio::{sync::Notify, time::Instant};
 
 use self::attempt::Attempt;
@@ -40,6 +40,8 @@ pub(crate) struct Report {
     pub(crate) results: Vec<Raw>,
     /// Why the next item has none. Only its own handler causes a failure that is not retryable.
     pub(crate) failure: Option<Failure>,
+    /// The effect that the attempt has run.
+    pub(crate) effect: Option<HandlerIndex>,
     /// Delays a move until the result of an effect is stored.
     pub(crate) guard: Option<BusyGuard>,
     generation: Option<Generation>,
@@ -54,6 +56,7 @@ impl Report {
             position: channel.settled(),
             results: Vec::new(),
             failure: None,
+            effect: None,
             guard: None,
             generation: None,
             is_parked: to.is_parked(),

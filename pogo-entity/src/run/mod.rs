@@ -135,7 +135,7 @@ impl<'a> Runner<'a> {
         stored.contents.tickets.open(child.now().into());
         let settings = kind.settings();
         let relay = Relay::new(Arc::clone(kind), child.clone());
-        let labels = kind.table().labels();
+        let labels = kind.table().labels().into_iter();
         let meter =
             Meter::new(child.supervisor()?.meter_entity(settings.kind, labels, child.id().clone()));
         Ok(Self {

@@ -25,6 +25,9 @@ impl Runner<'_> {
     pub(super) async fn on_report(&mut self, mut report: Report) -> Exit {
         let now = self.now();
         self.commits.draft.expire(now);
+        if let Some(effect) = report.effect {
+            self.commits.meter.count_effect(effect, report.failure.as_ref());
+        }
         // Only the report of its single attempt removes a channel.
         let route =
             self.commits.draft.outbox.route(report.channel).ok_or("a channel has vanished")?;

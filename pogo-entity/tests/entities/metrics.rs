@@ -90,6 +90,38 @@ fn messages_and_results_are_counted_with_their_time() {
 }
 
 #[test]
+fn attempts_of_effects_are_counted_and_occupy_no_time() {
+    let mut bank = Bank::new();
+    bank.provider.is_down.store(true, Relaxed);
+    bank.act("a", Act::Charge(SECOND)).unwrap();
+    bank.run_for(SECOND * 4);
+    bank.provider.is_down.store(false, Relaxed);
+    bank.act("a", Act::Charge(MINUTE * 60)).unwrap();
+    bank.run_for(MINUTE + SECOND);
+    let page = scrape(&mut bank.sim);
+    let attempts = ["panicked", "failed", "ok", "timed-out"].map(|it| ("charge", it, 1));
+    assert_outcomes(
+        &page,
+        "purse",
+        &[&attempts[..], &[("act", "ok", 2), ("record", "ok", 1)]].concat(),
+    );
+    assert_eq!(sum(&page, r#"pogo_entity_handler_seconds_sum{kind="purse",handler="charge"}"#), 0);
+}
+
+#[test]
+fn series_of_a_kind_exist_before_its_first_entity() {
+    let page = scrape(&mut Bank::new().sim);
+    for series in [
+        r#"pogo_entity_requests_total{kind="purse",handler="act",outcome="ok"} 0"#,
+        r#"pogo_entity_requests_total{kind="purse",handler="charge",outcome="ok"} 0"#,
+        r#"pogo_entity_state_bytes_bucket{kind="purse",le="1048576"} 0"#,
+        "pogo_dead_letters_total 0",
+    ] {
+        assert_eq!(page.lines().filter(|it| *it == series).count(), 3, "{series}\n{page}");
+    }
+}
+
+#[test]
 fn outbox_age_grows_until_the_delivery() {
     let mut bank = Bank::new();
     let age = |bank: &mut Bank| sum(&scrape(&mut bank.sim), "pogo_entity_outbox_age_seconds");
