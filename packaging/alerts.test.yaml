@@ -319,5 +319,5 @@ tests:
       - expr: *firing
         eval_time: 5m
         exp_samples:
-          - {labels: '{alertname="PogoEntityDeadLetters"}', value: 1}
+          - {labels: '{alertname="PogoEntityDeadLetters", instance="a"}', value: 1}
       - {expr: *firing, eval_time: 66m, exp_samples: []}

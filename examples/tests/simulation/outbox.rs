@@ -1,10 +1,19 @@
 //! Transfers through the outbox neither create nor lose money.
 
-use std::time::Duration;
+use std::{
+    convert::Infallible,
+    future::pending,
+    time::{Duration, SystemTime},
+};
 
-use pogo::{ChildKinds, entity::Entity};
+use pogo::{
+    ChildKinds,
+    entity::{Context, Delivery, EffectId, Entity},
+};
 use pogo_sim::kit::{Entities, FaultTest, SimCluster};
 use pogo_test_support::by_tier;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::{
     account::{Account, audit},
@@ -24,6 +33,77 @@ fn messages_keep_the_total_despite_outages_and_wrong_clocks() {
                 audit(&states.of::<Account>()?.into_values().collect::<Vec<_>>())
             });
         Ok(test.outage(DAY).clock_error(DAY / 24).run()?)
+    });
+    assert!(reports.iter().any(|it| it.has_checked_invariants));
+}
+
+/// An account whose result handlers fail for the first 10 s, so that their results are parked.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Hesitant {
+    balance: i64,
+    /// The messages and effects whose results it has not handled.
+    open: i64,
+}
+
+#[pogo::entity(kind = "hesitant")]
+impl Hesitant {
+    const EFFECT_CONCURRENCY: usize = 8;
+
+    fn pay(&mut self, cents: u32, cx: &mut Context<Self>) {
+        let now = cx.now();
+        self.balance -= i64::from(cents);
+        self.open += 2;
+        cx.send(Self::shop(cx).credit(cents)).then(Self::settle, (cents, now));
+        cx.effect(Self::mail, ()).then(Self::close, now);
+    }
+
+    fn credit(&mut self, cents: u32) -> Result<(), ()> {
+        self.balance += i64::from(cents);
+        if cents.is_multiple_of(3) { Err(()) } else { Ok(()) }
+    }
+
+    async fn mail((): &(), (): (), _: EffectId) -> Result<(), Infallible> {
+        timeout(Duration::from_millis(300), pending::<()>()).await.unwrap_err();
+        Ok(())
+    }
+
+    fn settle(
+        &mut self,
+        (cents, sent): (u32, SystemTime),
+        result: Delivery<(), ()>,
+        cx: &mut Context<Self>,
+    ) {
+        self.balance += if result.is_err() { cents.into() } else { 0 };
+        self.close(sent, (), cx);
+    }
+
+    fn close(&mut self, sent: SystemTime, (): (), cx: &mut Context<Self>) {
+        self.open -= 1;
+        if cx.now().duration_since(sent).is_ok_and(|it| it < Duration::from_secs(10)) {
+            // An invalid message fails the handler without the output of a panic.
+            cx.send(Self::shop(cx).credit(1).key("invalid"));
+        }
+    }
+}
+
+impl Hesitant {
+    fn shop(cx: &Context<Self>) -> HesitantRef {
+        Self::named(cx.supervisor(), "shop").unwrap()
+    }
+}
+
+#[test]
+fn parked_results_keep_the_total_and_take_effect_once() {
+    let reports = run_seeds(by_tier(8, 1_000), |seed| {
+        let payments = Entities::writing(|it, n| HesitantRef::from(it).pay(n).into());
+        let test = FaultTest::new(seed, || ChildKinds::default().kind(Hesitant::kind()));
+        let test = test.clients(payments).invariant("constant total", |states| {
+            let all = states.of::<Hesitant>()?;
+            let total: i64 = all.values().map(|it| it.balance).sum();
+            let is_exact = total == 0 && all.values().all(|it| it.open == 0);
+            if is_exact { Ok(()) } else { Err(format!("{all:?}")) }
+        });
+        Ok(test.run()?)
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));
 }

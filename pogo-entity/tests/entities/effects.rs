@@ -1,7 +1,8 @@
 //! Effects on other systems.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed};
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use futures_util::future::join_all;
 use pogo_sim::plan::{BackendKind, Op, StoreOp};
 
 use crate::{
@@ -68,46 +69,46 @@ fn instance_that_cannot_pass_the_gate_starts_no_attempt() {
 fn rolling_restart_repeats_no_effect() {
     for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
         let mut bank = Bank::over(backend);
-        for name in 0..30 {
-            bank.act(&name.to_string(), Act::Charge(SECOND * 4)).unwrap();
-        }
         for member in bank.sim.members() {
-            restart(&mut bank, member.as_str());
+            let calls = (0..30).map(|it| bank.acting(&it.to_string(), Act::Charge(SECOND * 4)));
+            assert!(bank.sim.block_on(join_all(calls)).unwrap().iter().all(Result::is_ok));
+            bank.run_for(SECOND / 2);
+            bank.sim.drain(member.as_str(), MINUTE).unwrap();
+            bank.run_for(SECOND * 10);
+            bank.sim.boot(member.as_str()).unwrap();
+            bank.run_for(SECOND * 3);
         }
-        bank.run_for(SECOND * 10);
-        assert!((0..30).all(|it| bank.results(&it.to_string()).len() == 1), "{backend:?}");
-        assert_eq!(attempts(&bank), (30, 30), "{backend:?}");
+        assert!((0..30).all(|it| bank.results(&it.to_string()).len() == 3), "{backend:?}");
+        assert_eq!(attempts(&bank), (90, 90), "{backend:?}");
     }
 }
 
-fn restart(bank: &mut Bank, member: &str) {
-    bank.sim.drain(member, MINUTE).unwrap();
-    bank.run_for(SECOND * 10);
-    bank.sim.boot(member).unwrap();
-    bank.run_for(SECOND * 3);
-}
-
-/// Starts 40 effects of 2 s that overlap, and returns the members that have run the entity meanwhile.
-fn keep_charging(bank: &mut Bank) -> BTreeSet<String> {
+/// Starts 30 effects of 2 s that overlap, each from a request of `handler_time`. Returns the members that have run the entity.
+fn keep_charging(bank: &mut Bank, handler_time: Duration) -> BTreeSet<String> {
     let charge = |_| {
-        bank.act("a", Act::Charge(SECOND * 2)).unwrap();
+        let act = Act::All(vec![Act::Wait(handler_time), Act::Charge(SECOND * 2)]);
+        let _call = bank.sim.spawn(bank.acting("a", act));
         bank.run_for(SECOND / 2);
         bank.sim.holders("purse/a").unwrap()
     };
-    (0..40).flat_map(charge).map(|it| it.to_string()).collect()
+    (0..30).flat_map(charge).map(|it| it.to_string()).collect()
 }
 
 #[test]
 fn overlapping_effects_postpone_neither_a_drain_nor_a_rebalancing() {
-    let mut bank = Bank::new();
-    bank.act("a", Act::Charge(SECOND * 2)).unwrap();
-    let owner = bank.avoid_holder("a");
-    bank.sim.drain(&owner, MINUTE).unwrap();
-    assert_eq!(keep_charging(&mut bank).len(), 2);
-    bank.sim.boot(&owner).unwrap();
-    assert!(keep_charging(&mut bank).contains(&owner));
-    bank.run_for(SECOND * 5);
-    assert_eq!((attempts(&bank), bank.results("a").len()), ((81, 81), 81));
+    // With the longer time, a request is always in progress too.
+    for handler_time in [Duration::ZERO, SECOND / 2] {
+        let mut bank = Bank::new();
+        bank.act("a", Act::Charge(SECOND * 2)).unwrap();
+        let owner = bank.avoid_holder("a");
+        bank.run_for(SECOND / 2);
+        bank.sim.drain(&owner, MINUTE).unwrap();
+        assert_eq!(keep_charging(&mut bank, handler_time).len(), 2);
+        bank.sim.boot(&owner).unwrap();
+        assert!(keep_charging(&mut bank, handler_time).contains(&owner));
+        bank.run_for(SECOND * 10);
+        assert_eq!((attempts(&bank), bank.results("a").len()), ((61, 61), 61));
+    }
 }
 
 #[test]
@@ -127,7 +128,9 @@ fn drain_reports_the_entity_whose_effect_it_cuts_off() {
     let mut bank = Bank::new();
     bank.act("a", Act::Charge(SECOND * 50)).unwrap();
     let holder = bank.avoid_holder("a");
-    bank.sim.drain(&holder, SECOND * 5).unwrap();
+    let member = bank.member();
+    let name = holder.parse().unwrap();
+    bank.sim.block_on(async move { member.drain(&name, SECOND * 5).await }).unwrap().unwrap();
     bank.run_for(SECOND * 20);
     let member = bank.member();
     let drain = async move { member.last_drain(&holder.parse().unwrap()).await };
