@@ -4,7 +4,8 @@
 //! number of times, as from an instance that froze after its gate. The receiver can restart. If its inbox is empty, that
 //! equals its re-creation. A sender whose channel is finished keeps nothing, so its next message equals that of a new life.
 //!
-//! The result handler of the first sender can fail in any attempt. Its results are then parked, and retried in any order.
+//! A second model has one sender, whose result handler can fail in any attempt. Its results are then parked, and retried in any
+//! order. Parking involves no other sender, and both in one model would take a minute.
 
 use super::{Model, explore};
 use crate::protocol::{
@@ -23,7 +24,7 @@ enum Flaw {
     ParkedResultIsNotStored,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Handler {
     Works,
     Fails,
@@ -50,7 +51,9 @@ struct Sender {
 #[derive(Debug, Clone, Hash)]
 struct World {
     flaw: Option<Flaw>,
-    senders: [Sender; 2],
+    /// The worst that a result handler can do.
+    handler: Handler,
+    senders: Vec<Sender>,
     delayed: Option<Attempt>,
     /// The result of a message is the message itself.
     inbox: Inbox<u8>,
@@ -62,12 +65,17 @@ impl World {
     fn new(flaw: Option<Flaw>) -> Self {
         Self {
             flaw,
-            senders: Default::default(),
+            handler: Handler::Works,
+            senders: vec![Sender::default(); 2],
             delayed: None,
             inbox: Inbox::new(),
             generations: Generations::new(UniqueId(0), 1),
             has_restarted: false,
         }
+    }
+
+    fn with_parking(flaw: Option<Flaw>) -> Self {
+        Self { handler: Handler::Fails, senders: vec![Sender::default()], ..Self::new(flaw) }
     }
 
     fn send(&mut self, index: usize) {
@@ -112,10 +120,7 @@ impl World {
         for (position, result) in (attempt.header.confirmed..).zip(results) {
             assert_eq!(channel.awaiting(position), Some(&result));
             match handler {
-                Handler::Works => {
-                    assert!(sender.results.iter().all(|it| *it < result), "only parking reorders");
-                    sender.results.push(result);
-                }
+                Handler::Works => sender.results.push(result),
                 Handler::Fails if self.flaw == Some(Flaw::FailedResultIsNotParked) => break,
                 Handler::Fails => sender.parked.push(result),
             }
@@ -132,8 +137,6 @@ impl World {
     fn retry_parked(&mut self, sender: usize, index: usize) {
         let Sender { parked, results, .. } = &mut self.senders[sender];
         results.push(parked.remove(index));
-        // States that differ only in this order are equivalent.
-        results.sort_unstable();
     }
 
     /// A successor has only the stored outbox.
@@ -151,10 +154,10 @@ impl World {
     }
 
     /// Gives each sender three attempts without faults: to learn the generation, to deliver and to confirm.
-    fn finish(&mut self, handler: Handler) {
-        for sender in [0, 0, 0, 1, 1, 1] {
+    fn finish(&mut self) {
+        for sender in (0..self.senders.len()).flat_map(|it| [it; 3]) {
             if let Some(attempt) = self.attempt(sender) {
-                self.round_trip(&attempt, attempt.messages.len(), handler);
+                self.round_trip(&attempt, attempt.messages.len(), self.handler);
             }
         }
     }
@@ -174,7 +177,7 @@ impl Model for World {
             next.push(self.after(|it| it.delayed = Some(attempt.clone())));
             for count in 0..=attempt.messages.len() {
                 next.push(self.after(|it| it.round_trip(&attempt, count, Handler::Works)));
-                if sender == 0 && count > 0 {
+                if self.handler == Handler::Fails {
                     next.push(self.after(|it| it.round_trip(&attempt, count, Handler::Fails)));
                 }
                 next.push(self.after(|it| drop(it.receive(&attempt, count))));
@@ -192,10 +195,12 @@ impl Model for World {
 
     fn violation(&self) -> Option<&'static str> {
         // Every message must arrive, and the inbox must become empty, even if no result handler succeeds again.
-        let end = self.after(|it| it.finish(Handler::Fails));
+        let end = self.after(Self::finish);
         let is_exact = |it: &Sender| {
             let mut results = [&it.results[..], &it.parked].concat();
-            results.sort_unstable();
+            if self.handler == Handler::Fails {
+                results.sort_unstable();
+            }
             it.applied.iter().copied().eq(0..it.sent) && results == it.applied
         };
         if !end.senders.iter().all(is_exact) {
@@ -212,15 +217,21 @@ fn each_message_takes_effect_once_and_in_order_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn parked_result_takes_effect_once_and_delays_no_message() {
+    assert!(explore(World::with_parking(None)).unwrap() > 500);
+}
+
+#[test]
 fn each_safeguard_is_necessary() {
     for flaw in [
         Flaw::GenerationIsLearnedAfterTheGate,
         Flaw::NewRunAcceptsOldGenerations,
         Flaw::ConfirmationIsNotRepeated,
-        Flaw::FailedResultIsNotParked,
-        Flaw::ParkedResultIsNotStored,
     ] {
         assert!(explore(World::new(Some(flaw))).is_err(), "{flaw:?}");
+    }
+    for flaw in [Flaw::FailedResultIsNotParked, Flaw::ParkedResultIsNotStored] {
+        assert!(explore(World::with_parking(Some(flaw))).is_err(), "{flaw:?}");
     }
 }
 
@@ -234,7 +245,7 @@ fn sender_that_is_restored_alone_repeats_its_message_and_is_not_blocked() {
         world.round_trip(&world.attempt(0).unwrap(), 1, Handler::Works);
     }
     world.senders[0].channel = snapshot;
-    world.finish(Handler::Works);
+    world.finish();
     assert_eq!(world.senders[0].applied, [0, 1, 0]);
     assert!(world.inbox.is_empty() && world.senders[0].channel.is_none());
 }
