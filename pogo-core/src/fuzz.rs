@@ -87,6 +87,7 @@ fn sample_snapshots() -> Option<[ClusterSnapshot; 2]> {
         children: vec![child],
         sets: vec![(SetName::new("s").ok()?, record(None))],
         alarms: [("a".parse().ok()?, record(None))].into(),
+        origin: None,
     };
     Some([full.clone().select(|_, _| false), full])
 }

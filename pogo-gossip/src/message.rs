@@ -90,6 +90,8 @@ impl Signal {
     }
 }
 
+/// The first request id that encodes a step of a dump. Ordinary reads never use these ids.
+pub(crate) const DUMP: u64 = 1 << 61;
 /// The first request id that encodes [`Message::in_memory`]. Reads never use these ids.
 pub(crate) const IN_MEMORY: u64 = 1 << 62;
 /// The id of an empty read whose response marks the end of an anti-entropy round. Ordinary reads

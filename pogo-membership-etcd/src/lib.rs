@@ -16,6 +16,7 @@ mod claim_batches;
 mod claims;
 mod config;
 mod connect;
+mod dump;
 mod early_lease_expiry;
 mod error;
 mod feed;

@@ -67,7 +67,10 @@ impl Membership for EtcdMembership {
     }
 
     fn capabilities(&self) -> Capabilities {
-        capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk)
+        let mut capabilities =
+            capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk);
+        capabilities.dumps = true;
+        capabilities
     }
 
     fn is_join_progressing(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The etcd implementations of the `Presence` and `SharedRecords` traits.
 
-use std::sync::Arc;
+use std::{num::NonZeroU32, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -8,8 +8,8 @@ use etcd_client::{GetOptions, PutOptions, TxnOp};
 use pogo_core::{
     id::MemberId,
     membership::{
-        MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
-        SharedRecords, Storage,
+        DumpCursor, DumpPage, MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi,
+        Put, PutOutcome, SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
     store::{Log, Presence, check_size, decode, encode, latest_values, lock, put},
@@ -122,5 +122,13 @@ impl SharedRecords for EtcdRecords {
         batch: Vec<(Key, Stamp)>,
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         records::collect(&self.shared, &batch).await
+    }
+
+    async fn dump(
+        &self,
+        cursor: Option<DumpCursor>,
+        _quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        crate::dump::page(&self.shared, cursor).await
     }
 }

@@ -9,7 +9,7 @@ use pogo_core::store::{JoinProgress, PageSize};
 use crate::{connect::Connection, error::Failure};
 
 /// The most keys per page.
-const MAX_PAGE: usize = 4_096;
+pub(crate) const MAX_PAGE: usize = 4_096;
 /// A range with more unread keys than this is split.
 const SPLIT_ABOVE: usize = 2 * MAX_PAGE;
 
@@ -21,45 +21,72 @@ pub(crate) struct Pages<'a> {
     pub(crate) progress: Option<&'a JoinProgress>,
 }
 
+/// The part of a range that has not been read.
+#[derive(Debug, Clone)]
+pub(crate) struct UnreadRange {
+    from: Vec<u8>,
+    /// The ends of the unread subranges, with the nearest one last.
+    ends: Vec<Vec<u8>>,
+    page: PageSize,
+    /// The number of keys, which the first page reports.
+    count: Option<usize>,
+}
+
+impl UnreadRange {
+    /// Returns the keys from `from` to `end`, to be read in pages of at most `max_page` keys.
+    pub(crate) fn new(from: Vec<u8>, end: Vec<u8>, max_page: usize) -> Self {
+        Self { from, ends: vec![end], page: PageSize::up_to(max_page), count: None }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ends.is_empty() || self.count == Some(0)
+    }
+}
+
 impl Pages<'_> {
     /// Passes each key from `from` to `end` to `take`, in order. `take` returns the bytes that the key costs.
     pub(crate) async fn read(
         self,
-        (mut from, end): (Vec<u8>, Vec<u8>),
+        (from, end): (Vec<u8>, Vec<u8>),
         options: GetOptions,
         mut take: impl FnMut(&KeyValue) -> usize,
     ) -> Result<(), Failure> {
-        // The ends of the unread ranges, with the nearest one last.
-        let mut ends = vec![end];
-        let mut page = PageSize::up_to(MAX_PAGE);
-        let mut unread = None;
-        while let Some(end) = ends.last().filter(|_| unread != Some(0)).cloned() {
-            let limit = i64::try_from(page.get()).unwrap_or(1);
-            let options = options.clone().with_range(end.clone()).with_limit(limit);
-            let response = match self
-                .connection
-                .get(from.clone(), Some(options.with_revision(self.revision)))
-                .await
-            {
-                Err(Failure::TimedOut(_)) if page.shrink() => continue,
-                response => response?,
-            };
-            self.progress.inspect(|it| it.note());
-            let kvs = response.kvs();
-            let count = usize::try_from(response.count()).unwrap_or_default();
-            page.adapt(kvs.len(), kvs.iter().map(&mut take).sum());
-            unread = Some(unread.unwrap_or(count).saturating_sub(kvs.len()));
-            let Some((first, last)) = kvs.first().zip(kvs.last()).filter(|_| response.more())
-            else {
-                from = end;
-                ends.pop();
-                continue;
-            };
-            if count.saturating_sub(kvs.len()) > SPLIT_ABOVE {
-                ends.extend(subtree_ends(first.key(), last.key(), &end));
-            }
-            from = [last.key(), &[0]].concat();
+        let mut range = UnreadRange::new(from, end, MAX_PAGE);
+        while !range.is_empty() {
+            self.read_page(&mut range, &options, &mut take).await?;
         }
+        Ok(())
+    }
+
+    /// Like [`read`](Self::read), but makes only one request. After a timeout, it only shrinks the next page.
+    pub(crate) async fn read_page(
+        self,
+        range: &mut UnreadRange,
+        options: &GetOptions,
+        take: impl FnMut(&KeyValue) -> usize,
+    ) -> Result<(), Failure> {
+        let Some(end) = range.ends.last().cloned() else { return Ok(()) };
+        let limit = i64::try_from(range.page.get()).unwrap_or(1);
+        let options = options.clone().with_range(end.clone()).with_limit(limit);
+        let options = Some(options.with_revision(self.revision));
+        let response = match self.connection.get(range.from.clone(), options).await {
+            Err(Failure::TimedOut(_)) if range.page.shrink() => return Ok(()),
+            response => response?,
+        };
+        self.progress.inspect(|it| it.note());
+        let kvs = response.kvs();
+        let count = usize::try_from(response.count()).unwrap_or_default();
+        range.page.adapt(kvs.len(), kvs.iter().map(take).sum());
+        range.count = Some(range.count.unwrap_or(count).saturating_sub(kvs.len()));
+        let Some((first, last)) = kvs.first().zip(kvs.last()).filter(|_| response.more()) else {
+            range.from = end;
+            range.ends.pop();
+            return Ok(());
+        };
+        if count.saturating_sub(kvs.len()) > SPLIT_ABOVE {
+            range.ends.extend(subtree_ends(first.key(), last.key(), &end));
+        }
+        range.from = [last.key(), &[0]].concat();
         Ok(())
     }
 }

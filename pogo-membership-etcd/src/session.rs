@@ -120,7 +120,10 @@ impl Shared {
     }
 
     /// Waits until a request that transfers `bytes` of record values may be sent.
-    async fn admit(&self, bytes: usize) -> Result<Admitted<'_, Connection>, MembershipError> {
+    pub(crate) async fn admit(
+        &self,
+        bytes: usize,
+    ) -> Result<Admitted<'_, Connection>, MembershipError> {
         let open = |main: Arc<Connection>| async move {
             main.another(&self.config, &self.keys.epoch(), Purpose::Bulk).await.ok()
         };

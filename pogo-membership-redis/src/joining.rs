@@ -27,6 +27,7 @@ use crate::{
     claims::RedisClaims,
     config::RedisConfig,
     connect::Connection,
+    dump::DumpPositions,
     error::{Failure, Intent, unavailable},
     feed::Feed,
     generation::{self, RetainedState},
@@ -299,6 +300,7 @@ impl<'a> Attempt<'a> {
             newest: AtomicI64::new(0),
             label: self.first_label.into(),
             renew_early: Notify::new(),
+            dumps: DumpPositions::default(),
         });
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);

@@ -32,7 +32,8 @@ async fn heartbeat(
     replication: impl Future<Output = Result<(), Failure>>,
 ) -> Result<Heartbeat, Failure> {
     let sent = shared.clock.now().mono;
-    let read_up_to = lock(&shared.memory).known.revision;
+    let emitted = lock(&shared.memory).known.revision;
+    let read_up_to = shared.dumps.lowest(emitted);
     let mut arguments = shared.session_args(link);
     arguments.extend([shared.config.ttl_millis(), read_up_to.to_string()].map(String::into_bytes));
     let mut reply = connection.run(&RENEW_LEASE, &shared.keys, arguments).await?;

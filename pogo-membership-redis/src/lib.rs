@@ -19,6 +19,7 @@ mod cluster;
 mod config;
 mod connect;
 mod discovery;
+mod dump;
 mod error;
 mod feed;
 mod generation;

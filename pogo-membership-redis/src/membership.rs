@@ -78,7 +78,10 @@ impl Membership for RedisMembership {
     /// settings.
     fn capabilities(&self) -> Capabilities {
         let durability = lock(&self.durability).unwrap_or(Durability::Server);
-        capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability)
+        let mut capabilities =
+            capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability);
+        capabilities.dumps = true;
+        capabilities
     }
 
     fn accepts_best_effort_claims(&self) -> bool {

@@ -1,14 +1,14 @@
 //! The Redis implementations of the `Presence` and `SharedRecords` traits.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use pogo_core::{
     id::MemberId,
     membership::{
-        MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
-        SharedRecords, Storage,
+        DumpCursor, DumpPage, MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi,
+        Put, PutOutcome, SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
     store::{Log, Presence, Segment, Table, check_size, decode, encode, latest_values, lock, put},
@@ -191,5 +191,15 @@ impl SharedRecords for RedisRecords {
         batch: Vec<(Key, Stamp)>,
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         replicated(&self.shared, records::collect(&self.shared, &batch)).await
+    }
+
+    async fn dump(
+        &self,
+        cursor: Option<DumpCursor>,
+        _quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        let page = crate::dump::page(&self.shared, cursor).await?;
+        check_lease(&self.shared)?;
+        Ok(page)
     }
 }

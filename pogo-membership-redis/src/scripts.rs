@@ -32,6 +32,8 @@ scripts! {
     PUT: "scripts/index.lua" "scripts/put.lua",
     /// Reads a page of shared records for a snapshot.
     SCAN: "scripts/index.lua" "scripts/scan.lua",
+    /// Reads the shared records that the log names, for a dump.
+    REREAD: "scripts/reread.lua",
     /// Reads the stamps of shared records.
     READ_STAMPS: "scripts/index.lua" "scripts/read_stamps.lua",
     /// Acquires claims.

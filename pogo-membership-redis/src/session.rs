@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use crate::{
     config::RedisConfig,
     connect::Connection,
+    dump::DumpPositions,
     error::{Failure, Intent},
     generation::RetainedState,
     keys::{Keys, last, mark},
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) label: AtomicU64,
     /// Triggers a renewal, which reports the read position and so lets the log be trimmed.
     pub(crate) renew_early: Notify,
+    pub(crate) dumps: DumpPositions,
 }
 
 impl Written for Shared {

@@ -16,7 +16,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use pogo::{RestoreReport, SnapshotFile, SnapshotSummary};
 use pogo_http::spool::Spool;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{Answered, Client, ClientError, Target, connection::Upload, table::printable};
@@ -26,13 +26,16 @@ use crate::text::{REPLICA_OF, exact_name, printable_name};
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The parameters of a restore that 0.2.0 lacks, newest first.
+const NEWER_OPTIONS: [&str; 4] = ["other_scope", "paused", "overwrite", "dry_run"];
 
 /// Saves or restores children and their state, for a backup or a change of backend
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Writes specs, state, stopped and finished children, cordons and the fencing epoch to a file
     ///
-    /// Children keep running, and the file has their latest checkpoints. To include the state that
+    /// Children keep running, and the file has their checkpoints as of one instant. If it is not
+    /// exact in this sense, a warning gives the reason. To include the state that
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
     /// others. See docs/production/snapshots.md.
     ///
@@ -66,6 +69,12 @@ pub(crate) enum SnapshotCommand {
         /// deleted. The newer state is retained as a fork; see `pogo state`
         #[arg(long, requires = "ids")]
         overwrite: bool,
+        /// Pause the entities that have pending messages or effects, until `pogo resume`
+        #[arg(long)]
+        paused: bool,
+        /// Accept entities from another scope, although no member here runs their kinds
+        #[arg(long)]
+        other_scope: bool,
         /// Print what would be restored, without changing anything
         #[arg(long)]
         dry_run: bool,
@@ -73,6 +82,14 @@ pub(crate) enum SnapshotCommand {
         #[command(flatten)]
         target: Target,
     },
+}
+
+/// What `save` prints.
+#[derive(Debug, Serialize)]
+struct Saved {
+    #[serde(flatten)]
+    summary: SnapshotSummary,
+    scope: Option<String>,
 }
 
 /// One line of the response to a restore.
@@ -95,19 +112,26 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             allow_pending,
             ids,
             overwrite,
+            paused,
+            other_scope,
             dry_run,
             target,
         } => {
             let client = Client::of(&target)?.wait_for_startup();
             let upload = prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
+            let mut path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
             // An older agent refuses these parameters, whatever their value.
-            let preview = if dry_run { "&dry_run=true" } else { "" };
-            let replace = if overwrite { "&overwrite=true" } else { "" };
-            let path = format!(
-                "/v1/snapshot?revive={revive}&allow_pending={allow_pending}{preview}{replace}"
-            );
+            let newer = NEWER_OPTIONS.iter().zip([other_scope, paused, overwrite, dry_run]);
+            path.extend(newer.filter(|(_, is_set)| *is_set).map(|(it, _)| format!("&{it}=true")));
             let response = open(&client, &path, Some(upload)).await?;
             let report = follow_restore(&client, response, dry_run).await?;
+            if let Some(scope) = &report.from_scope {
+                let notice = "which differs from that of this agent";
+                drop(writeln!(
+                    io::stderr(),
+                    "pogo: the snapshot is from the scope {scope:?}, {notice}"
+                ));
+            }
             client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
             if let Some(error) = failure(&report, overwrite) {
                 drop(writeln!(io::stderr(), "pogo: {error}"));
@@ -169,7 +193,17 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
     while let Some(part) = next_part(client, &mut response).await? {
         spool.write_all(&part)?;
     }
-    let summary = SnapshotFile::open(&mut spool)?.summary();
+    let snapshot = SnapshotFile::open(&mut spool)?;
+    let summary = snapshot.summary();
+    let scope = snapshot.scope().map(str::to_owned);
+    if let Some(reason) = snapshot.why_inexact() {
+        drop(writeln!(
+            io::stderr(),
+            "pogo: warning: the snapshot is not exact, so a restore can lose or repeat messages between entities: {}",
+            printable(reason)
+        ));
+    }
+    drop(snapshot);
     spool.rewind()?;
     if is_stdout {
         io::copy(&mut spool, &mut io::stdout())?;
@@ -190,7 +224,7 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
         ));
     }
     replace(file, &mut spool).map_err(|error| file_error(file, &error))?;
-    client.show(&summary, describe_save)
+    client.show(&Saved { summary, scope }, describe_save)
 }
 
 /// Waits until the agent has joined, then sends the request.
@@ -206,9 +240,10 @@ async fn open(
             Err(ClientError::Refused { error: error.to_owned(), code })
         }
         Err(ClientError::Refused { code, .. }) if code == "bad_query" => {
-            let flag = if path.contains("overwrite") { "--overwrite" } else { "--dry-run" };
+            let option = NEWER_OPTIONS.into_iter().find(|it| path.contains(it));
+            let flag = option.unwrap_or_default().replace('_', "-");
             let error = format!(
-                "this agent does not support {flag}, so nothing was changed: upgrade it first"
+                "this agent does not support --{flag}, so nothing was changed: upgrade it first"
             );
             Err(ClientError::Refused { error, code })
         }
@@ -339,12 +374,15 @@ fn file_error(file: &Path, error: &impl ToString) -> ClientError {
     ClientError::File { path: file.to_owned(), reason: error.to_string() }
 }
 
-fn describe_save(summary: &SnapshotSummary) -> String {
+fn describe_save(Saved { summary, scope }: &Saved) -> String {
     let SnapshotSummary { children, with_state, missing_state, ended, running, cordons, .. } =
         *summary;
     let noun = if children == 1 { "child" } else { "children" };
+    let exactness = if summary.exact { "exact" } else { "not exact" };
+    let scope = scope.as_ref().map(|it| format!(", and has the scope {it:?}")).unwrap_or_default();
     let saved = format!(
-        "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n"
+        "saved: {children} {noun} ({with_state} with state), plus {ended} stopped or finished; cordoned members: {cordons}\n\
+         the snapshot is {exactness}{scope}\n"
     );
     if missing_state > 0 {
         return format!(
@@ -364,7 +402,7 @@ fn failure(report: &RestoreReport, overwrite: bool) -> Option<String> {
     let (ids, cause) = match &report.recreated {
         ids if !ids.is_empty() => (
             ids,
-            "it was created again after the stop, for example by a client's write; to replace its new state, restore with --id ID --overwrite",
+            "it was created again before its state was back, for example by a client's write; to replace its new state, restore with --id ID --overwrite",
         ),
         _ if overwrite => (
             &report.skipped,
@@ -382,8 +420,19 @@ fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite: bool) -> S
     let RestoreReport { total, restored, unchanged, skipped, would_restore, .. } = report;
     let (was, would) = if dry_run { ("would be", "would be ") } else { ("was", "") };
     let mut text = String::new();
-    for (ids, what) in [(would_restore, "restored"), (skipped, "skipped")] {
+    let recreated = (&report.recreated, "left without its saved state");
+    for (ids, what) in
+        [(would_restore, "restored"), (&report.paused, "paused"), (skipped, "skipped"), recreated]
+    {
         text.extend(ids.iter().map(|id| format!("{} {would}{what}\n", printable(id.as_str()))));
+    }
+    if report.pending_effects > 0 {
+        let count = report.pending_effects;
+        let advice =
+            if dry_run && report.paused.is_empty() { "; --paused holds them back" } else { "" };
+        text.extend([format!(
+            "pending effects, which run even if they have run since the save: {count}{advice}\n"
+        )]);
     }
     if !skipped.is_empty() && !overwrite {
         text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\

@@ -6,6 +6,7 @@
 
 use std::{
     future::{Future, pending},
+    num::NonZeroU32,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -15,8 +16,9 @@ use futures_util::{StreamExt, stream};
 use pogo::{
     BootId, MemberId,
     membership::{
-        Capabilities, ClaimOutcome, Claims, Event, Join, MemberStatus, Membership, MembershipError,
-        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, TokenEpoch,
+        Capabilities, ClaimOutcome, Claims, DumpCursor, DumpPage, Event, Join, MemberStatus,
+        Membership, MembershipError, OwnedUpdate, Presence, Put, PutOutcome, Session,
+        SharedRecords, TokenEpoch,
     },
     record::{Key, Record, Stamp},
     time::Timestamp,
@@ -228,6 +230,14 @@ impl SharedRecords for SessionProxy {
         batch: Vec<(Key, Stamp)>,
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         self.forward(|handles| async move { handles.records.collect(batch).await }).await
+    }
+
+    async fn dump(
+        &self,
+        cursor: Option<DumpCursor>,
+        quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        self.forward(|handles| async move { handles.records.dump(cursor, quorum).await }).await
     }
 }
 

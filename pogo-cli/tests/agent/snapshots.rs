@@ -2,9 +2,13 @@
 
 use std::fs;
 
+use pogo::{Supervisor, entity::Entity};
 use serde_json::json;
 
-use super::process::{Agent, pogo};
+use super::{
+    embedded::{Account, Service},
+    process::{Agent, pogo},
+};
 
 #[test]
 fn snapshot_is_restored_only_if_it_is_intact_and_can_run() {
@@ -37,6 +41,29 @@ fn snapshot_is_restored_only_if_it_is_intact_and_can_run() {
         );
     }
     assert_eq!(target.get("/v1/specs").json(), source.get("/v1/specs").json());
+}
+
+#[test]
+fn restore_checks_the_scope_and_names_an_entity_that_was_created_anew() {
+    let member = |scope: &str| Supervisor::builder(scope).backend("memory://moved-accounts");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup").display().to_string();
+    let source = Service::start(member("bank").kind(Account::kind(())));
+    source.deposit("ada", 100);
+    source.deposit("bob", 100);
+    let saved = source.expect(0, &["snapshot", "save", &file]);
+    assert!(saved.contains("is exact, and has the scope \"bank\"") && !saved.contains("warning"));
+
+    let restore = ["snapshot", "restore", &file, "--allow-pending", "--other-scope"];
+    let observer = Service::start(member("default").weight(0));
+    assert!(observer.expect(1, &restore[..4]).contains("other-scope"));
+    assert!(observer.expect(0, &restore).contains("from the scope \"bank\""));
+
+    let copy = Service::start(member("copy").kind(Account::kind(())));
+    copy.deposit("ada", 1);
+    let text = copy.expect(1, &restore[..3]);
+    assert!(text.contains("account/ada was not restored") && text.contains("from the scope"));
+    assert_eq!((copy.deposit("ada", 0), copy.deposit("bob", 0)), (1, 100));
 }
 
 #[test]

@@ -39,6 +39,7 @@ pub enum Durability {
 /// A backend's guarantees and limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the capabilities are independent")]
 pub struct Capabilities {
     /// The durability of acknowledged writes.
     pub durability: Durability,
@@ -63,6 +64,8 @@ pub struct Capabilities {
     pub drain_timeout: Duration,
     /// Whether the backend implements [`SharedRecords::collect`](super::SharedRecords::collect).
     pub collects: bool,
+    /// Whether the backend implements [`SharedRecords::dump`](super::SharedRecords::dump).
+    pub dumps: bool,
     /// Whether the backend implements [`put_to_quorum`](super::SharedRecords::put_to_quorum) and
     /// [`get_from_quorum`](super::SharedRecords::get_from_quorum).
     pub quorum_records: bool,
@@ -87,6 +90,7 @@ impl Capabilities {
             request_timeout: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(10),
             collects: false,
+            dumps: false,
             quorum_records: false,
             quorum: None,
             primary_side: None,

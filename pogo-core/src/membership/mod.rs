@@ -7,6 +7,7 @@
 
 mod backoff;
 mod capabilities;
+mod dump;
 mod error;
 mod event;
 mod requests;
@@ -29,6 +30,7 @@ pub use self::streams::{Duplex, Incoming, Stream, Switchboard, ask_for};
 pub use self::{
     backoff::Backoff,
     capabilities::{Capabilities, Durability, Guarantee, Storage},
+    dump::{DumpCursor, DumpPage},
     error::MembershipError,
     event::{DownReason, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate},
     requests::{Answer, Answers, MembershipRequest},
@@ -341,6 +343,26 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         drop(batch);
         Err(MembershipError::Unsupported { backend: "this backend", what: "garbage collection" })
+    }
+
+    /// Reads a page of all records as of one instant, for an exact snapshot. The first call has no cursor. Each further one has
+    /// the [`next`](DumpPage::next) of the page before it. Writes must keep succeeding meanwhile.
+    ///
+    /// The pages must contain every write that was acknowledged before the first call, or a record that replaced it. If they
+    /// contain a write, they must also contain every write that was acknowledged before that one began. If each member has its
+    /// own replica and `_quorum` is set, this applies only to calls of [`put_to_quorum`](Self::put_to_quorum) with that size.
+    ///
+    /// Set [`Capabilities::dumps`] if this method is implemented. Without it, snapshots are saved with a warning.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if the dump cannot be completed. The supervisor then begins another one.
+    async fn dump(
+        &self,
+        _cursor: Option<DumpCursor>,
+        _quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        let what = "reading all records as of one instant";
+        Err(MembershipError::Unsupported { backend: "this backend", what })
     }
 }
 

@@ -6,8 +6,8 @@ use std::{fmt::Debug, num::NonZeroU32};
 use async_trait::async_trait;
 
 use super::{
-    ClaimOutcome, Claims, MemberStatus, MembershipError, OwnedUpdate, Put, PutOutcome,
-    SharedRecords, TokenEpoch,
+    ClaimOutcome, Claims, DumpCursor, DumpPage, MemberStatus, MembershipError, OwnedUpdate, Put,
+    PutOutcome, SharedRecords, TokenEpoch,
 };
 use crate::record::{Key, Record, Stamp};
 
@@ -39,6 +39,8 @@ pub enum MembershipRequest {
     GetFromQuorum(Vec<Key>, NonZeroU32),
     /// [`SharedRecords::stamps`].
     Stamps(Vec<Key>),
+    /// [`SharedRecords::dump`].
+    Dump(Option<DumpCursor>, Option<NonZeroU32>),
 }
 
 /// The response to a [`MembershipRequest`].
@@ -60,6 +62,8 @@ pub enum Answer {
     Epoch(Option<TokenEpoch>),
     /// The response to `Stamps`: one stamp per key, in order.
     Stamps(Vec<Option<Stamp>>),
+    /// The response to `Dump`.
+    Dump(DumpPage),
 }
 
 impl Answer {
@@ -126,6 +130,15 @@ impl<T: Answers> SharedRecords for T {
     ) -> Result<Vec<Option<Record>>, MembershipError> {
         let answer = self.answer(MembershipRequest::Collect(batch)).await;
         if let Answer::Got(records) = answer { Ok(records) } else { Err(answer.into_error()) }
+    }
+
+    async fn dump(
+        &self,
+        cursor: Option<DumpCursor>,
+        quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        let answer = self.answer(MembershipRequest::Dump(cursor, quorum)).await;
+        if let Answer::Dump(page) = answer { Ok(page) } else { Err(answer.into_error()) }
     }
 }
 

@@ -57,6 +57,7 @@ impl HubConfig {
             // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             collects: true,
+            dumps: true,
             quorum_records: true,
             primary_side: if self.compare_and_set { Some(PRIMARY_SIDE) } else { None },
             ..Capabilities::least(self.detection, self.view_settle)

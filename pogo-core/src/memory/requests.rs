@@ -13,8 +13,8 @@ use super::{
 use crate::{
     id::MemberId,
     membership::{
-        Answer, ClaimOutcome, DownReason, Event, MemberStatus, MembershipError, MembershipRequest,
-        OwnedUpdate, Put, Role,
+        Answer, ClaimOutcome, DownReason, DumpPage, Event, MemberStatus, MembershipError,
+        MembershipRequest, OwnedUpdate, Put, Role,
     },
     node::claim_of_state,
     record::{Key, Record, Stamp},
@@ -42,6 +42,11 @@ impl Hub {
             MembershipRequest::GetFromQuorum(keys, size) => {
                 self.check_quorum(session, *size)?;
                 self.read(session, keys)
+            }
+            MembershipRequest::Dump(_, quorum) => {
+                quorum.map_or(Ok(()), |size| self.check_quorum(session, size))?;
+                let records = self.sides.snapshot(self.open_session(session)?.side);
+                Ok(Answer::Dump(DumpPage::whole(records)))
             }
             MembershipRequest::Acquire(keys) => self.acquire(session, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),

@@ -3,6 +3,7 @@
 use std::{io::Cursor, sync::Arc};
 
 use pogo_core::{
+    membership::{Capabilities, Join, Membership, MembershipError, Session},
     memory::{HubConfig, MemoryBackend},
     runtime::{ChildContext, ClusterSnapshot, Exit, RestoreOptions, SnapshotError, SnapshotFile},
     spec::Exclusivity,
@@ -166,4 +167,47 @@ async fn state_that_changes_in_the_file_after_the_check_is_not_restored() {
     let result = target.restore_snapshot_file(file, RestoreOptions::default(), |_| ()).await;
     assert!(matches!(result, Err(SnapshotError::File { .. })), "{result:?}");
     assert_eq!(target.save_snapshot().await.unwrap().summary().children, 0);
+}
+
+/// A backend that was written before `SharedRecords::dump` existed.
+#[derive(Debug)]
+struct WithoutDumps(MemoryBackend);
+
+#[async_trait::async_trait]
+impl Membership for WithoutDumps {
+    fn name(&self) -> &'static str {
+        "custom"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = self.0.capabilities();
+        capabilities.dumps = false;
+        capabilities
+    }
+
+    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+        self.0.join(join).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backend_without_dumps_saves_a_snapshot_that_is_not_exact() {
+    let backend = WithoutDumps(MemoryBackend::with_config(HubConfig::default()));
+    let source = member(alone().membership(Arc::new(backend))).await;
+    source.start_child(child("k", "x", &())).await.unwrap();
+    reaches(&source, 1).await;
+    let mut stream = source.stream_snapshot().await.unwrap();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = stream.next_chunk().await.unwrap() {
+        bytes.extend_from_slice(&chunk);
+    }
+    let snapshot = source.save_snapshot().await.unwrap();
+    assert_eq!(bytes, snapshot.to_bytes());
+    assert!(snapshot.why_inexact().unwrap().contains("cannot read all records"));
+
+    let target = member(alone()).await;
+    assert_eq!(restore(&target, &snapshot, false).await, [1, 0, 0]);
+    reaches(&target, 2).await;
+    let exact = target.save_snapshot().await.unwrap();
+    assert_eq!((exact.scope(), exact.summary().exact), (Some("test"), true));
 }

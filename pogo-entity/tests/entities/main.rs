@@ -41,6 +41,8 @@ mod rollbacks;
 #[cfg(test)]
 mod scans;
 #[cfg(test)]
+mod snapshots;
+#[cfg(test)]
 mod test_context;
 #[cfg(test)]
 mod tickets;

@@ -195,6 +195,7 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
     capabilities.request_timeout = longer(capabilities.request_timeout, slowest_write);
     capabilities.drain_timeout = longer(capabilities.drain_timeout, slowest_write);
     capabilities.collects = true;
+    capabilities.dumps = true;
     capabilities.quorum_records = true;
     if data.is_some() {
         capabilities.durability = Durability::Disk;

@@ -15,10 +15,12 @@ mod bootstrap;
 mod clock_skew;
 mod cluster_merge_warning;
 mod dialling;
+mod dumps;
 mod env;
 #[cfg(test)]
 mod fixture;
 mod handlers;
+mod holds;
 mod io;
 mod links;
 mod outputs;
@@ -50,9 +52,9 @@ pub use trust::Trust;
 
 use self::{
     bootstrap::Bootstrap, clock_skew::Skew, cluster_merge_warning::MergeWarning, dialling::Dialler,
-    env::Env, links::Links, quorum_probes::QuorumProbes, reads::Reads, refused_dials::Refusals,
-    sessions::Sessions, suspicion_times::SuspicionTimes, timers::Timer, topology::Topology,
-    view::View, writes::Writes,
+    dumps::Dumps, env::Env, holds::Holds, links::Links, quorum_probes::QuorumProbes, reads::Reads,
+    refused_dials::Refusals, sessions::Sessions, suspicion_times::SuspicionTimes, timers::Timer,
+    topology::Topology, view::View, writes::Writes,
 };
 use crate::{
     owned_records::OwnedStore,
@@ -80,6 +82,8 @@ pub struct Engine<A = SocketAddr> {
     sessions: Sessions,
     writes: Writes,
     reads: Reads,
+    dumps: Dumps,
+    holds: Holds,
     quorum_probes: QuorumProbes,
     skew: Skew<A>,
     merge_warning: MergeWarning<A>,
@@ -109,6 +113,8 @@ impl<A: Address> Engine<A> {
             sessions: Sessions::default(),
             writes: Writes::new(backend, timing.detection),
             reads: Reads::new(backend, timing.detection),
+            dumps: Dumps::default(),
+            holds: Holds::new(timing.detection),
             quorum_probes: QuorumProbes::default(),
             skew: Skew::new(now),
             merge_warning: MergeWarning::new(),
@@ -224,6 +230,8 @@ impl<A: Address> Engine<A> {
             Timer::PendingRead(id) => {
                 self.reads.on_timeout(id, &topology, &self.shared, &mut self.env);
             }
+            Timer::Dump(number) => self.fail_dump(number),
+            Timer::Hold => self.holds.end_all(&mut self.links, &mut self.env),
             Timer::ExpirePeer(peer) => self.expire_peer(peer),
             Timer::Seeds => {
                 let is_active = !self.bootstrap.is_idle() && !self.has_left();

@@ -38,6 +38,10 @@ pub(super) enum Timer<A> {
     Keepalive,
     /// End the minimum wait for former peers.
     FormerPeers,
+    /// Time out a step of a dump.
+    Dump(u64),
+    /// Stop delaying acknowledgements for dumps.
+    Hold,
 }
 
 /// The engine's deadlines.

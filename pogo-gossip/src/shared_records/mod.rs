@@ -6,6 +6,7 @@
 //! persistence (`change_log`).
 
 mod deletion_markers;
+mod differences;
 mod limits;
 mod merkle_tree;
 mod persisted_changes;
@@ -23,6 +24,7 @@ use pogo_core::{
 use serde::{Deserialize, Serialize};
 
 pub use deletion_markers::DeletionMarker;
+pub(crate) use differences::LEAF_HASHES;
 pub(crate) use limits::is_valid;
 pub use limits::{KEY_MAX, VALUE_MAX, record_bytes};
 pub use merkle_tree::Hashes;

@@ -44,7 +44,7 @@ pub enum Merged {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) scope: Arc<Scope>,
-    key: Key,
+    pub(super) key: Key,
     pub(super) record: Record,
     /// Local sequence number of the record's arrival, used to detect deletions (R19).
     pub(super) arrival: u64,
@@ -208,7 +208,7 @@ impl SharedStore {
         self.chain(place.leaf()).find(|(_, entry)| entry.has(key)).map(|(at, _)| at)
     }
 
-    fn chain(&self, leaf: u16) -> impl Iterator<Item = (usize, &Entry)> {
+    pub(super) fn chain(&self, leaf: u16) -> impl Iterator<Item = (usize, &Entry)> {
         let entry = |at: usize| Some((at, self.entries.get(at)?));
         let first = self.tree.first(leaf).and_then(entry);
         std::iter::successors(first, move |(_, last)| entry(last.next()?))

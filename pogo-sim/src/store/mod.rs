@@ -122,6 +122,7 @@ impl StoreConfig {
     pub fn capabilities(&self) -> Capabilities {
         let detection = self.lease_ttl + Duration::from_secs(1);
         let mut it = Capabilities::least(detection, self.view_settle);
+        it.dumps = true;
         it.max_value_bytes = self.max_value_bytes;
         it.lease_ttl = Some(self.lease_ttl);
         it.collects = true;

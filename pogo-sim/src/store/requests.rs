@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pogo_core::{
     id::MemberId,
     membership::{
-        Answer, ClaimOutcome, DownReason, MemberInfo, MemberStatus, MembershipError,
+        Answer, ClaimOutcome, DownReason, DumpPage, MemberInfo, MemberStatus, MembershipError,
         MembershipRequest, OwnedUpdate, Put, PutOutcome,
     },
     record::{Key, Record, Stamp},
@@ -41,6 +41,7 @@ impl Server {
             MembershipRequest::Stamps(keys) => {
                 Answer::Stamps(keys.iter().map(|key| Some(self.record(key)?.stamp)).collect())
             }
+            MembershipRequest::Dump(..) => Answer::Dump(DumpPage::whole(self.records())),
             MembershipRequest::Collect(batch) => self.collect(at, batch),
             MembershipRequest::Acquire(keys) => self.acquire(at, session, id, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),

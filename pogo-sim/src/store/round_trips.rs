@@ -237,6 +237,9 @@ impl StoreModel {
 const fn is_write(request: &MembershipRequest) -> bool {
     !matches!(
         request,
-        MembershipRequest::Get(_) | MembershipRequest::Stamps(_) | MembershipRequest::Leave
+        MembershipRequest::Get(_)
+            | MembershipRequest::Stamps(_)
+            | MembershipRequest::Dump(..)
+            | MembershipRequest::Leave
     )
 }

@@ -112,6 +112,14 @@ impl Server {
         }
     }
 
+    /// Returns a copy of all shared records.
+    pub(super) fn records(&self) -> impl Iterator<Item = (Key, Record)> {
+        self.keys.iter().filter_map(|(path, entry)| match (path, &entry.value) {
+            (Path::Shared(key), Value::Shared(record)) => Some((key.clone(), record.clone())),
+            _ => None,
+        })
+    }
+
     /// Returns the member registered under `name`, and its lease.
     pub(super) fn member(&self, name: &MemberName) -> Option<(&MemberInfo, Option<SessionId>)> {
         let entry = self.keys.get(&Path::Member(name.clone()))?;

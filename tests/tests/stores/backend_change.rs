@@ -138,8 +138,10 @@ pub(crate) async fn joining(url: &str, first: &Supervisor) -> String {
     match url.split_once(':') {
         Some(("gossip", _)) => format!("{url}&seeds={address}"),
         Some(("libp2p", _)) => {
-            // A libp2p member's address is its peer id. No other test in this binary uses libp2p.
-            format!("{url}&bootstrap={}", pogo::libp2p::endpoints()[0].addresses[0])
+            // A libp2p member's address is its peer id.
+            let mut endpoints = pogo::libp2p::endpoints().into_iter();
+            let own = endpoints.find(|it| address.contains(&it.identity.to_string())).unwrap();
+            format!("{url}&bootstrap={}", own.addresses[0])
         }
         _ => url.to_owned(),
     }

@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod backend_change;
 #[cfg(test)]
+mod backups;
 mod bench;
 #[cfg(test)]
 mod calls_under_faults;
@@ -28,6 +29,7 @@ mod declared;
 #[cfg(test)]
 mod documented_urls;
 #[cfg(test)]
+mod dumps;
 mod entities;
 #[cfg(test)]
 mod epoch;

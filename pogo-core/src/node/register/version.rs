@@ -88,7 +88,7 @@ impl Version {
     }
 
     /// Returns the successor of this version that has `value`, or `None` if the counter is exhausted.
-    pub(super) fn successor(self, value: &[u8]) -> Option<Self> {
+    pub(in crate::node) fn successor(self, value: &[u8]) -> Option<Self> {
         Some(Self::of(self.hlc, self.author, Some(value)).succeeding(self)).filter(|it| *it > self)
     }
 

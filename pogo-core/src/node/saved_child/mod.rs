@@ -1,5 +1,9 @@
 //! One child in a snapshot, and the writes that restore it. The runtime and the simulator perform the I/O.
 
+#[cfg(feature = "runtime")]
+pub(super) mod dump_plan;
+#[cfg(feature = "runtime")]
+pub(super) mod entities;
 mod restore_plan;
 
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,11 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
-//! The manifests of declared sets and then the alarms follow the other content, if there are any.
+//! The manifests of declared sets, the alarms and the [`Origin`] follow the other content. Older files end before any of them.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
 use std::{collections::BTreeMap, fmt};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SavedChild, is_runnable};
@@ -35,6 +35,17 @@ pub struct ClusterSnapshot {
     /// The manifest of each set that has a revision.
     pub(crate) sets: Vec<(SetName, Record)>,
     pub(crate) alarms: BTreeMap<ChildId, Record>,
+    /// `None` in a file of 0.5.0 or earlier.
+    pub(crate) origin: Option<Origin>,
+}
+
+/// Where and how a snapshot was saved.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// `None` in a simulated cluster.
+    pub(crate) scope: Option<String>,
+    /// Why the records are not those of one instant, if there is a reason.
+    pub(crate) why_inexact: Option<String>,
 }
 
 /// The number of items in a [`ClusterSnapshot`].
@@ -56,6 +67,9 @@ pub struct SnapshotSummary {
     pub cordons: usize,
     /// The epoch of the fencing tokens issued so far, if there is one.
     pub epoch: Option<u64>,
+    /// Whether all records are those of one instant. If not, a restore can lose or repeat messages between entities;
+    /// [`ClusterSnapshot::why_inexact`] has the reason.
+    pub exact: bool,
 }
 
 /// The reason why bytes cannot be read as a [`ClusterSnapshot`].
@@ -91,6 +105,9 @@ impl ClusterSnapshot {
 
     /// Encodes the parts that follow the children. Earlier releases skip those that they do not know.
     pub(crate) fn appendix(&self) -> Vec<u8> {
+        if let Some(origin) = &self.origin {
+            return encode(&(&self.sets, &self.alarms, origin));
+        }
         match (self.sets.is_empty(), self.alarms.is_empty()) {
             (true, true) => Vec::new(),
             (false, true) => encode(&self.sets),
@@ -115,16 +132,11 @@ impl ClusterSnapshot {
         let mut decoder = postcard::Deserializer::from_bytes(content.ok_or(UnknownVersion)?);
         let (epoch, running, cordons, children) =
             Deserialize::deserialize(&mut decoder).or(Err(Damaged))?;
-        let (sets, rest) = match decoder.finalize().or(Err(Damaged))? {
-            [] => (Vec::new(), [].as_slice()),
-            rest => postcard::take_from_bytes(rest).or(Err(Damaged))?,
-        };
-        let alarms = if rest.is_empty() {
-            BTreeMap::new()
-        } else {
-            postcard::from_bytes(rest).or(Err(Damaged))?
-        };
-        let snapshot = Self { epoch, running, cordons, children, sets, alarms };
+        let mut rest = decoder.finalize().or(Err(Damaged))?;
+        let sets = take_optional(&mut rest)?.unwrap_or_default();
+        let alarms = take_optional(&mut rest)?.unwrap_or_default();
+        let origin = take_optional(&mut rest)?;
+        let snapshot = Self { epoch, running, cordons, children, sets, alarms, origin };
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });
         }
@@ -144,8 +156,30 @@ impl ClusterSnapshot {
             running: self.running,
             cordons: self.cordons.len(),
             epoch: self.epoch.map(|it| it.number),
+            exact: self.why_inexact().is_none(),
         }
     }
+
+    /// Returns the scope that was saved. A file of 0.5.0 or earlier does not name it.
+    pub fn scope(&self) -> Option<&str> {
+        self.origin.as_ref()?.scope.as_deref()
+    }
+
+    /// Returns why the records are not those of one instant, or `None` if the snapshot is exact.
+    pub fn why_inexact(&self) -> Option<&str> {
+        const OLDER: &str = "a member of 0.5.0 or earlier has saved it";
+        self.origin.as_ref().map_or(Some(OLDER), |it| it.why_inexact.as_deref())
+    }
+}
+
+/// Decodes the next part of the appendix, unless the file ends before it.
+fn take_optional<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<Option<T>, SnapshotFormatError> {
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let (part, after) = postcard::take_from_bytes(rest).or(Err(SnapshotFormatError::Damaged))?;
+    *rest = after;
+    Ok(Some(part))
 }
 
 pub(crate) fn is_readable(child: &SavedChild) -> bool {
@@ -183,6 +217,19 @@ mod tests {
             ClusterSnapshot::from_bytes(&file(b"2\n")),
             Err(SnapshotFormatError::UnknownVersion)
         );
+    }
+
+    #[test]
+    fn origin_follows_what_earlier_releases_read() {
+        let older = ClusterSnapshot::from_bytes(&file(VERSION)).unwrap();
+        assert_eq!((older.scope(), older.summary().exact), (None, false));
+        let origin = Origin { scope: Some("s".to_owned()), why_inexact: None };
+        let bytes = ClusterSnapshot { origin: Some(origin), ..older }.to_bytes();
+        let without_checksum = |bytes: &[u8]| bytes.split_last_chunk::<8>().unwrap().0.to_vec();
+        let expected = [without_checksum(&file(VERSION)), b"\0\0\x01\x01s\0".to_vec()].concat();
+        assert_eq!(without_checksum(&bytes), expected);
+        let newer = ClusterSnapshot::from_bytes(&bytes).unwrap();
+        assert_eq!((newer.scope(), newer.summary().exact), (Some("s"), true));
     }
 
     #[test]

@@ -7,11 +7,16 @@ mod replacement;
 mod state_choice;
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
-pub(crate) use self::format::{MAGIC, VERSION, is_readable};
+pub(crate) use self::format::{MAGIC, Origin, VERSION, is_readable};
 pub(crate) use self::replacement::{NewState, Obstacle, Source, Subject};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
-pub(crate) use super::saved_child::{RestorePlan, SavedChild, Stored, is_runnable, state_json};
+pub(crate) use super::saved_child::{
+    RestorePlan, SavedChild, Stored,
+    dump_plan::{DumpPlan, SavedKey, is_cordon},
+    entities::{SavedEntity, adapted_spec, is_entity_state, on_demand_spec},
+    is_runnable, state_json,
+};
 
 use std::collections::BTreeMap;
 

@@ -336,6 +336,7 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         MembershipRequest::Put(_)
         | MembershipRequest::Get(_)
         | MembershipRequest::Stamps(_)
+        | MembershipRequest::Dump(..)
         | MembershipRequest::PutToQuorum(..)
         | MembershipRequest::GetFromQuorum(..)
         | MembershipRequest::Collect(_)
@@ -371,6 +372,9 @@ fn execute(
             }
             (MembershipRequest::GetFromQuorum(keys, size), _) => {
                 records.get_from_quorum(&keys, size).await.map(Answer::Got)
+            }
+            (MembershipRequest::Dump(cursor, quorum), _) => {
+                records.dump(cursor, quorum).await.map(Answer::Dump)
             }
             (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
             (MembershipRequest::Epoch(at_least), Some(claims)) => {

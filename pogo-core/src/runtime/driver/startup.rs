@@ -134,6 +134,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         kinds: plan.kinds,
         router,
         clock: None,
+        scope: Some(plan.joiner.join.scope.clone()),
         drain_timeout: capabilities.drain_timeout,
         declared: plan.sets,
         facts: Arc::clone(&dispatcher.facts),

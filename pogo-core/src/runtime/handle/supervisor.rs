@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{declared::DeclaredSet, entity_support::SharedFacts};
 use crate::{
     LOG,
+    id::Scope,
     node::{Reply, Request, RequestError},
     runtime::{
         calls::router::Router,
@@ -85,6 +86,8 @@ pub(in crate::runtime) struct Inner {
     pub(in crate::runtime) router: Arc<Router>,
     /// The clock of a manually driven member, or `None` for the system's.
     pub(in crate::runtime) clock: Option<MemberClock>,
+    /// `None` for a manually driven member.
+    pub(in crate::runtime) scope: Option<Scope>,
     pub(in crate::runtime) drain_timeout: Duration,
     pub(in crate::runtime) declared: Vec<Arc<DeclaredSet>>,
     pub(in crate::runtime) facts: Arc<SharedFacts>,

@@ -88,6 +88,7 @@ impl ManualDriver {
             kinds: runs.kinds().clone(),
             router,
             clock,
+            scope: None,
             drain_timeout: DRAIN_TIMEOUT,
             declared,
             facts: Arc::clone(&dispatcher.facts),

@@ -6,6 +6,7 @@ use pogo_core::node::Answer;
 use crate::{
     engine::{
         Engine, Output,
+        holds::Acknowledgement,
         links::Purpose,
         quorum::Quorum,
         topology::Topology,
@@ -79,6 +80,10 @@ impl<A: Address> Engine<A> {
     /// Delivers the result of a write to its waiter.
     fn answer(&mut self, waiter: Waiter, answer: Answer) {
         match waiter {
+            Waiter::Call(call) if matches!(answer, Answer::Put(_)) => {
+                let acknowledgement = Acknowledgement::Local(call, answer);
+                self.holds.send(acknowledgement, &mut self.links, &mut self.env);
+            }
             Waiter::Call(call) => self.env.emit(Output::Answer { call, answer }),
             Waiter::Name(session, suffix) => self.complete_join(session, suffix),
             Waiter::Nobody => {}

@@ -3,10 +3,10 @@
 use pogo_core::record::Record;
 
 use crate::{
-    engine::{Engine, LinkId, links::Purpose, reads},
+    engine::{Engine, LinkId, dumps::Request, holds::Acknowledgement, links::Purpose, reads},
     message::{CREDIT, END_OF_ROUND, IN_MEMORY, Message, Signal},
     peer::{Address, PeerId},
-    shared_records::ScopedKey,
+    shared_records::{LEAF_HASHES, ScopedKey, SyncMessage},
     swim::Via,
 };
 
@@ -51,12 +51,19 @@ impl<A: Address> Engine<A> {
                     if self.writes.is_disk_failing() {
                         self.links.send(link, Message::in_memory(batch), &mut self.env);
                     }
-                    self.links.send(link, Message::PutAck(batch), &mut self.env);
+                    let acknowledgement = Acknowledgement::Remote(link, batch);
+                    self.holds.send(acknowledgement, &mut self.links, &mut self.env);
                 }
             }
             Message::PutAck(batch) => self.on_ack(peer, batch),
+            Message::Sync(SyncMessage::Children { depth: LEAF_HASHES, nodes }) => {
+                self.on_leaf_hashes(peer, link, &nodes);
+            }
             Message::Sync(message) => self.on_sync(peer, link, message),
             Message::Get { question, keys } => {
+                if let Some((request, _)) = Request::parse(question) {
+                    return self.on_dump_request(peer, link, request);
+                }
                 let found = reads::serve(keys, &self.shared);
                 self.send_paced(vec![link], Purpose::Reply(question), found);
             }
@@ -66,6 +73,9 @@ impl<A: Address> Engine<A> {
                 self.writes.note_in_memory(id - IN_MEMORY, peer);
             }
             Message::Answered(id) => {
+                if let Some((request, is_success)) = Request::parse(id) {
+                    return self.on_dump_response(peer, request, is_success);
+                }
                 self.reads.on_response(id, peer, &self.view, &self.shared, &mut self.env);
             }
             Message::Ask(round) => self.on_quorum_probe(peer, link, round),

@@ -5,6 +5,7 @@ mod acknowledgements;
 mod announcements;
 mod clocks;
 mod connections;
+mod dumps;
 mod joins;
 mod liveness;
 mod local_members;

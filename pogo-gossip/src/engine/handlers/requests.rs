@@ -100,6 +100,7 @@ impl<A: Address> Engine<A> {
                 self.read(&scope, keys, Some(quorum), call);
             }
             MembershipRequest::Collect(batch) => self.on_collect(&scope, batch, call),
+            MembershipRequest::Dump(_, quorum) => self.begin_dump(scope, quorum, call),
             MembershipRequest::Leave => {
                 let ready = self.writes.delay_leave(id, call, &mut self.env);
                 self.complete_leaves(ready);

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod departed_peers;
+mod dumps;
 mod failures;
 mod former_peers;
 mod joining;

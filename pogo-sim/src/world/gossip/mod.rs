@@ -448,6 +448,7 @@ impl<E: Endpoint> Net<E> {
                 let Timing { detection, view_settle, .. } = self.timing;
                 let mut capabilities = Capabilities::least(detection, view_settle);
                 capabilities.collects = true;
+                capabilities.dumps = true;
                 capabilities.quorum_records = true;
                 capabilities.contacts = true;
                 BackendOutput::Joined(Session(session.0), me, capabilities)

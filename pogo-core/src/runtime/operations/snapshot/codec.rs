@@ -59,7 +59,7 @@ impl Encoder {
         bytes
     }
 
-    /// Returns the sets, the alarms and the checksum.
+    /// Returns the sets, the alarms, the origin and the checksum.
     pub(super) fn finish(mut self, outline: &ClusterSnapshot) -> Vec<u8> {
         let mut tail = outline.appendix();
         self.0.update(&tail);
@@ -77,6 +77,11 @@ pub(super) struct Extent {
 }
 
 impl Extent {
+    /// Returns the extent of `item`, which begins at `offset`.
+    pub(super) fn of(offset: u64, item: &[u8]) -> Self {
+        Self { offset, len: item.len(), hash: xxh3_64(item) }
+    }
+
     /// Reads the item again. Fails if its bytes have changed.
     pub(super) fn read<T: DeserializeOwned>(
         self,
@@ -130,8 +135,7 @@ impl<'a, R: Read + Seek> Decoder<'a, R> {
             match postcard::take_from_bytes::<T>(bytes) {
                 Ok((item, rest)) => {
                     let len = bytes.len() - rest.len();
-                    let hash = xxh3_64(bytes.split_at(len).0);
-                    let extent = Extent { offset: self.offset, len, hash };
+                    let extent = Extent::of(self.offset, bytes.split_at(len).0);
                     self.used += len;
                     self.offset += len as u64;
                     return Ok((item, extent));

@@ -7,7 +7,8 @@ use std::{
 
 use super::codec::{Decoder, Encoder, Extent, invalid};
 use crate::node::snapshot::{
-    ClusterSnapshot, SavedChild, SnapshotFormatError, SnapshotSummary, is_readable, is_runnable,
+    ClusterSnapshot, SavedChild, SavedEntity, SnapshotFormatError, SnapshotSummary, is_readable,
+    is_runnable,
 };
 
 /// A verified snapshot file. Unlike a [`ClusterSnapshot`], it reads each child's state only when that is needed.
@@ -26,18 +27,24 @@ pub(super) struct IndexedChild {
     pub(super) stateless: SavedChild,
     /// The size of the larger record in bytes.
     pub(super) largest_value: usize,
-    /// The position of the whole child, if it has a state record.
-    pub(super) extent: Option<Extent>,
+    pub(super) has_state: bool,
+    pub(super) is_paused_or_ended: bool,
+    pub(super) entity: Option<SavedEntity>,
+    /// The position of the whole child, if it has a state record in a file.
+    extent: Option<Extent>,
     is_state_missing: bool,
 }
 
 impl IndexedChild {
-    fn new(child: SavedChild, extent: Extent) -> Self {
+    pub(super) fn new(child: &SavedChild, extent: Option<Extent>) -> Self {
         Self {
+            stateless: SavedChild { id: child.id.clone(), spec: child.spec.clone(), state: None },
             largest_value: child.largest_value(),
-            extent: child.state.is_some().then_some(extent),
+            has_state: child.state.is_some(),
+            is_paused_or_ended: child.is_paused_or_ended(),
+            entity: child.entity(),
+            extent: extent.filter(|_| child.state.is_some()),
             is_state_missing: child.is_state_missing(),
-            stateless: SavedChild { state: None, ..child },
         }
     }
 
@@ -64,18 +71,19 @@ impl<R: Read + Seek> SnapshotFile<R> {
             if unreadable.is_none() && !is_readable(&child) {
                 unreadable = Some(child.id.clone());
             }
-            children.push(IndexedChild::new(child, extent));
+            children.push(IndexedChild::new(&child, Some(extent)));
         }
         let sets = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = alarms.into_iter().collect();
+        let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
         // Damage is reported first, because it also makes records unreadable.
         decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
         }
         let outline =
-            ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets, alarms };
+            ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets, alarms, origin };
         Ok(Self { source, outline, children })
     }
 
@@ -100,7 +108,7 @@ impl<R> SnapshotFile<R> {
     pub fn summary(&self) -> SnapshotSummary {
         let children = self.children.iter().filter(|it| is_runnable(&it.stateless.spec)).count();
         let missing_state = self.children.iter().filter(|it| it.is_state_missing).count();
-        let with_record = self.children.iter().filter(|it| it.extent.is_some()).count();
+        let with_record = self.children.iter().filter(|it| it.has_state).count();
         SnapshotSummary {
             children,
             with_state: with_record - missing_state,
@@ -108,6 +116,16 @@ impl<R> SnapshotFile<R> {
             ended: self.children.len() - children,
             ..self.outline.summary()
         }
+    }
+
+    /// Returns the scope that was saved, like [`ClusterSnapshot::scope`].
+    pub fn scope(&self) -> Option<&str> {
+        self.outline.scope()
+    }
+
+    /// Returns why the snapshot is not exact, like [`ClusterSnapshot::why_inexact`].
+    pub fn why_inexact(&self) -> Option<&str> {
+        self.outline.why_inexact()
     }
 }
 

@@ -5,17 +5,21 @@ mod save;
 pub(in crate::runtime) mod stream;
 
 mod codec;
+mod dump;
 pub(in crate::runtime) mod file;
+mod merge;
 mod overwrite;
 pub(in crate::runtime) mod restore;
 mod revival;
 pub(in crate::runtime) mod scan;
 mod selection;
+mod spool;
 pub(in crate::runtime) mod state;
+mod target;
 
 pub(in crate::runtime) mod replacement;
 
-use std::{num::NonZeroU32, time::Duration};
+use std::{io, num::NonZeroU32, time::Duration};
 
 use crate::{
     id::ChildId,
@@ -78,6 +82,16 @@ pub enum SnapshotError {
 
 pub(super) fn unavailable(reason: &str) -> MembershipError {
     MembershipError::Unavailable { backend: "the backend", reason: reason.to_owned() }
+}
+
+/// Runs file I/O on a blocking thread, unless the caller has no tokio runtime.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    match tokio::runtime::Handle::try_current() {
+        Ok(runtime) => runtime.spawn_blocking(work).await?,
+        Err(_) => work(),
+    }
 }
 
 /// Splits children into the batches in which their records are read and written.

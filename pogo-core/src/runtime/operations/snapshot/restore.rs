@@ -1,29 +1,30 @@
 //! Checks a snapshot against the cluster, then writes its epoch, cordons, sets and children.
 
-use std::io::{self, Read, Seek};
+use std::{
+    collections::BTreeSet,
+    io::{Read, Seek},
+    sync::{Arc, Mutex},
+};
 
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
 
 use super::{
-    BATCH, SnapshotError, batches, file::SnapshotFile, revival::without_outdated_schedule,
+    SnapshotError,
+    file::{IndexedChild, SnapshotFile},
+    merge::{Merge, Source},
+    target::Target,
     unavailable,
 };
 use crate::{
     id::ChildId,
-    membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
+    membership::{Expect, Guarantee, MembershipError, Put, TokenEpoch},
     node::{
-        Inspect, alarm_key,
         sets::plan::set_key,
-        snapshot::{ClusterSnapshot, RestorePlan, SavedChild, cordon_key, epoch_write},
+        snapshot::{ClusterSnapshot, cordon_key, epoch_write},
     },
     runtime::handle::supervisor::Supervisor,
-    spec::ChildSpec,
     store::LARGEST_EPOCH,
 };
-
-/// How often a child is planned again if its records change between the read and the write.
-const ATTEMPTS: usize = 4;
 
 /// Options of [`Supervisor::restore_snapshot`]. All are off by default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -42,6 +43,11 @@ pub struct RestoreOptions {
     /// saved alarm too. This implies `revive`, and also revives deleted entities, so [select](ClusterSnapshot::select)
     /// the children first.
     pub overwrite: bool,
+    /// Pauses the restored entities that have pending messages or effects, so that those wait for
+    /// [`Supervisor::resume_child`]. Alarms of other entities still run.
+    pub paused: bool,
+    /// Accepts entities from another scope, although no member of this one runs their kinds.
+    pub other_scope: bool,
 }
 
 /// The progress or result of a restore. Stopped and finished children count too.
@@ -60,21 +66,31 @@ pub struct RestoreReport {
     /// In a dry run, the children that are counted in `restored`. Otherwise it is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub would_restore: Vec<ChildId>,
-    /// With `revive`, the skipped children whose id was used again after the stop, for example by a client's write. They
-    /// lack their saved state, which the option `overwrite` restores.
+    /// The skipped children that lack their saved state, which the option `overwrite` restores. These are entities that were
+    /// created anew before their state was back, and with `revive`, all children whose id was used again after the stop.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recreated: Vec<ChildId>,
+    /// The number of effects in the outboxes of the restored entities. They run with their saved ids, even if they have run
+    /// since the save.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub pending_effects: usize,
+    /// The entities that the option `paused` has paused.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paused: Vec<ChildId>,
+    /// The scope of the snapshot, if it differs from the one that was restored into.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_scope: Option<String>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 impl RestoreReport {
     /// Returns the number of children processed so far.
     pub const fn done(&self) -> usize {
         self.restored + self.unchanged + self.skipped.len()
-    }
-
-    fn skip(&mut self, id: &ChildId, is_recreated: bool) {
-        self.skipped.push(id.clone());
-        self.recreated.extend(is_recreated.then(|| id.clone()));
     }
 }
 
@@ -87,6 +103,10 @@ impl<B> Supervisor<B> {
     /// [`overwrite`](RestoreOptions::overwrite), every child does. The restore calls
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
+    /// The states of absent children are written before the first spec, so a message that creates its receiver finds the saved
+    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
+    /// the mode that this cluster gives new ones.
+    ///
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
     ///
     /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
@@ -94,7 +114,7 @@ impl<B> Supervisor<B> {
     ///
     /// # Errors
     /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
-    /// cannot run a child. After other errors, repeat the call to finish the restore.
+    /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope). After other errors, repeat the call to finish the restore.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the restore incomplete. No child starts without its state.
@@ -102,16 +122,11 @@ impl<B> Supervisor<B> {
         &self,
         snapshot: &ClusterSnapshot,
         options: RestoreOptions,
-        mut progress: impl FnMut(&RestoreReport),
+        progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let children: Vec<_> =
-            snapshot.children.iter().map(|it| (it, it.largest_value())).collect();
-        let mut report = self.begin_restore(snapshot, &children, options, &mut progress).await?;
-        for batch in batches(&snapshot.children, |it| it.state.is_some()) {
-            self.restore_batch(batch, snapshot, options, &mut report).await?;
-            progress(&report);
-        }
-        Ok(report)
+        let index: Vec<_> =
+            snapshot.children.iter().map(|it| IndexedChild::new(it, None)).collect();
+        self.restore(snapshot, &index, Source::Memory(&snapshot.children), options, progress).await
     }
 
     /// Like [`restore_snapshot`](Self::restore_snapshot), but holds only one batch of states in memory. It reads the
@@ -126,116 +141,45 @@ impl<B> Supervisor<B> {
         &self,
         file: SnapshotFile<R>,
         options: RestoreOptions,
-        mut progress: impl FnMut(&RestoreReport),
+        progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let SnapshotFile { mut source, outline, children } = file;
-        let sized: Vec<_> = children.iter().map(|it| (&it.stateless, it.largest_value)).collect();
-        let mut report = self.begin_restore(&outline, &sized, options, &mut progress).await?;
-        for batch in batches(&children, |it| it.extent.is_some()) {
-            let batch = batch.to_vec();
-            let load = move || {
-                let loaded: io::Result<Vec<_>> =
-                    batch.iter().map(|it| it.load(&mut source)).collect();
-                loaded.map(|it| (source, it))
-            };
-            let result = spawn_blocking(load).await.unwrap_or_else(|error| Err(error.into()));
-            let (returned, loaded) =
-                result.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
-            source = returned;
-            self.restore_batch(&loaded, &outline, options, &mut report).await?;
-            progress(&report);
-        }
-        Ok(report)
+        let SnapshotFile { source, outline, children } = file;
+        let source = Source::File(Arc::new(Mutex::new(Box::new(source))));
+        self.restore(&outline, &children, source, options, progress).await
     }
 
-    /// Checks `children`, which come with the size of their largest record. Then writes the rest of `snapshot`.
-    async fn begin_restore(
+    /// Checks `children`, writes the rest of `outline`, and then merges the children.
+    async fn restore(
         &self,
-        snapshot: &ClusterSnapshot,
-        children: &[(&SavedChild, usize)],
+        outline: &ClusterSnapshot,
+        children: &[IndexedChild],
+        source: Source<'_>,
         options: RestoreOptions,
-        progress: &mut impl FnMut(&RestoreReport),
+        mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let capabilities = self.retrying(|| self.check_synced()).await?;
-        self.check_runnable(children, &capabilities, options).await?;
-        let report = RestoreReport { total: children.len(), ..Default::default() };
+        let target = Target::read(self.over(), children).await?;
+        let from_scope = target.other_scope(outline);
+        if let Some(saved) = from_scope.filter(|_| !options.other_scope) {
+            target.check_scope(saved, children).await?;
+        }
+        target.check_runnable(children, options).await?;
+        let from_scope = from_scope.map(str::to_owned);
+        let report = RestoreReport { total: children.len(), from_scope, ..Default::default() };
         progress(&report);
         if !options.dry_run {
-            if let Some(epoch) = snapshot.epoch {
-                self.retrying(|| self.restore_epoch(epoch, capabilities.claims)).await?;
+            if let Some(epoch) = outline.epoch {
+                self.retrying(|| self.restore_epoch(epoch, target.capabilities.claims)).await?;
             }
-            self.retrying(|| self.restore_cordons(snapshot)).await?;
-            for (set, record) in &snapshot.sets {
+            self.retrying(|| self.restore_cordons(outline)).await?;
+            for (set, record) in &outline.sets {
                 let puts =
                     [Put { key: set_key(set), record: record.clone(), expect: Expect::Newer }];
                 self.retrying(|| self.put_records(&puts)).await?;
             }
         }
-        Ok(report)
-    }
-
-    async fn restore_batch(
-        &self,
-        batch: &[SavedChild],
-        snapshot: &ClusterSnapshot,
-        options: RestoreOptions,
-        report: &mut RestoreReport,
-    ) -> Result<(), SnapshotError> {
         let options = RestoreOptions { revive: options.revive || options.overwrite, ..options };
-        let mut open = Vec::new();
-        for child in batch {
-            if options.overwrite && self.overwrite(child, options.dry_run).await? {
-                report.restored += 1;
-                report.would_restore.extend(options.dry_run.then(|| child.id.clone()));
-            } else {
-                open.push(child);
-            }
-        }
-        for _ in 0..ATTEMPTS {
-            if !open.is_empty() {
-                open = self.restore_children(open, snapshot, options, report).await?;
-            }
-        }
-        report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
-        Ok(())
-    }
-
-    async fn check_runnable(
-        &self,
-        children: &[(&SavedChild, usize)],
-        capabilities: &Capabilities,
-        options: RestoreOptions,
-    ) -> Result<(), SnapshotError> {
-        let mut refusals = Vec::new();
-        for batch in children.chunks(BATCH) {
-            let mut specs = Vec::new();
-            for &(child, len) in batch {
-                let max = capabilities.max_value_bytes;
-                if len > max {
-                    refusals.push((
-                        child.id.clone(),
-                        MembershipError::TooLarge { len, max }.to_string(),
-                    ));
-                } else if let Some(spec) = child.runnable_spec() {
-                    match self.check(&spec) {
-                        Ok(()) => specs.push(spec),
-                        Err(error) => refusals.push((spec.id, error.to_string())),
-                    }
-                }
-            }
-            let check = move |node: Inspect<'_>| {
-                specs
-                    .into_iter()
-                    .filter_map(|spec| refusal(node, spec, options))
-                    .collect::<Vec<_>>()
-            };
-            refusals.extend(self.read(check).await?);
-        }
-        let count = refusals.len();
-        refusals
-            .into_iter()
-            .min()
-            .map_or(Ok(()), |(id, reason)| Err(SnapshotError::CannotRun { count, id, reason }))
+        let prepared = BTreeSet::new();
+        Merge { target, outline, children, source, options, report, prepared }.run(progress).await
     }
 
     /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
@@ -283,81 +227,4 @@ impl<B> Supervisor<B> {
         }
         Ok(())
     }
-
-    /// Restores one batch. Returns the children whose records changed between read and write.
-    async fn restore_children<'a>(
-        &self,
-        children: Vec<&'a SavedChild>,
-        snapshot: &ClusterSnapshot,
-        options: RestoreOptions,
-        report: &mut RestoreReport,
-    ) -> Result<Vec<&'a SavedChild>, SnapshotError> {
-        let ids: Vec<_> = children.iter().map(|it| it.id.clone()).collect();
-        self.retrying(|| self.check_synced()).await?;
-        let stored = self.retrying(|| self.get_children(&ids)).await?;
-        let held: Vec<_> =
-            self.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
-        let now = self.clock().now().wall;
-        let mut others = Vec::new();
-        let mut states = Vec::new();
-        let mut writes = Vec::new();
-        for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
-            let stateless = without_outdated_schedule(child, &stored);
-            let saved = stateless.as_ref().unwrap_or(child);
-            let RestorePlan { fork, state, spec, is_skipped } =
-                saved.plan(&stored, is_held, options.revive, now);
-            others.extend(fork);
-            let alarm = snapshot.alarms.get(&child.id).filter(|_| !is_skipped).cloned();
-            others.extend(alarm.map(|record| Put {
-                key: alarm_key(&child.id),
-                record,
-                expect: Expect::Newer,
-            }));
-            if state.is_some() || spec.is_some() {
-                states.extend(state);
-                writes.push((child, spec));
-            } else if is_skipped {
-                report.skip(&child.id, options.revive && saved.is_recreated(&stored));
-            } else {
-                report.unchanged += 1;
-            }
-        }
-        if options.dry_run {
-            report.restored += writes.len();
-            report.would_restore.extend(writes.iter().map(|(child, _)| child.id.clone()));
-            return Ok(Vec::new());
-        }
-        self.retrying(|| self.put_records(&others)).await?;
-        // A child starts as soon as its spec is written, so its alarm and state must be stored first.
-        let mut stale = self.retrying(|| self.put_records(&states)).await?;
-        let specs: Vec<_> = writes
-            .iter_mut()
-            .filter_map(|(child, spec)| spec.take().filter(|_| !child.has_key_in(&stale)))
-            .collect();
-        stale.extend(self.retrying(|| self.put_records(&specs)).await?);
-        let again: Vec<_> =
-            writes.iter().map(|(child, _)| *child).filter(|it| it.has_key_in(&stale)).collect();
-        let restored = writes.iter().map(|(child, _)| child).filter(|it| !it.has_key_in(&stale));
-        self.accept_rollbacks(restored.map(|it| it.id.clone()).collect()).await?;
-        report.restored += writes.len() - again.len();
-        Ok(again)
-    }
-}
-
-/// Returns a child's id and the reason why the cluster cannot run it, if there is one.
-fn refusal(
-    node: Inspect<'_>,
-    spec: ChildSpec,
-    options: RestoreOptions,
-) -> Option<(ChildId, String)> {
-    let id = spec.id.clone();
-    let reason = match node.check_supported(spec) {
-        Err(error) => error.to_string(),
-        Ok(spec) if options.allow_pending || node.has_spec(&spec) => return None,
-        Ok(spec) => format!(
-            "{} (add a suitable member, or use the allow-pending option)",
-            node.unplaceable(&spec)?
-        ),
-    };
-    Some((id, reason))
 }

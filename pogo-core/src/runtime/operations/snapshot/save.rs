@@ -1,12 +1,10 @@
 //! Reads a snapshot from the backend.
 
-use std::collections::BTreeMap;
-
-use super::{SnapshotError, batches};
+use super::{SnapshotError, batches, dump::Dump};
 use crate::{
     id::ChildId,
     membership::{Guarantee, TokenEpoch},
-    node::snapshot::{ClusterSnapshot, SavedChild, cordon_key, epoch_key, state_json},
+    node::snapshot::{ClusterSnapshot, Origin, SavedChild, cordon_key, epoch_key, state_json},
     runtime::handle::supervisor::Supervisor,
 };
 
@@ -29,8 +27,9 @@ impl<B> Supervisor<B> {
     /// Copies this scope's specs, child state, alarms, marks of stopped and finished children, sets, cordons and
     /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
     ///
-    /// Children keep running. The snapshot covers the children that this member knows when the call
-    /// begins, each with its latest checkpoint. Different children are read at different moments.
+    /// Children keep running. The snapshot is *exact*: it has all records as of one instant, so a restore neither loses nor
+    /// repeats a message between entities. If the backend cannot provide that, the children are read one after another, and
+    /// [`why_inexact`](ClusterSnapshot::why_inexact) returns the reason. It also does if entities can fork.
     ///
     /// To include the state that children hand over when they stop, shut down all other members
     /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
@@ -43,31 +42,67 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
-        let claims = self.retrying(|| self.check_synced()).await?.claims;
-        let (mut snapshot, listed) = self.read_outline().await?;
+        let mut snapshot = self.new_outline().await?;
+        let why_inexact = match Dump::read(&self.over(), &mut snapshot, false).await? {
+            Ok(mut dump) => {
+                while let Some(batch) = dump.next_batch().await? {
+                    snapshot.children.extend(batch);
+                }
+                dump.obstacle
+            }
+            Err(reason) => {
+                self.add_each_child(&mut snapshot).await?;
+                Some(reason)
+            }
+        };
+        self.add_alarms(&mut snapshot).await?;
+        snapshot.epoch = self.read_epoch().await?;
+        snapshot.origin = Some(self.origin(why_inexact));
+        Ok(snapshot)
+    }
+
+    async fn add_each_child(&self, snapshot: &mut ClusterSnapshot) -> Result<(), SnapshotError> {
+        let listed = self.list_children(snapshot).await?;
         for batch in batches(&listed, |(_, has_state)| *has_state) {
             let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
             let stored = self.retrying(|| self.get_children(&ids)).await?;
             let children = ids.into_iter().zip(stored);
             snapshot.children.extend(children.filter_map(|(id, it)| SavedChild::new(id, it)));
         }
-        self.add_alarms(&mut snapshot).await?;
-        snapshot.epoch = self.read_epoch(claims).await?;
-        Ok(snapshot)
+        Ok(())
     }
 
-    /// Returns a snapshot without children and epoch, and the sorted ids of the children. The flag is `true` if the
-    /// child has stored state.
-    pub(super) async fn read_outline(
+    pub(super) fn origin(&self, why_inexact: Option<String>) -> Origin {
+        Origin { scope: self.inner.scope.as_ref().map(|it| it.as_str().to_owned()), why_inexact }
+    }
+
+    /// Returns a snapshot that has only the alarms and the number of running children.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
+    pub(super) async fn new_outline(&self) -> Result<ClusterSnapshot, SnapshotError> {
+        self.retrying(|| self.check_synced()).await?;
+        Ok(ClusterSnapshot {
+            epoch: None,
+            running: self.read(|node| node.count_held()).await?,
+            cordons: Vec::new(),
+            children: Vec::new(),
+            sets: Vec::new(),
+            alarms: self.read(|node| node.alarm_records()).await?,
+            origin: None,
+        })
+    }
+
+    /// Begins a save that is not exact. Adds the sets and cordons to `outline`, and returns the sorted ids of the children. The
+    /// flag is `true` if the child has stored state.
+    pub(super) async fn list_children(
         &self,
-    ) -> Result<(ClusterSnapshot, Vec<(ChildId, bool)>), SnapshotError> {
-        #[expect(
-            clippy::redundant_closure_for_method_calls,
-            reason = "a path is not generic over the lifetime"
-        )]
-        let sets = self.read(|node| node.set_records()).await?;
-        let (mut listed, running, names) = self
-            .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))
+        outline: &mut ClusterSnapshot,
+    ) -> Result<Vec<(ChildId, bool)>, SnapshotError> {
+        self.retrying(|| self.check_synced()).await?;
+        let (sets, mut listed, names) = self
+            .read(|node| (node.set_records(), node.recorded_children(), node.cordoned_names()))
             .await?;
         listed.sort_unstable();
         let keys: Vec<_> = names.iter().map(cordon_key).collect();
@@ -76,13 +111,10 @@ impl<B> Supervisor<B> {
         } else {
             self.retrying(|| self.get_records(keys.clone())).await?
         };
-        let cordons =
+        outline.cordons =
             names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
-        let children = Vec::new();
-        let alarms = BTreeMap::new();
-        let mut outline = ClusterSnapshot { epoch: None, running, cordons, children, sets, alarms };
-        self.add_alarms(&mut outline).await?;
-        Ok((outline, listed))
+        outline.sets = sets;
+        Ok(listed)
     }
 
     /// Adds the current alarms. A save does this before and after it reads the states, so that no saved state lacks the
@@ -99,11 +131,8 @@ impl<B> Supervisor<B> {
         Ok(())
     }
 
-    pub(super) async fn read_epoch(
-        &self,
-        claims: Guarantee,
-    ) -> Result<Option<TokenEpoch>, SnapshotError> {
-        if claims != Guarantee::None {
+    pub(super) async fn read_epoch(&self) -> Result<Option<TokenEpoch>, SnapshotError> {
+        if self.retrying(|| self.check_synced()).await?.claims != Guarantee::None {
             return self.retrying(|| self.token_epoch(0)).await;
         }
         let carried = self.retrying(|| self.get_records(vec![epoch_key()])).await?.pop().flatten();

@@ -1,16 +1,15 @@
 //! Saves a snapshot in chunks, with one batch of states in memory.
 //!
-//! The file states the number of children before the first one. A first pass therefore reads only the spec records, and
-//! fixes the list of children.
+//! The file states the number of children before the first one. Without a dump, a first pass therefore reads only the spec
+//! records, and fixes the list of children.
 
-use std::{collections::VecDeque, fmt, sync::Arc};
+use std::{collections::VecDeque, fmt};
 
 use bytes::Bytes;
 
-use super::{BATCH, SnapshotError, batches, codec::Encoder, unavailable};
+use super::{BATCH, SnapshotError, batches, codec::Encoder, dump::Dump, unavailable};
 use crate::{
     id::ChildId,
-    membership::Guarantee,
     node::snapshot::{ClusterSnapshot, SavedChild, Stored, is_runnable},
     record::Record,
     runtime::handle::supervisor::Supervisor,
@@ -19,13 +18,22 @@ use crate::{
 /// A snapshot that is being saved. See [`Supervisor::stream_snapshot`].
 pub struct SnapshotStream {
     supervisor: Supervisor<()>,
-    claims: Guarantee,
     /// Everything except the children.
     outline: ClusterSnapshot,
     head: Option<Vec<u8>>,
-    batches: VecDeque<Vec<ListedChild>>,
+    children: Children,
     /// `None` after the last chunk.
     encoder: Option<Encoder>,
+}
+
+/// The children that have not been returned.
+enum Children {
+    Dumped(Dump),
+    /// They are read one batch after another, because there is no dump for the given reason.
+    Listed {
+        batches: VecDeque<Vec<ListedChild>>,
+        reason: String,
+    },
 }
 
 #[derive(Clone)]
@@ -41,15 +49,38 @@ impl<B> Supervisor<B> {
     /// Saves the same content as [`save_snapshot`](Self::save_snapshot), and returns its file in chunks. Memory use
     /// grows with the number of children, but not with the size of their states.
     ///
+    /// An exact snapshot is read completely before this method returns, so the caller may take any time to fetch its chunks.
+    /// On etcd and Redis, states beyond 16 MiB wait in a private file in the temporary directory.
+    ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn stream_snapshot(&self) -> Result<SnapshotStream, SnapshotError> {
-        let claims = self.retrying(|| self.check_synced()).await?.claims;
-        let (mut outline, known) = self.read_outline().await?;
-        outline.epoch = self.read_epoch(claims).await?;
+        let supervisor = self.over();
+        let mut outline = self.new_outline().await?;
+        let dump = Dump::read(&supervisor, &mut outline, true).await?;
+        self.add_alarms(&mut outline).await?;
+        outline.epoch = self.read_epoch().await?;
+        let (count, children) = match dump {
+            Ok(dump) => (dump.count, Children::Dumped(dump)),
+            Err(reason) => {
+                let listed = self.list_stored_children(&mut outline).await?;
+                let batches = batches(&listed, |it| it.has_state).into_iter().map(Vec::from);
+                (listed.len(), Children::Listed { batches: batches.collect(), reason })
+            }
+        };
+        let (encoder, head) = Encoder::begin(&outline, count);
+        let head = Some(head);
+        Ok(SnapshotStream { supervisor, outline, head, children, encoder: Some(encoder) })
+    }
+
+    async fn list_stored_children(
+        &self,
+        outline: &mut ClusterSnapshot,
+    ) -> Result<Vec<ListedChild>, SnapshotError> {
+        let known = self.list_children(outline).await?;
         let mut listed = Vec::with_capacity(known.len());
         for batch in known.chunks(BATCH) {
             let mut keys = Vec::with_capacity(batch.len());
@@ -64,16 +95,7 @@ impl<B> Supervisor<B> {
                 listed.push(ListedChild { id: id.clone(), has_state: *has_state, ended });
             }
         }
-        let (encoder, head) = Encoder::begin(&outline, listed.len());
-        let batches = batches(&listed, |it| it.has_state).into_iter().map(Vec::from).collect();
-        Ok(SnapshotStream {
-            supervisor: Supervisor::new(Arc::clone(&self.inner)),
-            claims,
-            outline,
-            head: Some(head),
-            batches,
-            encoder: Some(encoder),
-        })
+        Ok(listed)
     }
 }
 
@@ -82,9 +104,9 @@ impl SnapshotStream {
     /// cannot be restored.
     ///
     /// # Errors
-    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s. It also fails if
-    /// the fencing epoch has changed, or if the backend no longer has any record of a child that existed when the save
-    /// began. Begin a new save in those cases.
+    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s. A save that is not
+    /// exact also fails if the fencing epoch has changed, or if the backend no longer has any record of a child that existed
+    /// when the save began. Begin a new save in those cases.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -93,21 +115,44 @@ impl SnapshotStream {
             return Ok(Some(head.into()));
         }
         let Some(encoder) = &mut self.encoder else { return Ok(None) };
-        if let Some(batch) = self.batches.front() {
+        if let Some(batch) = self.children.next_batch(&self.supervisor).await? {
             let mut chunk = Vec::new();
-            for child in read_batch(&self.supervisor, batch).await? {
+            for child in batch {
                 chunk.append(&mut encoder.item(&child));
             }
-            self.batches.pop_front();
             return Ok(Some(chunk.into()));
         }
-        // The saved states may contain tokens of a later epoch than the one in the head.
-        let epoch = self.supervisor.read_epoch(self.claims).await?;
-        if epoch.map(|it| it.number) > self.outline.epoch.map(|it| it.number) {
-            return Err(unavailable("the fencing epoch rose during the save").into());
-        }
-        self.supervisor.add_alarms(&mut self.outline).await?;
+        let why_inexact = match &self.children {
+            Children::Dumped(dump) => dump.obstacle.clone(),
+            Children::Listed { reason, .. } => {
+                // The saved states may contain tokens of a later epoch than the one in the head.
+                let epoch = self.supervisor.read_epoch().await?;
+                if epoch.map(|it| it.number) > self.outline.epoch.map(|it| it.number) {
+                    return Err(unavailable("the fencing epoch rose during the save").into());
+                }
+                self.supervisor.add_alarms(&mut self.outline).await?;
+                Some(reason.clone())
+            }
+        };
+        self.outline.origin = Some(self.supervisor.origin(why_inexact));
         Ok(self.encoder.take().map(|it| it.finish(&self.outline).into()))
+    }
+}
+
+impl Children {
+    async fn next_batch(
+        &mut self,
+        supervisor: &Supervisor<()>,
+    ) -> Result<Option<Vec<SavedChild>>, SnapshotError> {
+        match self {
+            Self::Dumped(dump) => dump.next_batch().await,
+            Self::Listed { batches, .. } => {
+                let Some(batch) = batches.front() else { return Ok(None) };
+                let children = read_batch(supervisor, batch).await?;
+                batches.pop_front();
+                Ok(Some(children))
+            }
+        }
     }
 }
 

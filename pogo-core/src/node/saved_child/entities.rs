@@ -1,0 +1,161 @@
+//! What a save and a restore need to know about entities.
+//!
+//! An observer that moves a cluster runs no kind, so the checkpoint itself identifies an entity. The tests of `pogo-entity`
+//! check that this module reads its format correctly.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, de::IgnoredAny};
+
+use super::{SavedChild, Stored, is_runnable, life_of};
+use crate::{
+    id::Kind,
+    node::{
+        Consistency, EntityMode, Inspect,
+        history::Entry,
+        wire::{Encoding, SpecRecord, Suspension},
+    },
+    record::Record,
+    spec::{ChildSpec, Exclusivity},
+};
+
+const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
+/// The start of a checkpoint that has neither an outbox nor an inbox.
+const PLAIN_PREFIX: &[u8] = br#"{"entity_format":1,"#;
+/// The name under which an outbox has the results whose handlers have failed.
+const PARKED: &str = "(parked result)";
+
+#[derive(Default, Deserialize)]
+struct Checkpoint {
+    #[serde(default)]
+    outbox: Vec<Route>,
+}
+
+#[derive(Deserialize)]
+struct Route {
+    to: Target,
+    channel: Channel,
+}
+
+#[derive(Deserialize)]
+struct Target {
+    effect: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Channel {
+    items: Vec<IgnoredAny>,
+}
+
+/// What a saved entity does on its own once it is restored.
+#[derive(Debug, Clone)]
+pub(crate) struct SavedEntity {
+    pub(crate) kind: Kind,
+    pub(crate) has_outbox: bool,
+    pub(crate) has_alarm: bool,
+    /// The number of effects in the outbox.
+    pub(crate) effects: usize,
+}
+
+/// Returns whether a state record has the checkpoint of an entity.
+pub(crate) fn is_entity_state(record: &Record) -> bool {
+    super::state_json(record).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
+}
+
+/// Returns the spec in a record if a call has created the child, which then has the mode of its kind (R39).
+pub(crate) fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
+    let value = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?;
+    value.activation.is_on_demand.then_some(value.spec)
+}
+
+/// Returns the spec record with another `mode`, and paused if `pause` is set. The result is a successor, so it loses to
+/// every later change by a client, and concurrent restores write the same record.
+pub(crate) fn adapted_spec(
+    record: &Record,
+    mode: Option<Exclusivity>,
+    pause: bool,
+) -> Option<Record> {
+    let saved = SpecRecord::read(record.value.as_ref()?).ok()?;
+    let mut adapted = saved.clone();
+    Arc::make_mut(&mut adapted.spec).exclusivity = mode;
+    if pause {
+        adapted.activation = adapted.activation.with_suspension(Some(Suspension::Paused));
+    }
+    if adapted == saved {
+        return None;
+    }
+    let value = adapted.write(Encoding::Short).ok()?;
+    let mut stamp = record.stamp;
+    stamp.version = stamp.version.successor(&value)?;
+    Some(Record { stamp, value: Some(value) })
+}
+
+impl SavedChild {
+    /// Returns `None` unless the saved state is that of an entity.
+    pub(crate) fn entity(&self) -> Option<SavedEntity> {
+        let entry = Entry::read(self.state.as_ref()?)?;
+        let json = entry.state().filter(|it| it.starts_with(CHECKPOINT_PREFIX))?;
+        let Checkpoint { outbox } = if json.starts_with(PLAIN_PREFIX) {
+            Checkpoint::default()
+        } else {
+            serde_json::from_slice(&json).unwrap_or_default()
+        };
+        let effects =
+            outbox.iter().filter(|it| it.to.effect.as_ref().is_some_and(|it| it != PARKED));
+        Some(SavedEntity {
+            has_outbox: !outbox.is_empty(),
+            has_alarm: entry.alarm.is_some_and(|it| it.at.is_some()),
+            effects: effects.map(|it| it.channel.items.len()).sum(),
+            kind: entry.kind,
+        })
+    }
+
+    /// Returns whether no call can start the child, because it is paused or has ended.
+    pub(crate) fn is_paused_or_ended(&self) -> bool {
+        let value = self.spec.value.as_ref().filter(|_| is_runnable(&self.spec));
+        let record = value.and_then(|it| SpecRecord::read(it).ok());
+        record.is_none_or(|it| it.activation.suspension == Some(Suspension::Paused))
+    }
+
+    /// Returns whether the cluster has this child, with the saved state or a descendant of it.
+    pub(crate) fn is_continued(&self, stored: &Stored) -> bool {
+        let is_continued = || {
+            let saved = Entry::read(self.state.as_ref()?)?;
+            let current = Entry::read(stored.state.as_ref()?)?;
+            let spec = stored.spec.as_ref()?;
+            let kind = SpecRecord::read(spec.value.as_ref()?).ok()?.spec.kind.clone();
+            let is_same_life = kind == saved.kind && !life_of(spec).excludes(saved.history.life);
+            Some(is_same_life && current.history.contains(&saved.history))
+        };
+        is_continued().unwrap_or_default()
+    }
+
+    /// Returns whether another start has created the child without its saved state, although no stop has ended it.
+    pub(crate) fn is_created_anew(&self, stored: &Stored) -> bool {
+        let saved = self.state.as_ref().and_then(Entry::read).filter(Entry::has_state);
+        let current = stored.spec.as_ref().filter(|it| is_runnable(it));
+        saved.zip(current).is_some_and(|(saved, current)| {
+            current.stamp.version.hlc != self.spec.stamp.version.hlc
+                && !life_of(current).excludes(saved.history.life)
+                && !self.is_continued(stored)
+        })
+    }
+}
+
+impl Inspect<'_> {
+    /// Returns the mode that the cluster gives a new entity of `kind`, unless this member's `configure` names one. `own` is
+    /// `None` if this member lacks the kind.
+    pub(crate) fn mode_of_kind(self, kind: &Kind, own: Option<EntityMode>) -> Option<Exclusivity> {
+        let mut records = self.node().members.iter().filter_map(|it| it.record.as_deref());
+        if let Some(runner) = records.find(|it| own.is_none() && it.entities.contains(kind)) {
+            return runner.modes.get(kind).copied();
+        }
+        let consistency = own.map_or(Consistency::Deployment, |it| it.consistency);
+        self.mode_of_new(EntityMode { consistency, exclusivity: None })
+    }
+
+    /// Returns whether a member has registered `kind`.
+    pub(crate) fn is_kind_offered(self, kind: &Kind) -> bool {
+        self.node().members.iter().any(|it| it.offers(kind))
+    }
+}

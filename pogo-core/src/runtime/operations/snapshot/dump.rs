@@ -1,0 +1,198 @@
+//! Reads all records as of one instant, for an exact save.
+//!
+//! The whole dump is read before any of it is returned. A slow reader therefore cannot outlast the history of a store.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{
+    RETRY_INTERVAL, SnapshotError, batches,
+    spool::{Slot, Spool},
+};
+use crate::{
+    id::{ChildId, MemberName, SetName},
+    membership::{Answer, DumpPage, MembershipError, MembershipRequest},
+    node::snapshot::{
+        ClusterSnapshot, DumpPlan, SavedChild, SavedKey, Stored, is_cordon, is_entity_state,
+    },
+    record::Record,
+    runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
+};
+
+/// How often a dump is begun before the save reads one child after another.
+const ATTEMPTS: usize = 3;
+
+/// The children of a complete dump.
+pub(super) struct Dump {
+    plan: DumpPlan,
+    spool: Spool,
+    batches: VecDeque<Vec<DumpedChild>>,
+    /// The number of children.
+    pub(super) count: usize,
+    /// Why the children that have been returned are not exact, if there is a reason.
+    pub(super) obstacle: Option<String>,
+}
+
+#[derive(Clone)]
+struct DumpedChild {
+    id: ChildId,
+    spec: Record,
+    state: Option<Slot>,
+}
+
+/// The result of the pages so far.
+#[derive(Default)]
+struct Pages {
+    spool: Spool,
+    specs: BTreeMap<ChildId, Record>,
+    states: BTreeMap<ChildId, Slot>,
+    cordons: BTreeMap<MemberName, Record>,
+    sets: BTreeMap<SetName, Record>,
+}
+
+/// Why an attempt has failed.
+enum Failure {
+    Transient(String),
+    Permanent(String),
+    Stopped,
+}
+
+impl From<Stopped> for Failure {
+    fn from(Stopped: Stopped) -> Self {
+        Self::Stopped
+    }
+}
+
+impl From<MembershipError> for Failure {
+    fn from(error: MembershipError) -> Self {
+        let reason = error.to_string();
+        if error.is_retryable() { Self::Transient(reason) } else { Self::Permanent(reason) }
+    }
+}
+
+impl Dump {
+    /// Reads a dump, and replaces the cordons and sets of `outline` with its own. The inner error is the reason why the save
+    /// cannot be exact. Unless `may_spool` is set, all states stay in memory.
+    pub(super) async fn read(
+        member: &Supervisor<()>,
+        outline: &mut ClusterSnapshot,
+        may_spool: bool,
+    ) -> Result<Result<Self, String>, SnapshotError> {
+        let mut attempt = 1;
+        loop {
+            if !member.retrying(|| member.check_synced()).await?.dumps {
+                return Ok(Err("the backend cannot read all records as of one instant".to_owned()));
+            }
+            #[expect(
+                clippy::redundant_closure_for_method_calls,
+                reason = "a path is not generic over the lifetime"
+            )]
+            let plan = member.read(|node| node.dump_plan()).await?;
+            match Pages::read(member, plan, may_spool).await {
+                Ok(pages) => return Ok(Ok(pages.finish(plan, outline))),
+                Err(Failure::Transient(_)) if attempt < ATTEMPTS => attempt += 1,
+                Err(Failure::Transient(reason) | Failure::Permanent(reason)) => {
+                    return Ok(Err(reason));
+                }
+                Err(Failure::Stopped) => return Err(Stopped.into()),
+            }
+            member.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
+        }
+    }
+
+    /// Returns the next children in the order of their ids, or `None` at the end. It is cancel safe.
+    pub(super) async fn next_batch(&mut self) -> Result<Option<Vec<SavedChild>>, SnapshotError> {
+        let Some(batch) = self.batches.front() else { return Ok(None) };
+        let states = self.spool.load(batch.iter().map(|it| it.state.clone()).collect()).await;
+        let states = states.map_err(|error| SnapshotError::File { reason: error.to_string() })?;
+        let batch = self.batches.pop_front().into_iter().flatten().zip(states);
+        let children: Vec<_> = batch
+            .filter_map(|(it, state)| SavedChild::new(it.id, Stored { state, spec: Some(it.spec) }))
+            .collect();
+        if self.obstacle.is_none() {
+            self.obstacle = children.iter().find_map(|it| self.plan.obstacle(it));
+        }
+        Ok(Some(children))
+    }
+}
+
+impl Pages {
+    async fn read(
+        member: &Supervisor<()>,
+        plan: DumpPlan,
+        may_spool: bool,
+    ) -> Result<Self, Failure> {
+        let mut pages = Self::default();
+        let mut cursor = None;
+        loop {
+            let answer = member.ask_backend(MembershipRequest::Dump(cursor, plan.quorum)).await?;
+            let Answer::Dump(page) = answer else { return Err(answer.into_error().into()) };
+            cursor = page.next.clone();
+            // The last page is in memory anyway. If it is the only one, it shares its values with the member's replica.
+            pages.add(page, may_spool && cursor.is_some()).await?;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        match pages.entity_without_spec().filter(|_| !plan.has_store) {
+            Some(id) => Err(Failure::Transient(format!("{id:?} has a state, but no spec yet"))),
+            None => Ok(pages),
+        }
+    }
+
+    async fn add(&mut self, page: DumpPage, may_spool: bool) -> Result<(), Failure> {
+        let mut states = BTreeMap::new();
+        for (key, record) in page.records {
+            match SavedKey::parse(&key) {
+                Some(SavedKey::Spec(id)) => set(&mut self.specs, id, record),
+                Some(SavedKey::State(id)) => {
+                    self.states.remove(&id);
+                    set(&mut states, id, record);
+                }
+                Some(SavedKey::Member(name)) => {
+                    set(&mut self.cordons, name, record.filter(is_cordon));
+                }
+                Some(SavedKey::Set(name)) => {
+                    set(&mut self.sets, name, record.filter(|it| it.value.is_some()));
+                }
+                None => {}
+            }
+        }
+        let (ids, records): (Vec<_>, Vec<_>) = states.into_iter().unzip();
+        let slots = if may_spool {
+            self.spool.store(records).await.map_err(|error| {
+                Failure::Permanent(format!(
+                    "the member cannot store the states in its temporary directory ({error}): start it with TMPDIR set to a \
+                     directory with enough space"
+                ))
+            })?
+        } else {
+            records.into_iter().map(Slot::InMemory).collect()
+        };
+        self.states.extend(ids.into_iter().zip(slots));
+        Ok(())
+    }
+
+    /// Finds an entity that the snapshot would omit. A spec needs no quorum, so it can reach the voters after the first state.
+    fn entity_without_spec(&self) -> Option<&ChildId> {
+        let mut alone = self.states.iter().filter(|(id, _)| !self.specs.contains_key(*id));
+        let found = alone.find(|(_, it)| matches!(it, Slot::InMemory(it) if is_entity_state(it)));
+        found.map(|(id, _)| id)
+    }
+
+    fn finish(mut self, plan: DumpPlan, outline: &mut ClusterSnapshot) -> Dump {
+        outline.cordons = self.cordons.into_iter().collect();
+        outline.sets = self.sets.into_iter().collect();
+        let child = |(id, spec)| DumpedChild { state: self.states.remove(&id), id, spec };
+        let children: Vec<_> = self.specs.into_iter().map(child).collect();
+        let batches = batches(&children, |it| it.state.is_some());
+        let batches = batches.into_iter().map(Vec::from).collect();
+        Dump { plan, spool: self.spool, batches, count: children.len(), obstacle: None }
+    }
+}
+
+fn set<K: Ord>(map: &mut BTreeMap<K, Record>, key: K, record: Option<Record>) {
+    match record {
+        Some(record) => map.insert(key, record),
+        None => map.remove(&key),
+    };
+}

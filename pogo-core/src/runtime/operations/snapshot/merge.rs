@@ -1,0 +1,294 @@
+//! Writes the children of a snapshot, in an order in which none meets another whose state is not back yet.
+//!
+//! A first pass writes the states of all children that the cluster lacks. If a message or a client then creates such a child,
+//! it inherits the saved state. A second pass plans each child again, and writes the specs by [`Phase`].
+
+use std::{
+    collections::BTreeSet,
+    io::{self, Read, Seek},
+    sync::{Arc, Mutex},
+};
+
+use super::{
+    SnapshotError, batches, blocking,
+    file::IndexedChild,
+    restore::{RestoreOptions, RestoreReport},
+    revival::without_outdated_schedule,
+    target::Target,
+    unavailable,
+};
+use crate::{
+    id::ChildId,
+    membership::{Expect, Put},
+    node::{
+        alarm_key,
+        snapshot::{ClusterSnapshot, RestorePlan, SavedChild, Stored, is_runnable},
+    },
+    store::lock,
+};
+
+/// How often a child is planned again if its records change between the read and the write.
+const ATTEMPTS: usize = 4;
+
+pub(super) trait ReadSeek: Read + Seek + Send {}
+
+impl<T: Read + Seek + Send> ReadSeek for T {}
+
+/// Where the saved states are.
+pub(super) enum Source<'a> {
+    /// The whole children, in the order of the index.
+    Memory(&'a [SavedChild]),
+    File(Arc<Mutex<Box<dyn ReadSeek>>>),
+}
+
+/// The order of the second pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Paused and ended children. A message would otherwise create them as running ones.
+    Inactive,
+    /// Entities that send nothing until they are called. The first pass cannot protect one that is revived or already exists.
+    Passive,
+    Active,
+}
+
+/// A child with its state.
+struct Loaded<'a> {
+    indexed: &'a IndexedChild,
+    saved: SavedChild,
+}
+
+/// The writes for one child, and the records that they replace.
+struct Planned<'a> {
+    child: Loaded<'a>,
+    stored: Stored,
+    plan: RestorePlan,
+}
+
+/// A restore whose checks have passed.
+pub(super) struct Merge<'a> {
+    pub(super) target: Target,
+    pub(super) outline: &'a ClusterSnapshot,
+    pub(super) children: &'a [IndexedChild],
+    pub(super) source: Source<'a>,
+    pub(super) options: RestoreOptions,
+    pub(super) report: RestoreReport,
+    /// The children whose state the first pass has written.
+    pub(super) prepared: BTreeSet<ChildId>,
+}
+
+impl<'a> Merge<'a> {
+    pub(super) async fn run(
+        mut self,
+        mut progress: impl FnMut(&RestoreReport),
+    ) -> Result<RestoreReport, SnapshotError> {
+        if !self.options.dry_run && !self.options.overwrite {
+            for batch in self.batches_of(|it| it.has_state) {
+                self.prepare(&batch).await?;
+                progress(&self.report);
+            }
+        }
+        for phase in [Phase::Inactive, Phase::Passive, Phase::Active] {
+            for batch in self.batches_of(|it| self.phase(it) == phase) {
+                self.restore_batch(&batch).await?;
+                progress(&self.report);
+            }
+        }
+        let RestoreReport { skipped, would_restore, recreated, paused, .. } = &mut self.report;
+        for ids in [skipped, would_restore, recreated, paused] {
+            ids.sort_unstable();
+        }
+        Ok(self.report)
+    }
+
+    /// Returns the positions of the selected children.
+    fn batches_of(&self, select: impl Fn(&IndexedChild) -> bool) -> Vec<Vec<usize>> {
+        let selected: Vec<_> = self.children.iter().enumerate().filter(|it| select(it.1)).collect();
+        let batches = batches(&selected, |(_, it)| it.has_state).into_iter();
+        batches.map(|batch| batch.iter().map(|(at, _)| *at).collect()).collect()
+    }
+
+    fn phase(&self, child: &IndexedChild) -> Phase {
+        if child.is_paused_or_ended || self.pauses(child) {
+            Phase::Inactive
+        } else if child.entity.as_ref().is_some_and(|it| !it.has_outbox && !it.has_alarm) {
+            Phase::Passive
+        } else {
+            Phase::Active
+        }
+    }
+
+    fn pauses(&self, child: &IndexedChild) -> bool {
+        self.options.paused
+            && !child.is_paused_or_ended
+            && child.entity.as_ref().is_some_and(|it| it.has_outbox)
+    }
+
+    async fn load(&self, batch: &[usize]) -> Result<Vec<Loaded<'a>>, SnapshotError> {
+        let indexed: Vec<_> = batch.iter().filter_map(|at| self.children.get(*at)).collect();
+        let saved: Vec<_> = match &self.source {
+            Source::Memory(all) => batch.iter().filter_map(|at| all.get(*at)).cloned().collect(),
+            Source::File(file) => {
+                let file = Arc::clone(file);
+                let owned: Vec<IndexedChild> = indexed.iter().copied().cloned().collect();
+                let load = move || -> io::Result<_> {
+                    owned.iter().map(|it| it.load(&mut *lock(&file))).collect()
+                };
+                let loaded = blocking(load).await;
+                loaded.map_err(|error| SnapshotError::File { reason: error.to_string() })?
+            }
+        };
+        let both = indexed.into_iter().zip(saved);
+        Ok(both.map(|(indexed, saved)| Loaded { indexed, saved }).collect())
+    }
+
+    async fn plan(&self, children: Vec<Loaded<'a>>) -> Result<Vec<Planned<'a>>, SnapshotError> {
+        let member = &self.target.member;
+        let ids: Vec<_> = children.iter().map(|it| it.saved.id.clone()).collect();
+        member.retrying(|| member.check_synced()).await?;
+        let stored = member.retrying(|| member.get_children(&ids)).await?;
+        let held: Vec<_> =
+            member.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
+        let now = member.clock().now().wall;
+        let mut planned = Vec::with_capacity(children.len());
+        for ((mut child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
+            if let Some(stateless) = without_outdated_schedule(&child.saved, &stored) {
+                child.saved = stateless;
+            }
+            let plan = child.saved.plan(&stored, is_held, self.options.revive, now);
+            planned.push(Planned { child, stored, plan });
+        }
+        Ok(planned)
+    }
+
+    /// Writes the states of the children that the cluster lacks. Nothing runs as a result. It omits stopped children, because
+    /// a start after a stop inherits no earlier state.
+    async fn prepare(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
+        let member = &self.target.member;
+        let planned = self.plan(self.load(batch).await?).await?;
+        let absent = planned.into_iter().filter(|it| it.stored.spec.is_none());
+        let (ids, states): (Vec<_>, Vec<_>) =
+            absent.filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
+        let stale = member.retrying(|| member.put_records(&states)).await?;
+        let written = ids.into_iter().zip(&states).filter(|(_, put)| !stale.contains(&put.key));
+        self.prepared.extend(written.map(|(id, _)| id));
+        Ok(())
+    }
+
+    async fn restore_batch(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
+        let RestoreOptions { overwrite, dry_run, .. } = self.options;
+        let mut open = Vec::new();
+        for child in self.load(batch).await? {
+            if overwrite && self.target.member.overwrite(&child.saved, dry_run).await? {
+                self.report.restored += 1;
+                self.report.would_restore.extend(dry_run.then_some(child.saved.id));
+            } else {
+                open.push(child);
+            }
+        }
+        for _ in 0..ATTEMPTS {
+            if !open.is_empty() {
+                open = self.restore_children(open).await?;
+            }
+        }
+        self.report.skipped.extend(open.into_iter().map(|it| it.saved.id));
+        Ok(())
+    }
+
+    /// Restores one batch. Returns the children whose records changed between read and write.
+    async fn restore_children(
+        &mut self,
+        children: Vec<Loaded<'a>>,
+    ) -> Result<Vec<Loaded<'a>>, SnapshotError> {
+        let mut others = Vec::new();
+        let mut changed = Vec::new();
+        let mut again = Vec::new();
+        for mut planned in self.plan(children).await? {
+            let id = &planned.child.saved.id;
+            let alarm = self.outline.alarms.get(id).filter(|_| !planned.plan.is_skipped).cloned();
+            others.extend(planned.plan.fork.take());
+            others.extend(alarm.map(|record| Put {
+                key: alarm_key(id),
+                record,
+                expect: Expect::Newer,
+            }));
+            if planned.plan.state.is_some() || planned.plan.spec.is_some() {
+                changed.push(planned);
+            } else if planned.plan.is_skipped && planned.stored.spec.is_none() {
+                // An instance has appeared since the read. Only its records show whether it has the saved state.
+                again.push(planned.child);
+            } else {
+                self.count_unwritten(&planned);
+            }
+        }
+        if !self.options.dry_run {
+            let member = &self.target.member;
+            member.retrying(|| member.put_records(&others)).await?;
+            again.extend(self.write(&mut changed).await?);
+        }
+        for Planned { child, .. } in &changed {
+            self.count_restored(child.indexed);
+            let paused = self.pauses(child.indexed).then(|| child.saved.id.clone());
+            self.report.paused.extend(paused);
+        }
+        Ok(again)
+    }
+
+    /// Performs the plans. Removes and returns the children whose records have changed meanwhile.
+    async fn write(
+        &self,
+        planned: &mut Vec<Planned<'a>>,
+    ) -> Result<Vec<Loaded<'a>>, SnapshotError> {
+        let member = &self.target.member;
+        for it in planned.iter().filter(|it| it.exists() && self.pauses(it.child.indexed)) {
+            let paused = member.pause_child(&it.child.saved.id).await;
+            paused.map_err(|error| unavailable(&format!("cannot pause an entity: {error}")))?;
+        }
+        // A child starts as soon as its spec is written, so its state must be stored first.
+        let states: Vec<_> = planned.iter_mut().filter_map(|it| it.plan.state.take()).collect();
+        let mut stale = member.retrying(|| member.put_records(&states)).await?;
+        let mut specs = Vec::new();
+        for Planned { child, stored, plan } in planned.iter_mut() {
+            let put = plan.spec.take().filter(|_| !child.saved.has_key_in(&stale));
+            let Some(mut put) = put else { continue };
+            if let Some(spec) = child.saved.runnable_spec() {
+                self.target.adapt(&mut put.record, &spec, stored, self.pauses(child.indexed));
+            }
+            specs.push(put);
+        }
+        stale.extend(member.retrying(|| member.put_records(&specs)).await?);
+        let again = planned.extract_if(.., |it| it.child.saved.has_key_in(&stale));
+        let again = again.map(|it| it.child).collect();
+        let restored = planned.iter().map(|it| it.child.saved.id.clone()).collect();
+        member.accept_rollbacks(restored).await?;
+        Ok(again)
+    }
+
+    fn count_restored(&mut self, child: &IndexedChild) {
+        let report = &mut self.report;
+        report.restored += 1;
+        report.would_restore.extend(self.options.dry_run.then(|| child.stateless.id.clone()));
+        report.pending_effects += child.entity.as_ref().map_or(0, |it| it.effects);
+    }
+
+    /// Counts a child that needs no write.
+    fn count_unwritten(&mut self, planned: &Planned<'_>) {
+        let Planned { child: Loaded { indexed, saved }, stored, plan } = planned;
+        if self.prepared.contains(&saved.id) && saved.is_continued(stored) {
+            // A message or a client has created it from the state of the first pass.
+            self.count_restored(indexed);
+        } else if plan.is_skipped {
+            let is_recreated = (self.options.revive && saved.is_recreated(stored))
+                || (indexed.entity.is_some() && saved.is_created_anew(stored));
+            self.report.skipped.push(saved.id.clone());
+            self.report.recreated.extend(is_recreated.then(|| saved.id.clone()));
+        } else {
+            self.report.unchanged += 1;
+        }
+    }
+}
+
+impl Planned<'_> {
+    fn exists(&self) -> bool {
+        self.stored.spec.as_ref().is_some_and(is_runnable)
+    }
+}

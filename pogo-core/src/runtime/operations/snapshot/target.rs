@@ -1,0 +1,168 @@
+//! Checks that the target of a restore can run the saved children, and adapts entities to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions};
+use crate::{
+    id::{ChildId, Kind, Scope},
+    membership::{Capabilities, MembershipError},
+    node::{
+        Inspect,
+        snapshot::{ClusterSnapshot, Stored, adapted_spec, on_demand_spec},
+    },
+    record::Record,
+    runtime::handle::supervisor::Supervisor,
+    spec::{ChildSpec, Exclusivity},
+};
+
+/// The cluster into which a snapshot is restored.
+pub(super) struct Target {
+    pub(super) member: Supervisor<()>,
+    pub(super) capabilities: Capabilities,
+    /// The mode that the cluster gives each kind of entity, unless this member's `configure` names one.
+    modes: BTreeMap<Kind, Option<Exclusivity>>,
+}
+
+impl Target {
+    pub(super) async fn read(
+        member: Supervisor<()>,
+        children: &[IndexedChild],
+    ) -> Result<Self, SnapshotError> {
+        let capabilities = member.retrying(|| member.check_synced()).await?;
+        let mut kinds = entity_kinds(children);
+        let code = member.inner.kinds.clone();
+        let modes = member.read(move |node| {
+            kinds.extend(node.entity_kinds());
+            let with_mode = |kind: Kind| {
+                let own = code.code(&kind).and_then(|it| it.entity_settings());
+                let mode = node.mode_of_kind(&kind, own.map(|it| it.mode(&kind)));
+                (kind, mode)
+            };
+            kinds.into_iter().map(with_mode).collect()
+        });
+        let modes = modes.await?;
+        Ok(Self { member, capabilities, modes })
+    }
+
+    /// Returns the scope of `snapshot` if it is known to differ from this one.
+    pub(super) fn other_scope<'a>(&self, snapshot: &'a ClusterSnapshot) -> Option<&'a str> {
+        let own = self.member.inner.scope.as_ref()?;
+        snapshot.scope().filter(|it| *it != own.as_str())
+    }
+
+    /// Refuses entities from the scope `saved` if no member runs any of their kinds. Their service would not find them.
+    pub(super) async fn check_scope(
+        &self,
+        saved: &str,
+        children: &[IndexedChild],
+    ) -> Result<(), SnapshotError> {
+        let mut entities = children.iter().filter(|it| it.entity.is_some());
+        let count = entities.clone().count();
+        let Some(first) = entities.next() else { return Ok(()) };
+        let kinds = entity_kinds(children);
+        if self.member.read(move |node| kinds.iter().any(|it| node.is_kind_offered(it))).await? {
+            return Ok(());
+        }
+        let own = self.member.inner.scope.as_ref().map_or("", Scope::as_str);
+        let reason = format!(
+            "the snapshot is from the scope {saved:?}, and no member of the scope {own:?} runs the kinds of its entities \
+             (restore through a member of the scope {saved:?}, or use the other-scope option)"
+        );
+        Err(SnapshotError::CannotRun { count, id: first.stateless.id.clone(), reason })
+    }
+
+    pub(super) async fn check_runnable(
+        &self,
+        children: &[IndexedChild],
+        options: RestoreOptions,
+    ) -> Result<(), SnapshotError> {
+        let mut refusals = Vec::new();
+        for batch in children.chunks(BATCH) {
+            let mut specs = Vec::new();
+            for IndexedChild { stateless: child, largest_value, .. } in batch {
+                let max = self.capabilities.max_value_bytes;
+                if *largest_value > max {
+                    let error = MembershipError::TooLarge { len: *largest_value, max };
+                    refusals.push((child.id.clone(), error.to_string()));
+                } else if let Some(mut spec) = child.runnable_spec() {
+                    spec.exclusivity = self.mode(&spec, &child.spec, None);
+                    match self.member.check(&spec) {
+                        Ok(()) => specs.push(spec),
+                        Err(error) => refusals.push((spec.id, error.to_string())),
+                    }
+                }
+            }
+            let check = move |node: Inspect<'_>| {
+                let refused = specs.into_iter().filter_map(|spec| refusal(node, spec, options));
+                refused.collect::<Vec<_>>()
+            };
+            refusals.extend(self.member.read(check).await?);
+        }
+        let count = refusals.len();
+        let first = refusals.into_iter().min();
+        first.map_or(Ok(()), |(id, reason)| Err(SnapshotError::CannotRun { count, id, reason }))
+    }
+
+    /// Gives the spec record of an entity the mode of this cluster, and pauses it if `pause` is set.
+    pub(super) fn adapt(
+        &self,
+        record: &mut Record,
+        spec: &ChildSpec,
+        stored: &Stored,
+        pause: bool,
+    ) {
+        let mode = self.mode(spec, record, stored.spec.as_ref());
+        if (pause || mode != spec.exclusivity)
+            && let Some(adapted) = adapted_spec(record, mode, pause)
+        {
+            *record = adapted;
+        }
+    }
+
+    /// Returns the mode of the child whose `spec` is in `record`. `current` is the spec record that the cluster has.
+    fn mode(
+        &self,
+        spec: &ChildSpec,
+        record: &Record,
+        current: Option<&Record>,
+    ) -> Option<Exclusivity> {
+        let saved = spec.exclusivity;
+        let of_kind = self.modes.get(&spec.kind).filter(|_| on_demand_spec(record).is_some());
+        let Some(of_kind) = of_kind else { return saved };
+        // Only R39 can safely change the mode of an entity that exists.
+        if let Some(current) = current.and_then(on_demand_spec) {
+            return current.exclusivity;
+        }
+        match self.member.inner.kinds.code(&spec.kind).and_then(|it| it.entity_settings()) {
+            Some(settings) => {
+                let configured = settings.spec(spec.id.clone(), &spec.kind);
+                configured.map_or(saved, |it| it.exclusivity.or(*of_kind))
+            }
+            // A backend implies no other mode than a quorum, so the entity's code has named this one.
+            None if matches!(saved, Some(Exclusivity::Strict | Exclusivity::Available)) => saved,
+            None => *of_kind,
+        }
+    }
+}
+
+fn entity_kinds(children: &[IndexedChild]) -> BTreeSet<Kind> {
+    children.iter().filter_map(|it| Some(it.entity.as_ref()?.kind.clone())).collect()
+}
+
+/// Returns a child's id and the reason why the cluster cannot run it, if there is one.
+fn refusal(
+    node: Inspect<'_>,
+    spec: ChildSpec,
+    options: RestoreOptions,
+) -> Option<(ChildId, String)> {
+    let id = spec.id.clone();
+    let reason = match node.check_supported(spec) {
+        Err(error) => error.to_string(),
+        Ok(spec) if options.allow_pending || node.has_spec(&spec) => return None,
+        Ok(spec) => format!(
+            "{} (add a suitable member, or use the allow-pending option)",
+            node.unplaceable(&spec)?
+        ),
+    };
+    Some((id, reason))
+}

@@ -1,0 +1,115 @@
+//! Copies the records of a scope as of one instant, for an exact snapshot.
+//!
+//! A dump has three steps. In each, this peer sends a [`Request`] and waits for the responses:
+//!
+//! 1. `Sync`: each voter sends the records in which it differs. This leaves little for the next step.
+//! 2. `Hold`: enough voters to block every quorum delay their acknowledgements, and send their differences again. This peer
+//!    then copies its replica.
+//! 3. `Release`: those voters resume, and confirm that their hold had not expired.
+//!
+//! Every write in the copy began before the release. Every write that was complete by then has been acknowledged by one of
+//! those voters before its hold, so the copy has it too. Without a quorum, all live peers take part.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pogo_core::{id::Scope, membership::DumpPage};
+
+use super::{CallId, quorum::Quorum, view::View};
+use crate::{
+    message::{DUMP, IN_MEMORY},
+    peer::PeerId,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Sync,
+    Hold,
+    Release,
+}
+
+/// One step of a dump. It is encoded as the id of an empty read, which 0.5.0 and earlier answer with the same id. That answer
+/// is a refusal, and the id plus one is a success.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Request {
+    pub(super) dump: u64,
+    pub(super) step: Step,
+}
+
+impl Request {
+    pub(super) fn id(self, is_success: bool) -> u64 {
+        let step = match self.step {
+            Step::Sync => 0,
+            Step::Hold => 1,
+            Step::Release => 2,
+        };
+        DUMP | self.dump << 3 | step << 1 | u64::from(is_success)
+    }
+
+    /// Returns the request and whether it has succeeded, or `None` if `id` belongs to no dump.
+    pub(super) fn parse(id: u64) -> Option<(Self, bool)> {
+        let bits = id.checked_sub(DUMP).filter(|_| id < IN_MEMORY)?;
+        let step = match bits >> 1 & 3 {
+            0 => Step::Sync,
+            1 => Step::Hold,
+            2 => Step::Release,
+            _ => return None,
+        };
+        Some((Self { dump: bits >> 3, step }, bits & 1 == 1))
+    }
+}
+
+/// A dump that this peer takes.
+#[derive(Debug)]
+pub(super) struct Dump {
+    pub(super) call: CallId,
+    pub(super) scope: Scope,
+    pub(super) quorum: Option<Quorum>,
+    pub(super) step: Step,
+    /// The peers that have not responded in this step.
+    pub(super) missing: BTreeSet<PeerId>,
+    /// The other peers that have completed the first step.
+    pub(super) holders: BTreeSet<PeerId>,
+    /// Whether a peer has refused the first step.
+    pub(super) has_older_peer: bool,
+    pub(super) copy: Option<DumpPage>,
+}
+
+impl Dump {
+    /// Returns whether no write can complete without this peer or a holder.
+    pub(super) fn blocks_writes(&self, view: &View) -> bool {
+        let holds = |peer: PeerId| peer == view.me() || self.holders.contains(&peer);
+        // A cluster has fewer than twice as many voters, so a quorum of holders also outnumbers those that are not visible.
+        self.quorum.as_ref().map_or(self.missing.is_empty() && !self.has_older_peer, |it| {
+            it.is_hosted_by(view, holds) && !it.is_hosted_by(view, |peer| !holds(peer))
+        })
+    }
+
+    /// Returns why the current step has failed.
+    pub(super) const fn failure(&self) -> &'static str {
+        match self.step {
+            Step::Sync if self.has_older_peer => {
+                "members of 0.5.0 or earlier must be upgraded first"
+            }
+            Step::Sync if self.quorum.is_some() => "too few voters have responded",
+            Step::Sync => "a member has not responded",
+            Step::Hold | Step::Release => {
+                "the members did not sync within a quarter of a detection window"
+            }
+        }
+    }
+}
+
+/// The dumps that this peer takes, by number.
+#[derive(Debug, Default)]
+pub(super) struct Dumps {
+    pub(super) open: BTreeMap<u64, Dump>,
+    last: u64,
+}
+
+impl Dumps {
+    pub(super) fn add(&mut self, dump: Dump) -> u64 {
+        self.last += 1;
+        self.open.insert(self.last, dump);
+        self.last
+    }
+}

@@ -1,0 +1,141 @@
+//! Takes this peer's [dumps](crate::engine::dumps) through their steps, and serves those of other peers.
+
+use std::{collections::BTreeSet, num::NonZeroU32};
+
+use pogo_core::{
+    id::Scope,
+    membership::{Answer, DumpPage, MembershipError},
+};
+
+use crate::{
+    engine::{
+        CallId, Engine, LinkId, Output,
+        dumps::{Dump, Request, Step},
+        links::Purpose,
+        quorum::Quorum,
+        timers::Timer,
+    },
+    message::Message,
+    peer::{Address, PeerId},
+    shared_records::Hashes,
+};
+
+impl<A: Address> Engine<A> {
+    pub(super) fn begin_dump(&mut self, scope: Scope, size: Option<NonZeroU32>, call: CallId) {
+        let topology = self.topology();
+        if !self.swim.is_mesh() && (size.is_none() || topology.chosen_voters().is_none()) {
+            let what = "an exact snapshot of so many members, unless they have a quorum and most have `voter=no`";
+            let backend = self.config.backend;
+            return self.env.refuse(call, MembershipError::Unsupported { backend, what });
+        }
+        let quorum = size.map(|it| Quorum::new(&scope, it, &topology));
+        let mut missing = topology.expected_responders();
+        missing.retain(|peer| self.view.is_awaited(*peer, quorum.is_some()));
+        let number = self.dumps.add(Dump {
+            call,
+            scope,
+            quorum,
+            step: Step::Sync,
+            missing,
+            holders: BTreeSet::new(),
+            has_older_peer: false,
+            copy: None,
+        });
+        self.begin_step(number);
+    }
+
+    /// Sends the request of a dump's current step.
+    fn begin_step(&mut self, number: u64) {
+        let Some(dump) = self.dumps.open.get(&number) else { return };
+        let question = Request { dump: number, step: dump.step }.id(false);
+        let links: Vec<_> =
+            dump.missing.iter().filter_map(|it| self.links.subscribed(*it)).collect();
+        if !links.is_empty() {
+            let request = Message::Get { question, keys: Vec::new() };
+            self.links.send_to_all(links.clone(), request, &mut self.env);
+            if dump.step != Step::Release {
+                let hashes = Message::Sync(self.shared.leaf_hashes());
+                self.links.send_to_all(links, hashes, &mut self.env);
+            }
+        }
+        self.env.arm_after(Timer::Dump(number), self.config.timing.detection);
+        self.advance_dump(number);
+    }
+
+    pub(super) fn on_dump_response(&mut self, peer: PeerId, request: Request, is_success: bool) {
+        let Some(dump) = self.dumps.open.get_mut(&request.dump) else { return };
+        if dump.step != request.step || !dump.missing.remove(&peer) {
+            return;
+        }
+        match (request.step, is_success) {
+            (Step::Sync, true) => drop(dump.holders.insert(peer)),
+            (Step::Sync, false) => dump.has_older_peer = true,
+            (Step::Hold | Step::Release, true) => {}
+            (Step::Hold | Step::Release, false) => return self.fail_dump(request.dump),
+        }
+        self.advance_dump(request.dump);
+    }
+
+    fn advance_dump(&mut self, number: u64) {
+        let own = (self.config.me, number);
+        let Some(dump) = self.dumps.open.get_mut(&number) else { return };
+        match dump.step {
+            Step::Sync if dump.blocks_writes(&self.view) => {
+                self.holds.begin(own, &mut self.env);
+                dump.step = Step::Hold;
+            }
+            Step::Sync | Step::Hold | Step::Release if !dump.missing.is_empty() => return,
+            Step::Sync => return self.fail_dump(number),
+            Step::Hold => {
+                let was_held = self.holds.end(own, &mut self.links, &mut self.env);
+                if !was_held || !dump.blocks_writes(&self.view) {
+                    return self.fail_dump(number);
+                }
+                dump.copy = Some(DumpPage::whole(self.shared.copy_of(&dump.scope)));
+                dump.step = Step::Release;
+            }
+            Step::Release => {
+                if let Some(copy) = dump.copy.take() {
+                    self.env.emit(Output::Answer { call: dump.call, answer: Answer::Dump(copy) });
+                }
+                self.dumps.open.remove(&number);
+                return self.env.timers.disarm(Timer::Dump(number));
+            }
+        }
+        dump.missing.clone_from(&dump.holders);
+        self.begin_step(number);
+    }
+
+    pub(in crate::engine) fn fail_dump(&mut self, number: u64) {
+        let Some(dump) = self.dumps.open.remove(&number) else { return };
+        self.env.timers.disarm(Timer::Dump(number));
+        if dump.step == Step::Hold {
+            self.holds.end((self.config.me, number), &mut self.links, &mut self.env);
+            let question = Request { dump: number, step: Step::Release }.id(false);
+            let links = dump.holders.iter().filter_map(|it| self.links.subscribed(*it)).collect();
+            let release = Message::Get { question, keys: Vec::new() };
+            self.links.send_to_all(links, release, &mut self.env);
+        }
+        let backend = self.config.backend;
+        let reason = dump.failure().to_owned();
+        self.env.refuse(dump.call, MembershipError::Unavailable { backend, reason });
+    }
+
+    pub(super) fn on_dump_request(&mut self, peer: PeerId, link: LinkId, request: Request) {
+        if request.step != Step::Release {
+            return self.holds.announce(link, request, &self.links);
+        }
+        let was_held = self.holds.end((peer, request.dump), &mut self.links, &mut self.env);
+        self.links.send(link, Message::Answered(request.id(was_held)), &mut self.env);
+    }
+
+    /// Responds to the request that preceded a peer's hashes.
+    pub(super) fn on_leaf_hashes(&mut self, peer: PeerId, link: LinkId, nodes: &[(u16, Hashes)]) {
+        let Some(request) = self.holds.take_announced(link) else { return };
+        if request.step == Step::Hold {
+            self.holds.begin((peer, request.dump), &mut self.env);
+        }
+        let records = self.shared.in_differing_leaves(nodes);
+        self.send_paced(vec![link], Purpose::Reply(request.id(true)), records);
+    }
+}
