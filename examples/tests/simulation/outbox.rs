@@ -2,7 +2,6 @@
 
 use std::{
     convert::Infallible,
-    future::pending,
     time::{Duration, SystemTime},
 };
 
@@ -13,7 +12,6 @@ use pogo::{
 use pogo_sim::kit::{Entities, FaultTest, SimCluster};
 use pogo_test_support::by_tier;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use crate::{
     account::{Account, audit},
@@ -63,7 +61,7 @@ impl Hesitant {
     }
 
     async fn mail((): &(), (): (), _: EffectId) -> Result<(), Infallible> {
-        timeout(Duration::from_millis(300), pending::<()>()).await.unwrap_err();
+        tokio::time::sleep(Duration::from_millis(300)).await;
         Ok(())
     }
 
@@ -87,6 +85,7 @@ impl Hesitant {
 }
 
 impl Hesitant {
+    #[expect(clippy::unwrap_used, reason = "the name is valid")]
     fn shop(cx: &Context<Self>) -> HesitantRef {
         Self::named(cx.supervisor(), "shop").unwrap()
     }
