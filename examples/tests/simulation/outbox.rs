@@ -2,6 +2,7 @@
 
 use std::{
     convert::Infallible,
+    future::pending,
     time::{Duration, SystemTime},
 };
 
@@ -12,6 +13,7 @@ use pogo::{
 use pogo_sim::kit::{Entities, FaultTest, SimCluster};
 use pogo_test_support::by_tier;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use crate::{
     account::{Account, audit},
@@ -60,8 +62,10 @@ impl Hesitant {
         if cents.is_multiple_of(3) { Err(()) } else { Ok(()) }
     }
 
+    /// Takes virtual time, so that faults can interrupt it.
+    #[expect(clippy::unwrap_used, reason = "the future never completes")]
     async fn mail((): &(), (): (), _: EffectId) -> Result<(), Infallible> {
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        timeout(Duration::from_millis(300), pending::<()>()).await.unwrap_err();
         Ok(())
     }
 
