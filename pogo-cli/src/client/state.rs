@@ -2,6 +2,7 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     io,
     path::{Path, PathBuf},
     time::{Duration, UNIX_EPOCH},
@@ -12,12 +13,13 @@ use humantime::format_rfc3339_seconds;
 use hyper::Method;
 use pogo::{ChildState, StateChoice, StateVersion, snapshot::ReplacedState};
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::value::RawValue;
 
 use super::{
-    Answered, Client, ClientError, Target, children::path_of, control::is_unknown_route,
+    Answered, Client, ClientError, Target, children::path_of, control::is_unknown_route, print,
     table::table,
 };
-use crate::text::{self, printable, printable_name};
+use crate::text::{self, printable, printable_json, printable_name};
 
 /// The number of characters of a state that the table shows.
 const PREVIEW_CHARS: usize = 80;
@@ -42,6 +44,9 @@ pub(crate) struct StateArgs {
     /// standard input. For an entity, FILE has only the value of its own type
     #[arg(long, value_name = "FILE", conflicts_with = "choose")]
     set: Option<PathBuf>,
+    /// Prints only the current state, as the JSON that --set takes
+    #[arg(long, conflicts_with_all = ["choose", "set"])]
+    bare: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -68,9 +73,31 @@ pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
         }
         None => request(&client, Method::GET, &path, None).await?,
     };
+    if args.bare {
+        print(&(printable_json(bare(&state)?) + "\n"))?;
+        return Ok(Answered::Done);
+    }
     let confirmation = args.choose.as_deref().map(confirmation).unwrap_or_default();
     client.show(&state, |state| confirmation + &to_text(state))?;
     Ok(Answered::Done)
+}
+
+/// Returns the application's part of the current state. It stays text, because parsing would round large numbers.
+fn bare(state: &ChildState) -> Result<&str, ClientError> {
+    let id = printable_name(state.id.as_str());
+    let none = |error| ClientError::Refused { error, code: "no_state".to_owned() };
+    let json = match &state.current {
+        Some(current) => current.state.get(),
+        None if state.is_missing => return Err(none(format!("the checkpoint of {id} is missing"))),
+        None => return Err(none(format!("{id} has no stored state"))),
+    };
+    if !json.starts_with(r#"{"entity_format":"#) {
+        return Ok(json);
+    }
+    let fields: BTreeMap<String, &RawValue> =
+        serde_json::from_str(json).map_err(io::Error::from)?;
+    let own = fields.get("state").copied().map(RawValue::get);
+    own.ok_or_else(|| none(format!("{id} has been deleted, or was never written")))
 }
 
 async fn request<T: DeserializeOwned>(
@@ -177,6 +204,22 @@ fn row(name: &str, version: &StateVersion) -> [String; 4] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bare_state_is_the_stored_text_without_the_records_of_an_entity() {
+        let bare_of = |stored: &str| {
+            let json = format!(
+                r#"{{"id": "a", "is_missing": false, "forks": [],
+                    "current": {{"name": "a", "checkpoints": 1, "state": {stored}}}}}"#
+            );
+            bare(&serde_json::from_str(&json).unwrap()).map(str::to_owned).ok()
+        };
+        for own in [r#"{"state":340282366920938463463374607431768211455,"a":1.10}"#, "null"] {
+            let checkpoint = format!(r#"{{"entity_format":1,"state":{own},"keys":[]}}"#);
+            assert_eq!([bare_of(own).unwrap(), bare_of(&checkpoint).unwrap()], [own, own]);
+        }
+        assert_eq!(bare_of(r#"{"entity_format":1,"keys":[]}"#), None);
+    }
 
     #[test]
     fn table_names_each_fork_and_shortens_long_states() {
