@@ -61,15 +61,26 @@ fn format_of(json: &[u8]) -> Option<u32> {
     Some(header.entity_format)
 }
 
-/// Returns the contents of a checkpoint, whose state need not be valid. A bare or damaged one has no records to keep.
+/// Returns the contents of a checkpoint, whose state need not be valid. Only the bare state of a hand-written child has no
+/// records to keep.
 fn records_of(checkpoint: Option<&[u8]>) -> Result<Contents, String> {
-    let Some(checkpoint) = checkpoint.filter(|it| it.starts_with(PREFIX.as_bytes())) else {
-        return Ok(Contents::EMPTY);
-    };
-    if format_of(checkpoint) > Some(FORMAT_WITH_MESSAGES) {
+    let Some(checkpoint) = checkpoint else { return Ok(Contents::EMPTY) };
+    let format = format_of(checkpoint);
+    if format > Some(FORMAT_WITH_MESSAGES) {
         return Err("a newer release of Pogo has stored it: upgrade this member".to_owned());
     }
-    Ok(serde_json::from_slice(checkpoint).unwrap_or(Contents::EMPTY))
+    let is_bare = format.is_none()
+        && !checkpoint.starts_with(PREFIX.as_bytes())
+        && serde_json::from_slice::<&RawValue>(checkpoint).is_ok();
+    if is_bare {
+        return Ok(Contents::EMPTY);
+    }
+    pogo_core::json::decode(checkpoint).map_err(|error| {
+        format!(
+            "its checkpoint is damaged, so its keys and messages would be lost: {error}; to accept that, delete it with \
+             `pogo stop`, and then restore a snapshot with `--revive` or create it again"
+        )
+    })
 }
 
 fn encode<E>(mut contents: Contents) -> Result<Vec<u8>, String> {

@@ -68,7 +68,7 @@ pub(super) async fn set(
     change(async move { supervisor.set_state(&id, &state).await }).await.map(Json)
 }
 
-/// Runs a change to its end even if the client disconnects, because the child would otherwise stay paused.
+/// Runs a change to its end even if the client disconnects, because the child would otherwise stay paused for 45 s.
 async fn change<T: Send + 'static>(
     operation: impl Future<Output = Result<T, ChildStateError>> + Send + 'static,
 ) -> Result<T, ApiError> {

@@ -98,9 +98,9 @@ pub struct EntityMode {
 #[non_exhaustive]
 pub enum MissingState {
     /// The child waits until a snapshot is restored or an operator lets it start empty. This is the default for
-    /// strict and quorum children.
+    /// strict and quorum children, and for linearizable entities.
     Wait,
-    /// The child starts without state. This is the default for available children.
+    /// The child starts without state. This is the default for other available children.
     StartEmpty,
 }
 
@@ -212,10 +212,11 @@ impl Config {
         spec.exclusivity.unwrap_or(self.exclusivity)
     }
 
-    /// Returns what a child does if its checkpoint is missing (R9).
-    pub(super) fn on_missing_state(&self, spec: &ChildSpec) -> MissingState {
-        let is_available = self.exclusivity_of(spec) == Exclusivity::Available;
-        let default = if is_available { MissingState::StartEmpty } else { MissingState::Wait };
+    /// Returns what a child does if its checkpoint is missing (R9). A store makes a gated child linearizable in any mode.
+    pub(super) fn on_missing_state(&self, spec: &ChildSpec, has_store: bool) -> MissingState {
+        let has_one_history = self.exclusivity_of(spec) != Exclusivity::Available
+            || (has_store && self.is_gated(&spec.kind));
+        let default = if has_one_history { MissingState::Wait } else { MissingState::StartEmpty };
         self.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
 

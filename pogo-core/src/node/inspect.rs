@@ -53,6 +53,7 @@ pub struct ChildInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
     /// Why a starting child waits: the backend does not grant its claim (lock), or its checkpoint is missing.
+    /// A child also has a reason while it is paused only for a replacement of its state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }

@@ -33,6 +33,7 @@ mod entities;
 mod feature;
 mod garbage_collection;
 mod history;
+mod holds;
 mod idle_state;
 mod invariants;
 #[cfg(feature = "runtime")]
@@ -348,6 +349,7 @@ impl Node {
                 Timer::Stops => {}
                 Timer::Alarms => self.check_alarms(),
                 Timer::Reports => self.publisher.end_deferral(),
+                Timer::Hold(id) => self.on_hold_expired(id),
                 Timer::Leaving => self.on_departure_due(),
             }
         }

@@ -1,6 +1,6 @@
 //! Client requests to a node, with their replies and errors.
 
-use std::time::Duration;
+use std::{num::NonZeroU32, time::Duration};
 
 use super::inspect::ChildInfo;
 use crate::{
@@ -60,6 +60,13 @@ pub enum Request {
         /// The maximum duration of the drain.
         deadline: Duration,
     },
+    /// Pauses a child for the replacement with this number, unless it is paused. The pause expires. The reply is
+    /// [`Reply::Restarted`].
+    #[doc(hidden)]
+    Hold(ChildId, NonZeroU32),
+    /// Resumes a child if the replacement with this number has paused it. The reply is [`Reply::Restarted`].
+    #[doc(hidden)]
+    Release(ChildId, NonZeroU32),
 }
 
 /// How a start request treats an existing child with the same id.

@@ -39,6 +39,8 @@ pub(super) enum Timer {
     Alarms,
     /// Publishes the deferred reports (R32).
     Reports,
+    /// Ends the pause that a replacement has left behind (R41).
+    Hold(ChildId),
 }
 
 /// The node's timer queue. Each child also stores its own deadline.

@@ -115,6 +115,39 @@ async fn undecodable_state_is_reported_and_left_unchanged_until_it_is_replaced()
 }
 
 #[tokio::test]
+async fn checkpoint_with_damaged_records_is_not_replaced() {
+    let state = json!({"entity_format": 2, "state": {}, "outbox": "secret"});
+    let member = after_hand_written_child("damaged", state.clone()).await;
+    let error = member.set_state(&id(), &crate::replacement::account(7)).await.unwrap_err();
+    let error = error.to_string();
+    assert!(error.contains("damaged") && error.contains("$.outbox"), "{error}");
+    assert!(!error.contains("secret"), "{error}");
+    let stored = member.stored_state(&id()).await.unwrap().unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&stored).unwrap(), state);
+}
+
+/// Like a member of 0.4.0, the holder does not publish that the kind is an entity.
+#[tokio::test]
+async fn member_without_the_kind_does_not_replace_the_checkpoint_of_an_unannounced_entity() {
+    let builder =
+        |name| Supervisor::<MemoryOnly>::builder("unannounced").backend("memory://old").name(name);
+    let entity = async |(): (), cx: ChildContext<Value>| {
+        cx.checkpoint(&json!({"entity_format": 1, "state": 1})).await?;
+        cx.ready();
+        cx.stopping().await;
+        Ok(())
+    };
+    let old = builder("old").kind_fn("account", entity).start().await.unwrap();
+    let spec = ChildSpec::of_kind(id(), "account".parse().unwrap(), Args::new(&()).unwrap());
+    old.start_child(spec).await.unwrap();
+    old.wait_running(&id(), MINUTE).await.unwrap();
+    let new = builder("new").start().await.unwrap();
+    new.ready().await.unwrap();
+    let error = new.set_state(&id(), &2).await.unwrap_err().to_string();
+    assert!(error.contains("does not run the kind"), "{error}");
+}
+
+#[tokio::test]
 async fn panic_is_counted_as_a_failed_task() {
     let builder = Supervisor::<MemoryOnly>::builder("panic").backend("memory://panic");
     let member = builder.kind(Account::kind(Arc::default())).start().await.unwrap();

@@ -25,6 +25,8 @@ mod keys;
 #[cfg(test)]
 mod life_cycle;
 #[cfg(test)]
+mod losses;
+#[cfg(test)]
 mod messages;
 #[cfg(test)]
 mod metrics;

@@ -3,16 +3,16 @@
 use std::num::NonZeroU32;
 
 use pogo_core::{
+    node::Status,
     runtime::{ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, Supervisor},
     spec::Exclusivity,
 };
-use pogo_entity::EntityError;
 use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde_json::{Value, json};
 
 use crate::{
     bank::{Act, Bank, transfer},
-    fixture::{Account, Cluster, ID, MINUTE, SECOND, Then, id},
+    fixture::{Account, Cluster, ID, MINUTE, SECOND, Then, id, not_applied},
 };
 
 const QUORUM: Exclusivity = Exclusivity::Quorum { size: NonZeroU32::new(2).unwrap() };
@@ -62,18 +62,80 @@ fn fork_has_every_write_of_a_client_that_never_pauses() {
         let client = cluster.sim.spawn(async move {
             let mut acknowledged = 1;
             loop {
-                match entity.write(Account::add, Then::Reply).await {
-                    Ok(sum) if sum > 1e6 => return acknowledged,
-                    Ok(_) => acknowledged += 1,
-                    Err(EntityError::NotApplied { .. }) => crate::bank::work(SECOND / 100).await,
-                    Err(error) => panic!("{error}"),
+                if entity.write(Account::add, Then::Reply).await.unwrap() > 1e6 {
+                    return acknowledged;
                 }
+                acknowledged += 1;
             }
         });
         let fork = set(&mut cluster, account(1_000_000)).unwrap();
         cluster.run_for(SECOND * 2);
         let acknowledged = cluster.sim.finished(client).unwrap();
         assert_eq!((retained_sum(&mut cluster, &fork), cluster.sum()), (acknowledged, 1_000_001));
+    }
+}
+
+/// Begins a replacement through a member other than the holder, while a handler keeps the entity from stopping.
+fn begin_slow_replacement(cluster: &mut Cluster) -> String {
+    cluster.add(Then::Reply).unwrap();
+    cluster.via = cluster.holder();
+    drop(cluster.begin_add(Then::Wait, None));
+    cluster.run_for(SECOND / 10);
+    let operator = if cluster.via == "m0" { "m1" } else { "m0" };
+    let member = cluster.sim.supervisor(operator).unwrap();
+    drop(cluster.sim.spawn(async move { member.set_state(&id(), &account(100)).await }));
+    cluster.run_for(SECOND);
+    operator.to_owned()
+}
+
+#[test]
+fn pause_of_a_crashed_member_expires_and_calls_wait_for_that() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = Cluster::over(backend);
+        let operator = begin_slow_replacement(&mut cluster);
+        cluster.sim.crash(&operator).unwrap();
+        cluster.outside.gate.notify_one();
+        assert!(not_applied(cluster.add(Then::Reply), "its state is being replaced"));
+        assert_eq!(cluster.add(Then::Reply), Ok(3));
+    }
+}
+
+#[test]
+fn pause_by_a_client_during_a_replacement_stays() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = Cluster::over(backend);
+        begin_slow_replacement(&mut cluster);
+        let member = cluster.member();
+        cluster.sim.block_on(async move { member.pause_child(&id()).await }).unwrap().unwrap();
+        cluster.outside.gate.notify_one();
+        cluster.run_for(MINUTE * 2);
+        assert_eq!(cluster.lookup().unwrap().status, Status::Paused);
+        let member = cluster.member();
+        cluster.sim.block_on(async move { member.resume_child(&id()).await }).unwrap().unwrap();
+        assert_eq!(cluster.add(Then::Reply), Ok(101));
+    }
+}
+
+#[test]
+fn overlapping_replacements_take_turns_and_leave_nothing_paused() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = Cluster::over(backend);
+        for (delay, second) in (0..12).zip(["m1", "m0"].into_iter().cycle()) {
+            cluster.add(Then::Reply).unwrap();
+            let tasks = [("m0", 0, 100), (second, delay * delay, 200)].map(|(via, delay, sum)| {
+                let member = cluster.sim.supervisor(via).unwrap();
+                cluster.sim.spawn(async move {
+                    crate::bank::work(SECOND / 2_000 * delay).await;
+                    member.set_state(&id(), &account(sum)).await
+                })
+            });
+            cluster.run_for(SECOND * 2);
+            for task in tasks {
+                assert!(!cluster.sim.finished(task).unwrap().unwrap().is_paused);
+            }
+            assert_eq!(cluster.lookup().unwrap().status, Status::Running);
+            assert!([100, 200].contains(&cluster.sum()));
+        }
     }
 }
 

@@ -148,7 +148,11 @@ impl Action {
             | Self::Resume(child)
             | Self::Forwarded(
                 _,
-                Request::Restart(child) | Request::Pause(child) | Request::Resume(child),
+                Request::Restart(child)
+                | Request::Pause(child)
+                | Request::Resume(child)
+                | Request::Hold(child, _)
+                | Request::Release(child, _),
             ) => Some(child),
             _ => None,
         }
@@ -391,7 +395,12 @@ impl World {
 
     /// Informs the oracle of a request's outcome, and retries or continues the request.
     fn conclude(&mut self, host: &MemberName, call: Call, reply: &Reply) {
-        let verdicts = self.verdicts(host, reply, &call.changes);
+        let mut verdicts = self.verdicts(host, reply, &call.changes);
+        if matches!(call.ask.action, Action::Forwarded(_, Request::Hold(..) | Request::Release(..)))
+        {
+            // These may write nothing, and lose to any concurrent change.
+            verdicts.fill(Verdict::Unknown);
+        }
         let retries = self.options.retry_unapplied || self.is_healing;
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {

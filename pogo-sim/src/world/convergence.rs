@@ -96,6 +96,7 @@ impl World {
         }
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
         self.check_operations_finished()?;
+        self.check_holds_ended()?;
         self.check_sessions()?;
         self.check_digests()?;
         self.check_rebalanced()?;
@@ -112,6 +113,19 @@ impl World {
         let checked = self.laws.at_rest(self.now, &rest);
         self.missing = checked.as_ref().err().and_then(|violation| Missing::of(violation, self));
         checked
+    }
+
+    /// Checks that no child is still paused for a replacement of its state (R41).
+    fn check_holds_ended(&self) -> Result<(), Violation> {
+        let is_held = |id: &&ChildId| {
+            let nodes = self.expected_hosts().filter_map(|it| self.process(it));
+            let mut listed = nodes.filter_map(|(_, up)| up.node.inspect().child(id));
+            listed.any(|it| it.status == Status::Paused && it.waits_for.is_some())
+        };
+        self.replaced.iter().find(is_held).map_or(Ok(()), |id| {
+            let what = "the pause of a replacement has not ended".to_owned();
+            Err(Violation { law: "S30 replacement", child: Some(id.clone()), what })
+        })
     }
 
     /// Checks that no node is still waiting to restore the groups or the load bound (L9).

@@ -194,6 +194,8 @@ pub(crate) struct World {
     skipped_millis: i64,
     /// The children for which a decision of the operator is scheduled.
     undecided: BTreeSet<(Process, ChildId)>,
+    /// The children whose state the operator has tried to replace.
+    replaced: BTreeSet<ChildId>,
     idle: suspension::IdleChildren,
     alarms: alarms::Alarms,
     fatal: fatal_children::FatalChildren,
@@ -257,6 +259,7 @@ impl World {
             application: None,
             skipped_millis: 0,
             undecided: BTreeSet::new(),
+            replaced: BTreeSet::new(),
             idle: suspension::IdleChildren::default(),
             alarms: alarms::Alarms::default(),
             fatal: fatal_children::FatalChildren::default(),

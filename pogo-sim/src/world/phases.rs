@@ -23,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const KILLED_AGAIN: Duration = Duration::from_secs(60);
 /// The number of member crashes after which a child is quarantined (R11).
 const STRIKES: usize = 3;
+/// The time after which the pause of an interrupted replacement ends (R41).
+const HOLD_TIME: Duration = Duration::from_secs(45);
 
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
@@ -59,7 +61,8 @@ impl World {
             self.readmit_members();
             self.wake_idle_children();
             self.repeat_newest_list();
-            let deadline = began.max(self.last_strike) + self.options.settle;
+            let hold = if self.replaced.is_empty() { Duration::ZERO } else { HOLD_TIME };
+            let deadline = began.max(self.last_strike) + hold + self.options.settle;
             // L5 accepts no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));
             self.observe_wall_clocks();

@@ -30,6 +30,7 @@ impl World {
         if self.handles(&host).is_some_and(|it| it.replacements.contains_key(&child)) {
             return;
         }
+        self.replaced.insert(child.clone());
         self.exported += 1;
         let state = self.exported;
         let id = child.clone();

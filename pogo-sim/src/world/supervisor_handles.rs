@@ -225,7 +225,12 @@ impl World {
             }
             Request::Terminate(id) => vec![Action::Terminate(id.clone())],
             Request::TerminateMany(ids) => ids.iter().cloned().map(Action::Terminate).collect(),
-            Request::Restart(id) => vec![Action::Restart(id.clone())],
+            // Neither a hold nor its release decides whether the child is paused in steady state.
+            Request::Restart(id) | Request::Release(id, _) => vec![Action::Restart(id.clone())],
+            Request::Hold(id, _) => {
+                self.observe(&crate::observation::Observation::PauseRequested(id.clone()));
+                vec![Action::Restart(id.clone())]
+            }
             Request::Pause(id) => vec![Action::Pause(id.clone())],
             Request::Resume(id) => vec![Action::Resume(id.clone())],
             Request::List(request) => self.list_actions(host, request),

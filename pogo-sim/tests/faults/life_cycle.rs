@@ -47,6 +47,15 @@ fn only_a_resume_starts_a_paused_child() {
 }
 
 #[test]
+fn replacements_leave_nothing_paused_if_they_overlap_or_their_member_crashes() {
+    let ops = "4000 start m0 a,b stop=500ms\n5000 checkpoint a 200ms\n6000 set-state m0 a\n6000 set-state m1 a\n\
+        10000 set-state m2 b\n10200 crash m2 silent\n15000 heal";
+    for outcome in on_each_backend("", ops) {
+        assert_eq!(running(&outcome), "ab");
+    }
+}
+
+#[test]
 fn older_list_does_not_undo_a_newer_one() {
     let ops = "4000 apply m0 1 a,b\n6000 cut m2\n7000 apply m0 2 b,c value=2\n8000 apply m2 1 a,b\n\
         9000 heal\n20000 apply m1 1 a,b\n22000 heal";

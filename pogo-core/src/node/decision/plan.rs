@@ -380,9 +380,9 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
         }
         // Without a store, the announced entry may be one that no quorum has acknowledged.
         let is_rolled_back = context.session.has_central_store();
-        if (inheritance.state.is_none() || is_rolled_back)
-            && context.config.on_missing_state(local.spec()) == MissingState::Wait
-        {
+        let setting =
+            context.config.on_missing_state(local.spec(), context.session.has_compare_and_set());
+        if (inheritance.state.is_none() || is_rolled_back) && setting == MissingState::Wait {
             return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }
     }

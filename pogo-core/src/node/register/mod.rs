@@ -22,5 +22,5 @@ mod write;
 pub(in crate::node) use self::{
     desired::Desired,
     merge::{Context, merge},
-    write::{Intent, Put, Transition, Writer, finished, idle, revived, woken, write},
+    write::{Intent, Put, Transition, Writer, finished, idle, released, revived, woken, write},
 };

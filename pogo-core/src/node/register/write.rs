@@ -1,6 +1,10 @@
 //! Builds the record that a change writes. Only an explicit start revives a stopped child (R2, R20).
 
-use std::{num::NonZeroU64, sync::Arc, time::Duration};
+use std::{
+    num::{NonZeroU32, NonZeroU64},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::desired::Desired;
 use crate::{
@@ -44,14 +48,30 @@ pub(in crate::node) enum Transition {
     Pause,
     Resume,
     Wake,
+    /// Pauses the child for this replacement, unless it is paused (R41).
+    Hold(NonZeroU32),
+    /// Resumes the child if this replacement holds it.
+    Release(NonZeroU32),
 }
 
 impl Transition {
-    pub(in crate::node) fn apply(self, current: Option<Suspension>) -> Option<Suspension> {
+    /// Returns whether this is a client's decision. Any other transition loses to a concurrent change by a client.
+    pub(in crate::node) const fn is_update(self) -> bool {
+        matches!(self, Self::Pause | Self::Resume)
+    }
+
+    pub(in crate::node) fn apply(self, current: Activation) -> Activation {
+        let paused = current.with_suspension(Some(Suspension::Paused));
         match self {
-            Self::Pause => Some(Suspension::Paused),
-            Self::Resume => None,
-            Self::Wake => current.filter(|it| *it == Suspension::Paused),
+            Self::Pause => paused,
+            Self::Hold(_) | Self::Wake if current.suspension == paused.suspension => current,
+            Self::Hold(owner) => {
+                // The next start must know that the child was paused, but any client's pause or resume is later.
+                let toggled_at = current.toggled_at.or(Some(NonZeroU64::MIN));
+                Activation { held_by: Some(owner), toggled_at, ..paused }
+            }
+            Self::Release(owner) if current.held_by != Some(owner) => current,
+            Self::Resume | Self::Wake | Self::Release(_) => current.with_suspension(None),
         }
     }
 }
@@ -92,7 +112,7 @@ pub(in crate::node) fn write(
 
 fn version_of(intent: Intent<'_>, known: Option<&Desired>, plain: Version) -> Version {
     match (intent, known) {
-        (Intent::Put(_, Put::Transition(Transition::Wake)), Some(known)) => {
+        (Intent::Put(_, Put::Transition(transition)), Some(known)) if !transition.is_update() => {
             plain.succeeding(known.version)
         }
         (Intent::Put(_, Put::Replace | Put::Restart | Put::Transition(_)), Some(known)) => {
@@ -151,25 +171,21 @@ fn value_of(
 
 /// Carries over the activation of a child that has not ended. A new spec leaves the child suspended (R32).
 fn with_activation(next: SpecRecord, current: SpecRecord, put: Put<'_>, time: u64) -> SpecRecord {
-    let Activation { suspension, state, mut toggled_at, .. } = current.activation;
     let former = current.activation;
-    if matches!(put, Put::Transition(Transition::Pause | Transition::Resume)) {
-        toggled_at = NonZeroU64::new(time);
+    let is_same_kind = current.spec.kind == next.spec.kind;
+    if let Put::Transition(transition) = put {
+        let mut changed = SpecRecord { activation: transition.apply(former), ..current };
+        if transition.is_update() {
+            changed.over = next.over;
+            changed.activation.toggled_at = NonZeroU64::new(time);
+        }
+        return changed;
     }
-    let state = state.filter(|_| current.spec.kind == next.spec.kind);
-    let (suspension, record) = if let Put::Transition(transition) = put {
-        let over = if transition == Transition::Wake { current.over } else { next.over };
-        (transition.apply(suspension), SpecRecord { over, ..current })
-    } else if put == Put::Restart || current.spec.kind != next.spec.kind {
-        // A child of another kind may never be called.
-        (Transition::Wake.apply(suspension), next)
-    } else {
-        (suspension, next)
-    };
-    SpecRecord {
-        activation: Activation { state, toggled_at, ..former.with_suspension(suspension) },
-        ..record
-    }
+    // A child of another kind may never be called.
+    let wakes = put == Put::Restart || !is_same_kind;
+    let mut activation = if wakes { Transition::Wake.apply(former) } else { former };
+    activation.state = former.state.filter(|_| is_same_kind);
+    SpecRecord { activation, ..next }
 }
 
 /// Sets the declaration. Every change keeps the child in its set (R33).
@@ -210,9 +226,13 @@ pub(in crate::node) fn idle(
 
 /// Returns the record that wakes an idle child. It equals the record that a call writes (R35).
 pub(in crate::node) fn woken(known: &Desired, boot: BootId, time: u64) -> Option<Record> {
+    succeeding(known, Transition::Wake.apply(known.activation()?), boot, time)
+}
+
+/// Returns the record that ends an expired hold. It equals the record that its owner would write (R41).
+pub(in crate::node) fn released(known: &Desired, boot: BootId, time: u64) -> Option<Record> {
     let current = known.activation()?;
-    let suspension = Transition::Wake.apply(current.suspension);
-    succeeding(known, current.with_suspension(suspension), boot, time)
+    succeeding(known, Transition::Release(current.held_by?).apply(current), boot, time)
 }
 
 fn succeeding(known: &Desired, activation: Activation, boot: BootId, time: u64) -> Option<Record> {

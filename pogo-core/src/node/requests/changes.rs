@@ -454,7 +454,7 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
         }
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
         (
-            Change::Transition(Transition::Pause | Transition::Resume),
+            Change::Transition(Transition::Pause | Transition::Resume | Transition::Hold(_)),
             Reply::Restarted(Ok(true)),
         ) => true,
         (

@@ -40,6 +40,12 @@ impl Node {
             Request::Resume(id) => {
                 self.open_one(request, id, Change::Transition(Transition::Resume));
             }
+            Request::Hold(id, owner) => {
+                self.open_one(request, id, Change::Transition(Transition::Hold(owner)));
+            }
+            Request::Release(id, owner) => {
+                self.open_one(request, id, Change::Transition(Transition::Release(owner)));
+            }
             Request::Activate { id, spec } => self.on_wake(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
@@ -60,6 +66,8 @@ impl Node {
             Request::Restart(_)
             | Request::Pause(_)
             | Request::Resume(_)
+            | Request::Hold(..)
+            | Request::Release(..)
             | Request::Activate { .. } => Reply::Restarted(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);

@@ -13,6 +13,7 @@ use crate::{
         ChildInfo, Ending, Event, FailedChild, KindCounts, Listing, MemberView, Node,
         PendingReason, Status, StuckWrites, View,
         child::{Child, Local, StopCause},
+        holds::STATE_IS_BEING_REPLACED,
         register::Desired,
         table::Class,
         wire::{Report, ReportPhase},
@@ -422,7 +423,8 @@ impl Node {
                 .or_else(|| child.alarm_problem()),
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
-                .and_then(|it| it.failure().cloned()),
+                .and_then(|it| it.failure().cloned())
+                .or_else(|| child.activation().held_by.map(|_| STATE_IS_BEING_REPLACED.to_owned())),
         };
         if let Some(local) = mine {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();

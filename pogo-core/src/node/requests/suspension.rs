@@ -49,9 +49,10 @@ impl Node {
         present: Option<&Arc<ChildSpec>>,
     ) -> Next {
         let finish = |result| Next::Finish(Reply::Restarted(result));
-        let current = self.children.get(&open.id.child).and_then(Child::suspension);
+        let current = self.children.get(&open.id.child).map(Child::activation);
+        let current = current.unwrap_or_default();
         // After a store has lost data, a member may still write back the opposite request (R15).
-        let may_be_reverted = transition != Transition::Wake
+        let may_be_reverted = transition.is_update()
             && self.session.recovers_until > self.now.mono
             && present.is_some_and(|it| it.restart != Restart::Temporary);
         let is_needed = transition.apply(current) != current || may_be_reverted;
@@ -60,7 +61,7 @@ impl Node {
             let must_read = transition != Transition::Wake && open.found.is_none();
             return if must_read { Next::Read } else { finish(Ok(present.is_some())) };
         };
-        if transition == Transition::Pause {
+        if matches!(transition, Transition::Pause | Transition::Hold(_)) {
             if spec.restart == Restart::Temporary {
                 return finish(Err(RequestError::TemporaryChild { id: spec.id.clone() }));
             }

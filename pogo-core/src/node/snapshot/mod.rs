@@ -8,7 +8,7 @@ mod state_choice;
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
 pub(crate) use self::format::{MAGIC, Origin, VERSION, is_readable};
-pub(crate) use self::replacement::{NewState, Obstacle, Source, Subject};
+pub(crate) use self::replacement::{HOLD_TIME, NewState, Obstacle, Source, Subject};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 pub(crate) use super::saved_child::{

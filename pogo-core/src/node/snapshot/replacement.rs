@@ -1,6 +1,6 @@
 //! Plans the replacement of a child's state, and decides when no instance can write on top of the old one (R41).
 
-use std::num::NonZeroU32;
+use std::{num::NonZeroU32, time::Duration};
 
 use bytes::Bytes;
 
@@ -23,6 +23,10 @@ use crate::{
 
 /// The highest rank that a clock can give a decision. It leaves room for further decisions after a wrong clock.
 const MAX_CLOCK_RANK: u32 = u32::MAX - (1 << 20);
+/// How long a replacement can keep its child paused.
+pub(crate) const HOLD_TIME: Duration = crate::node::holds::HOLD_TIME;
+/// The start of every checkpoint that an entity has written.
+const ENTITY_PREFIX: &[u8] = br#"{"entity_format":"#;
 
 /// Where the new state of a child comes from.
 #[derive(Debug, Clone)]
@@ -51,6 +55,8 @@ pub(crate) struct Subject {
     /// Whether the child is an entity, or may be one of a kind that no live member runs.
     pub(crate) is_entity: bool,
     pub(crate) is_paused: bool,
+    /// The replacement that owns the pause, unless a client has requested it.
+    pub(crate) held_by: Option<NonZeroU32>,
     /// The number of members that must have its state, if the backend does not decide that itself.
     pub(crate) quorum: Option<NonZeroU32>,
     /// Whether a conditional write fences every instance.
@@ -79,17 +85,32 @@ impl Inspect<'_> {
         let is_here = child.local().is_some_and(Local::is_instance);
         let holder = child.reports().find(|it| it.is_holder()).map(|it| it.by);
         let holder = holder.or_else(|| is_here.then_some(node.boot));
-        let is_unknown =
-            child.activation().is_on_demand && !node.members.iter().any(|it| it.offers(&spec.kind));
         Some(Subject {
             kind: spec.kind.clone(),
-            is_entity: self.is_entity(id) || is_unknown,
+            is_entity: self.may_be_entity(id),
             is_paused: child.suspension() == Some(Suspension::Paused),
+            held_by: child.activation().held_by,
             quorum: node.member_facts().state_quorum(spec),
             has_central_store: node.session.has_central_store(),
             obstacle: obstacle(node, child, spec),
             holder: holder.and_then(|it| node.members.name(it)).cloned(),
         })
+    }
+
+    /// Returns the number of a hold after this process has requested `count` others. The random boot id makes it differ from
+    /// those of other members.
+    pub(crate) fn hold_number(self, count: u64) -> NonZeroU32 {
+        let number = self.node().boot.bits().wrapping_add(count.into()) % u128::from(u32::MAX);
+        NonZeroU32::MIN.saturating_add(u32::try_from(number).unwrap_or_default())
+    }
+
+    /// Returns whether the child is an entity, or a call has created it and no live member runs its kind.
+    pub(super) fn may_be_entity(self, id: &ChildId) -> bool {
+        let node = self.node();
+        let on_demand = node.children.get(id).filter(|it| it.activation().is_on_demand);
+        let is_unknown = |spec: &ChildSpec| !node.members.iter().any(|it| it.offers(&spec.kind));
+        self.is_entity(id)
+            || on_demand.and_then(Child::live_spec).is_some_and(|it| is_unknown(it.0))
     }
 }
 
@@ -120,6 +141,12 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
 }
 
 impl FoundStates {
+    /// Returns whether an entity has written the current state. A member of 0.4.0 does not publish its kinds of entities.
+    pub(crate) fn is_of_entity(&self) -> bool {
+        let current = self.current.as_ref().filter(|it| it.kind == self.query.kind);
+        current.and_then(Entry::state).is_some_and(|it| it.starts_with(ENTITY_PREFIX))
+    }
+
     /// Returns the name of the fork that would retain the current state, if there is a state.
     pub(crate) fn name_of_current(&self) -> Option<String> {
         Some(self.current.as_ref().filter(|it| it.has_state())?.history.branch.to_string())

@@ -98,8 +98,10 @@ impl Inspect<'_> {
     /// Like [`state_query`](Self::state_query), but only for a child that would wait for a checkpoint that is lost.
     pub(crate) fn rollback_query(self, id: &ChildId) -> Option<StateQuery> {
         let child = self.node().children.get(id)?;
-        let setting = self.node().config.on_missing_state(child.live_spec()?.0);
-        let query = self.state_query(id).filter(|_| setting == crate::node::MissingState::Wait)?;
+        let setting = self.node().config.on_missing_state(child.live_spec()?.0, self.has_store());
+        // Only the members that run an entity know whether it waits.
+        let may_wait = setting == crate::node::MissingState::Wait || self.may_be_entity(id);
+        let query = self.state_query(id).filter(|_| may_wait)?;
         let sequence = child.state_head().map(|it| it.history.sequence().get());
         (query.is_lost || query.idle > sequence).then_some(query)
     }

@@ -142,6 +142,10 @@ impl Node {
         let reported = child.filter(|child| ended && child.is_reported());
         let terminated =
             reported.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
+        let held_by = desired.activation().and_then(|it| it.held_by);
+        if held_by != child.and_then(|it| it.activation().held_by) {
+            self.on_hold_changed(id, held_by);
+        }
         self.children.set_desired(id, Some(desired), &self.members);
         self.recheck_balance(id);
         if let Some(child) = self.children.get_mut(id) {

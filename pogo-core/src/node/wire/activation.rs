@@ -1,6 +1,6 @@
 //! The part of a spec record that says whether the child is idle or paused (R32).
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,9 @@ pub(in crate::node) struct Activation {
     /// Whether the child became idle because it could not decode the entry `state`. A wake or resume clears this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(in crate::node) is_undecodable: bool,
+    /// The replacement that owns the pause. Such a pause is a *hold*, and expires (R41).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) held_by: Option<NonZeroU32>,
 }
 
 impl Activation {
@@ -44,11 +47,13 @@ impl Activation {
         toggled_at: None,
         is_on_demand: false,
         is_undecodable: false,
+        held_by: None,
     };
 
-    /// Returns this activation with another suspension.
+    /// Returns this activation with another suspension, which is not a hold.
     pub(in crate::node) const fn with_suspension(self, suspension: Option<Suspension>) -> Self {
-        Self { suspension, is_undecodable: self.is_undecodable && suspension.is_some(), ..self }
+        let is_undecodable = self.is_undecodable && suspension.is_some();
+        Self { suspension, is_undecodable, held_by: None, ..self }
     }
 
     /// Applies the pause or resume in `other`, if it is the later one. Its time is kept even if it has no effect, so that
@@ -58,7 +63,7 @@ impl Activation {
         if other.toggled_at <= self.toggled_at {
             self
         } else if ours == theirs {
-            Self { toggled_at: other.toggled_at, ..self }
+            Self { toggled_at: other.toggled_at, held_by: other.held_by, ..self }
         } else {
             Self { state: self.state.max(other.state), ..other }
         }

@@ -35,6 +35,8 @@ pub(in crate::runtime) struct SharedFacts {
     /// The older member because of which this non-voter has left.
     pub(in crate::runtime) miscounting_member: OnceLock<crate::id::MemberName>,
     has_logged_forks: OnceLock<()>,
+    /// The number of holds that this member has requested (R41).
+    pub(in crate::runtime) holds: AtomicU64,
     pub(super) meters: EntityMeters,
     extensions: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }

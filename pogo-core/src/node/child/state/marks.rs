@@ -97,6 +97,11 @@ pub(super) fn wake(view: &mut ChildView<'_>) {
     update_spec(view, register::woken);
 }
 
+/// Resumes a child whose hold has expired (R41).
+pub(in crate::node) fn end_hold(view: &mut ChildView<'_>) {
+    update_spec(view, register::released);
+}
+
 fn update_spec(
     view: &mut ChildView<'_>,
     update: impl FnOnce(&Desired, BootId, u64) -> Option<Record>,

@@ -138,7 +138,8 @@ fn holder(
     if matches!(child.status, Status::Idle) {
         return Err(AttemptError::Idle);
     }
-    if matches!(child.status, Status::Paused) {
+    // A pause with a reason ends by itself.
+    if matches!(child.status, Status::Paused) && child.waits_for.is_none() {
         return Err(AttemptError::Fatal(CallError::Paused { id: id.clone() }));
     }
     if is_degraded

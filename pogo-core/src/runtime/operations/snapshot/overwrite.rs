@@ -49,7 +49,7 @@ impl<B> Supervisor<B> {
         let source = Source::Saved(record);
         for _ in 0..=CREATIONS {
             let result = if is_dry_run {
-                self.check_replacement(id, &source).await.map(drop)
+                self.check_replacement(id, &source).await
             } else {
                 self.replace_state(id, &source).await.map(drop)
             };

@@ -1,6 +1,10 @@
 //! Replaces a child's state while no instance of it can write, and retains the old state as a fork (R41).
 
-use std::time::Duration;
+use std::{
+    num::NonZeroU32,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,14 +15,20 @@ use super::{
 };
 use crate::{
     id::{ChildId, Kind},
-    membership::Put,
-    node::snapshot::{FoundStates, NewState, Obstacle, Source, Subject},
+    membership::{Expect, Put},
+    node::{
+        Reply, Request, RequestError,
+        snapshot::{FoundStates, HOLD_TIME, NewState, Obstacle, Source, Subject},
+    },
     runtime::{handle::supervisor::Supervisor, messages::command::Command},
     spec::limits::STATE_BYTES,
+    time::{Clock, Timestamp},
 };
 
-/// How often a replacement checks whether the child has stopped. Calls to the child fail meanwhile.
+/// How often a replacement checks whether the child has stopped. Calls to the child wait meanwhile.
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
+/// How long before the expiry of its hold a replacement must have sent the new state.
+const WRITE_MARGIN: Duration = Duration::from_secs(10);
 
 /// The result of [`Supervisor::set_state`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +38,46 @@ pub struct ReplacedState {
     pub id: ChildId,
     /// The name of the fork that retains the old state, or `None` if the child had no state.
     pub fork: Option<String>,
-    /// Whether the child was paused before the replacement, and therefore still is.
+    /// Whether the child stays paused, because a client has paused it before or during the replacement.
     pub is_paused: bool,
+}
+
+/// The latest pause that a replacement has requested.
+struct Hold {
+    clock: Arc<dyn Clock>,
+    /// Its number and the time of its request.
+    requested: Option<(NonZeroU32, Timestamp)>,
+}
+
+impl Hold {
+    fn owns(&self, subject: &Subject) -> bool {
+        self.requested.is_some_and(|(number, _)| subject.held_by == Some(number))
+    }
+
+    /// Returns whether the child is paused, and not for another replacement.
+    fn covers(&self, subject: &Subject) -> bool {
+        subject.is_paused && (subject.held_by.is_none() || self.owns(subject))
+    }
+
+    fn is_expiring(&self) -> bool {
+        let now = self.clock.now().mono;
+        self.requested.is_some_and(|(_, at)| now.since(at) + WRITE_MARGIN > HOLD_TIME)
+    }
+
+    /// Returns the reason to wait for another replacement.
+    fn why_taken(&self, subject: &Subject) -> Option<String> {
+        (subject.is_paused && !self.covers(subject)).then(|| {
+            format!("another replacement has paused it, for at most {HOLD_TIME:?}; try again")
+        })
+    }
+
+    /// Returns why the child has not stopped yet. If the pause has ended, there is nothing to wait for.
+    fn why_running(&self, subject: &Subject) -> Option<String> {
+        let holder = subject.holder.as_ref().filter(|_| self.covers(subject))?;
+        Some(format!(
+            "it has not stopped on {holder}; pause it, and try again once it is listed as paused"
+        ))
+    }
 }
 
 fn incomplete(id: &ChildId, reason: impl Into<String>) -> ChildStateError {
@@ -40,8 +88,8 @@ fn incomplete(id: &ChildId, reason: impl Into<String>) -> ChildStateError {
 impl<B> Supervisor<B> {
     /// Replaces a child's state, and retains the old one as a fork. [Choosing](Self::choose_state) that fork undoes it.
     ///
-    /// This pauses the child, waits until its instance has stopped, writes the state and resumes the child. Calls fail as
-    /// [`Paused`](crate::runtime::CallError::Paused) meanwhile. A child that was already paused stays paused.
+    /// This pauses the child, waits until its instance has stopped, writes the state and resumes the child. Calls and other
+    /// replacements wait meanwhile. If this member fails, the pause expires after 45 s. A client's own pause stays.
     ///
     /// The fork has every write that was acknowledged earlier. Once this method has succeeded, no instance can acknowledge a
     /// write on top of the old state. The alarm stays as it is. For an entity, `state` is a value of its own type, and its
@@ -51,15 +99,15 @@ impl<B> Supervisor<B> {
     /// Returns [`ChildStateError::Refused`] and leaves the state unchanged in these cases:
     ///
     /// * The state exceeds 1 MiB as JSON, or this member has the child's kind and cannot decode the state as its type.
+    /// * The child is an entity, and its keys and messages cannot be decoded.
     /// * The child is temporary, or has not stopped within 30 s.
     /// * On gossip or libp2p, a failed member may still run the child.
     /// * A live member runs 0.2.0 or earlier.
     ///
-    /// After [`ChildStateError::Incomplete`] or [`ChildStateError::Stopped`], the state may have been replaced, and the child may
-    /// still be paused.
+    /// After [`ChildStateError::Incomplete`] or [`ChildStateError::Stopped`], the state may have been replaced.
     ///
     /// # Cancel safety
-    /// If the future is dropped, the state may or may not be replaced, and the child may stay paused.
+    /// If the future is dropped, the state may or may not be replaced, and the child may stay paused for 45 s.
     #[doc(alias("replace_state", "overwrite"))]
     pub async fn set_state<S: Serialize + Sync + ?Sized>(
         &self,
@@ -90,17 +138,13 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         source: &Source,
     ) -> Result<ReplacedState, ChildStateError> {
-        let Subject { is_paused, .. } = self.check_replacement(id, source).await?;
-        // A pause with an unknown outcome is undone too.
-        let result = match self.pause_child(id).await {
-            Ok(_) => self.replace_while_paused(id, source).await,
-            Err(error) if error.may_have_applied() => Err(incomplete(id, error.to_string())),
-            Err(error) => return Err(refused(id, format!("it cannot be paused: {error}"))),
-        };
-        if !is_paused {
-            self.resume_after_replacement(id).await?;
-        }
-        Ok(ReplacedState { id: id.clone(), fork: result?, is_paused })
+        self.check_replacement(id, source).await?;
+        let mut hold = Hold { clock: self.clock(), requested: None };
+        let result = self.replace_while_paused(id, source, &mut hold).await;
+        self.release(id, &hold).await;
+        let fork = result?;
+        let is_paused = self.subject(id).await.is_ok_and(|it| it.is_paused && it.held_by.is_none());
+        Ok(ReplacedState { id: id.clone(), fork, is_paused })
     }
 
     /// Makes every check that is possible without disturbing the child.
@@ -108,12 +152,11 @@ impl<B> Supervisor<B> {
         &self,
         id: &ChildId,
         source: &Source,
-    ) -> Result<Subject, ChildStateError> {
+    ) -> Result<(), ChildStateError> {
         self.check_members(id).await?;
         let found = self.read_states(id, None).await?;
         let subject = self.await_subject(id, |_| None).await?;
-        self.plan_replacement(id, &found, &subject, source)?;
-        Ok(subject)
+        self.plan_replacement(id, &found, &subject, source).map(drop)
     }
 
     /// Returns the name of the fork that retains the old state, if there was one.
@@ -121,26 +164,58 @@ impl<B> Supervisor<B> {
         &self,
         id: &ChildId,
         source: &Source,
+        hold: &mut Hold,
     ) -> Result<Option<String>, ChildStateError> {
         for _ in 0..ATTEMPTS {
-            let quorum = self.await_subject(id, why_running).await?.quorum;
-            // Every live member responds to this read after it has received the pause. One that has just begun a start has
-            // sent its report by then.
+            self.acquire(id, hold).await?;
+            let quorum = self.await_subject(id, |it| hold.why_running(it)).await?.quorum;
+            // Every live member responds to this read after it has received the pause. One that has just begun a start, or
+            // a replacement of its own, has sent that record by then.
             let found = self.read_states(id, quorum).await?;
             let subject = self.subject(id).await?;
-            if !subject.is_paused {
-                return Err(refused(id, "another client has resumed it; try again"));
-            }
-            if subject.obstacle.is_some() || subject.holder.is_some() {
+            if !hold.covers(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
                 continue;
             }
             let puts = self.plan_replacement(id, &found, &subject, source)?;
-            let stored = self.store_replacement(id, puts, &subject).await;
-            if stored.map_err(|error| incomplete(id, reason_of(error)))? {
+            if self.store_replacement(id, puts, &subject, hold).await? {
                 return Ok(found.name_of_current());
             }
         }
-        Err(refused(id, "an instance keeps writing checkpoints; try again"))
+        Err(refused(id, "it keeps being resumed, or an instance keeps writing; try again"))
+    }
+
+    /// Waits for any other replacement, and then pauses the child unless it is paused.
+    async fn acquire(&self, id: &ChildId, hold: &mut Hold) -> Result<(), ChildStateError> {
+        let subject = self.await_subject(id, |it| hold.why_taken(it)).await?;
+        if hold.owns(&subject) {
+            return Ok(());
+        }
+        let count = self.inner.facts.holds.fetch_add(1, Ordering::Relaxed);
+        let number = self.read(move |node| node.hold_number(count)).await?;
+        // A pause with an unknown outcome is released too.
+        hold.requested = Some((number, hold.clock.now().mono));
+        let result = self.request_transition(Request::Hold(id.clone(), number)).await;
+        result.map_err(|error| refused(id, format!("it cannot be paused: {error}")))
+    }
+
+    /// Ends the pause if it belongs to this replacement. If that keeps failing, the pause expires.
+    async fn release(&self, id: &ChildId, hold: &Hold) {
+        let Some((number, _)) = hold.requested else { return };
+        while let Err(error) = self.request_transition(Request::Release(id.clone(), number)).await {
+            let may_retry =
+                (error.is_retryable() || error.may_have_applied()) && !hold.is_expiring();
+            if !may_retry || self.inner.ask(|it| Command::Sleep(RETRY_INTERVAL, it)).await.is_err()
+            {
+                return;
+            }
+        }
+    }
+
+    async fn request_transition(&self, request: Request) -> Result<(), RequestError> {
+        let Reply::Restarted(Err(error)) = self.inner.request(request).await? else {
+            return Ok(());
+        };
+        Err(error)
     }
 
     /// Returns `false` if the state has changed since it was read.
@@ -149,26 +224,26 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         puts: Vec<Put>,
         subject: &Subject,
+        hold: &Hold,
     ) -> Result<bool, ChildStateError> {
-        let is_stored = self.put_in_order(puts, subject.quorum).await?;
-        if is_stored && !subject.has_central_store {
-            // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
-            self.read_states(id, None).await?;
-            self.await_subject(id, |_| None).await?;
-        }
-        Ok(is_stored)
-    }
-
-    async fn resume_after_replacement(&self, id: &ChildId) -> Result<(), ChildStateError> {
-        let clock = self.clock();
-        let deadline = clock.now().mono + STEP_TIMEOUT;
-        while let Err(error) = self.resume_child(id).await {
-            if !(error.is_retryable() || error.may_have_applied()) || clock.now().mono >= deadline {
-                return Err(incomplete(id, format!("it cannot be resumed: {error}")));
+        let failed = |error| incomplete(id, reason_of(error));
+        for put in puts {
+            // Only the new state is conditional. Without a store, nothing but the pause keeps a new instance from writing first.
+            if put.expect != Expect::Newer && hold.owns(subject) && hold.is_expiring() {
+                return Err(refused(id, "its pause is about to expire; pause it and try again"));
             }
-            self.inner.ask(|reply| Command::Sleep(RETRY_INTERVAL, reply)).await?;
+            if !self.put_in_order(vec![put], subject.quorum).await.map_err(failed)? {
+                return Ok(false);
+            }
         }
-        Ok(())
+        if !subject.has_central_store {
+            // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
+            self.read_states(id, None).await.map_err(failed)?;
+            if !hold.covers(&self.await_subject(id, |_| None).await.map_err(failed)?) {
+                return Err(incomplete(id, "it was resumed before every member had the new state"));
+            }
+        }
+        Ok(true)
     }
 
     async fn subject(&self, id: &ChildId) -> Result<Subject, ChildStateError> {
@@ -181,7 +256,7 @@ impl<B> Supervisor<B> {
     async fn await_subject(
         &self,
         id: &ChildId,
-        why_wait: fn(&Subject) -> Option<String>,
+        why_wait: impl Fn(&Subject) -> Option<String> + Send,
     ) -> Result<Subject, ChildStateError> {
         let clock = self.clock();
         let began = clock.now().mono;
@@ -209,12 +284,14 @@ impl<B> Supervisor<B> {
         subject: &Subject,
         source: &Source,
     ) -> Result<Vec<Put>, ChildStateError> {
-        let Subject { kind, is_entity, .. } = subject;
+        let kind = &subject.kind;
+        let is_entity =
+            subject.is_entity || (self.inner.kinds.code(kind).is_none() && found.is_of_entity());
         let adapt = |current: Option<Bytes>, new| {
-            self.adapt_state(kind, *is_entity, current.as_deref(), new)
+            self.adapt_state(kind, is_entity, current.as_deref(), new)
         };
         found
-            .replace(source, *is_entity, self.clock().now().wall, adapt)
+            .replace(source, is_entity, self.clock().now().wall, adapt)
             .map_err(|it| refused(id, it))
     }
 
@@ -236,7 +313,7 @@ impl<B> Supervisor<B> {
             state = edit(current, &state)?.into();
         } else if is_entity {
             return Err(format!(
-                "this member does not run the kind {kind:?}: send the request to a member that does"
+                "this member does not run the kind {kind:?}: send the request to a member that does, with release 0.5.0 or later"
             ));
         } else if let Some(Err(error)) = code.map(|it| it.check_state(&state)) {
             return Err(format!("the kind {kind:?} cannot decode the new state: {error}"));
@@ -250,14 +327,6 @@ impl<B> Supervisor<B> {
             _ => Ok(state),
         }
     }
-}
-
-/// Returns why a paused child has not stopped yet. After a resume, there is nothing to wait for.
-fn why_running(subject: &Subject) -> Option<String> {
-    let holder = subject.holder.as_ref().filter(|_| subject.is_paused)?;
-    Some(format!(
-        "it has not stopped on {holder}; pause it, and try again once it is listed as paused"
-    ))
 }
 
 /// Returns the cause of an error, without any claim that the state is unchanged.

@@ -40,9 +40,9 @@ pub enum ChildStateError {
     /// The supervisor has stopped. A choice may have been applied.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// A replacement has failed halfway. The state may have been replaced, and the child may still be paused.
+    /// A replacement has failed halfway. The state may have been replaced.
     #[error(
-        "replacing the state of {id:?} has not completed: {reason}; check it with `pogo state`, and use `pogo resume` if the child is still paused"
+        "replacing the state of {id:?} has not completed: {reason}; check it with `pogo state`"
     )]
     #[non_exhaustive]
     Incomplete {
@@ -93,7 +93,7 @@ impl<B> Supervisor<B> {
     /// Other errors are as for [`child_state`](Self::child_state).
     ///
     /// # Cancel safety
-    /// If the future is dropped, the choice may or may not be applied. After the choice of a fork, the child may stay paused.
+    /// If the future is dropped, the choice may or may not be applied. After the choice of a fork, the child may stay paused for 45 s.
     pub async fn choose_state(
         &self,
         id: &ChildId,
