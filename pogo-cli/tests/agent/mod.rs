@@ -38,6 +38,7 @@ mod packaging;
 pub(crate) mod process;
 #[cfg(target_os = "linux")]
 mod process_cleanup;
+mod recovery;
 #[cfg(target_os = "linux")]
 mod reload;
 #[cfg(target_os = "linux")]
