@@ -19,7 +19,7 @@ use crate::{
     spec::{ChildSpec, Exclusivity},
 };
 
-const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
+pub(in crate::node) const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
 /// The start of a checkpoint that has neither an outbox nor an inbox.
 const PLAIN_PREFIX: &[u8] = br#"{"entity_format":1,"#;
 /// The name under which an outbox has the results whose handlers have failed.

@@ -9,6 +9,7 @@ use super::{
         Inspect, Node,
         child::{Child, Local},
         history::{Alarm, Content, Decision, Entry},
+        saved_child::entities::CHECKPOINT_PREFIX,
         wire::Suspension,
     },
     state_choice::FoundStates,
@@ -25,8 +26,6 @@ use crate::{
 const MAX_CLOCK_RANK: u32 = u32::MAX - (1 << 20);
 /// How long a replacement can keep its child paused.
 pub(crate) const HOLD_TIME: Duration = crate::node::holds::HOLD_TIME;
-/// The start of every checkpoint that an entity has written.
-const ENTITY_PREFIX: &[u8] = br#"{"entity_format":"#;
 
 /// Where the new state of a child comes from.
 #[derive(Debug, Clone)]
@@ -144,7 +143,7 @@ impl FoundStates {
     /// Returns whether an entity has written the current state. A member of 0.4.0 does not publish its kinds of entities.
     pub(crate) fn is_of_entity(&self) -> bool {
         let current = self.current.as_ref().filter(|it| it.kind == self.query.kind);
-        current.and_then(Entry::state).is_some_and(|it| it.starts_with(ENTITY_PREFIX))
+        current.and_then(Entry::state).is_some_and(|it| it.starts_with(CHECKPOINT_PREFIX))
     }
 
     /// Returns the name of the fork that would retain the current state, if there is a state.
