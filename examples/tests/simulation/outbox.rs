@@ -23,16 +23,19 @@ use crate::{
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
+fn transfers(seed: u64) -> FaultTest {
+    let transfers = Entities::writing(|it, n| it.write(Account::transfer, 1 + n * 3));
+    FaultTest::new(seed, || ChildKinds::default().kind(Account::kind(())))
+        .clients(transfers.with(|it| it.children = 10))
+        .invariant("constant total", |states| {
+            audit(&states.of::<Account>()?.into_values().collect::<Vec<_>>())
+        })
+}
+
 #[test]
 fn messages_keep_the_total_despite_outages_and_wrong_clocks() {
     let reports = run_seeds(by_tier(24, 1_000), |seed| {
-        let transfers = Entities::writing(|it, n| it.write(Account::transfer, 1 + n * 3));
-        let test = FaultTest::new(seed, || ChildKinds::default().kind(Account::kind(())))
-            .clients(transfers.with(|it| it.children = 10))
-            .invariant("constant total", |states| {
-                audit(&states.of::<Account>()?.into_values().collect::<Vec<_>>())
-            });
-        Ok(test.outage(DAY).clock_error(DAY / 24).run()?)
+        Ok(transfers(seed).outage(DAY).clock_error(DAY / 24).run()?)
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));
 }
@@ -109,6 +112,12 @@ fn parked_results_keep_the_total_and_take_effect_once() {
         Ok(test.run()?)
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));
+}
+
+#[test]
+fn backup_at_a_random_moment_keeps_the_total() {
+    let reports = run_seeds(by_tier(8, 2_000), |seed| Ok(transfers(seed).backup().run()?));
+    assert!(reports.iter().any(|it| it.has_checked_backup));
 }
 
 #[test]

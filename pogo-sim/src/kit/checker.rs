@@ -71,6 +71,8 @@ pub struct FaultReport {
     pub undecided: usize,
     /// Whether the [invariants](super::FaultTest::invariant) applied to this run.
     pub has_checked_invariants: bool,
+    /// Whether they were also checked on a restored [backup](super::FaultTest::backup).
+    pub has_checked_backup: bool,
 }
 
 /// The result of all attempts of a write.

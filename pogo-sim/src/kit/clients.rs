@@ -11,7 +11,10 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::MemberStatus,
     node::ChildInfo,
-    runtime::{ChildState, ChildStateError, RestoreOptions, StateChoice, StateVersion, Supervisor},
+    runtime::{
+        ChildState, ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, StateVersion,
+        Supervisor,
+    },
 };
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -286,6 +289,25 @@ impl Client {
         target.history().last_report = Some(self.began.elapsed());
         let chosen = member.choose_state(&target.id, choice).await;
         Err(format!("its checkpoint is missing, and choosing a state returns {chosen:?}"))
+    }
+
+    /// Saves a snapshot after `delay`, and repeats that until it is exact. Gives up after `time`.
+    pub(super) async fn back_up(
+        mut self,
+        delay: Duration,
+        time: Duration,
+    ) -> Option<ClusterSnapshot> {
+        let until = Instant::now() + time;
+        sleep(delay).await;
+        while Instant::now() < until {
+            let member = self.member().await;
+            let saved = until_exit(&member, member.save_snapshot()).await.and_then(Result::ok);
+            if let Some(snapshot) = saved.filter(|it| it.summary().exact) {
+                return Some(snapshot);
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        None
     }
 
     /// Saves and restores snapshots, applies parts of the lists, and restarts or pauses children. None of this may lose a write.

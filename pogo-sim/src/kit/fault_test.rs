@@ -47,6 +47,7 @@ pub struct FaultTest {
     pub(super) outage: Duration,
     /// Zero if this seed has no such fault.
     pub(super) clock_error: Duration,
+    pub(super) has_backup: bool,
 }
 
 impl FaultTest {
@@ -61,6 +62,7 @@ impl FaultTest {
             invariants: Vec::new(),
             outage: Duration::ZERO,
             clock_error: Duration::ZERO,
+            has_backup: false,
         }
     }
 
@@ -92,6 +94,19 @@ impl FaultTest {
         check: impl Fn(&States) -> Result<(), String> + 'static,
     ) -> Self {
         self.invariants.push((name.to_owned(), Box::new(check)));
+        self
+    }
+
+    /// Also checks the [invariants](Self::invariant) on a backup.
+    ///
+    /// An operator saves a snapshot at a random moment of the faults, and repeats that until it is exact. After the other
+    /// checks, it is restored into the running members of a new cluster, on a backend that the seed chooses. The rules must
+    /// hold there once the outboxes are empty.
+    ///
+    /// That cluster registers the same kinds, and runs the saved effects again. A rule that compares the states with a
+    /// fake outside the cluster must allow for that.
+    pub const fn backup(mut self) -> Self {
+        self.has_backup = true;
         self
     }
 
@@ -173,6 +188,25 @@ impl FaultTest {
             plan.ops.sort_by_key(|(at, _)| *at);
         }
         Ok(plan)
+    }
+
+    /// Returns the plan of the cluster that receives the backup. Its members only start, and its entities cannot fork.
+    pub(super) fn restore_plan(&self) -> Plan {
+        let shape = self.shape();
+        let mut kinds = Cases::kinds(Some(Mode::of(shape.mode)), None);
+        // The simulated store cannot raise its fencing epoch to that of the in-memory backend.
+        kinds.retain(|(_, it)| (shape.backend, *it) != (BackendKind::Hub, BackendKind::Store));
+        let turn = Draws::new(self.seed).below("restore", "backend", 0, kinds.len() as u64);
+        let backend = usize::try_from(turn).ok().and_then(|it| kinds.get(it));
+        let backend = backend.map_or(shape.backend, |(_, backend)| *backend);
+        let mut plan = application::plan(Shape { backend, ..shape }, self.seed, false);
+        plan.ops.retain(|(at, _)| at.is_zero());
+        if backend == BackendKind::Gossip
+            && let Exclusivity::Quorum { size } = Mode::Quorum.exclusivity(shape.nodes as u64)
+        {
+            plan.options.quorum = Some(size);
+        }
+        plan
     }
 
     fn needs_quorum(&self) -> Result<bool, KitError> {

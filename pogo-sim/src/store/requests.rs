@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use pogo_core::{
     id::MemberId,
     membership::{
-        Answer, ClaimOutcome, DownReason, DumpPage, MemberInfo, MemberStatus, MembershipError,
-        MembershipRequest, OwnedUpdate, Put, PutOutcome,
+        Answer, ClaimOutcome, DownReason, DumpCursor, DumpPage, MemberInfo, MemberStatus,
+        MembershipError, MembershipRequest, OwnedUpdate, Put, PutOutcome,
     },
+    mutant::is_mutated,
     record::{Key, Record, Stamp},
     time::Timestamp,
 };
@@ -41,6 +42,11 @@ impl Server {
             MembershipRequest::Stamps(keys) => {
                 Answer::Stamps(keys.iter().map(|key| Some(self.record(key)?.stamp)).collect())
             }
+            MembershipRequest::Dump(cursor, _)
+                if is_mutated("save reads one entity after another") =>
+            {
+                Answer::Dump(self.next_record(cursor.as_ref()))
+            }
             MembershipRequest::Dump(..) => Answer::Dump(DumpPage::whole(self.records())),
             MembershipRequest::Collect(batch) => self.collect(at, batch),
             MembershipRequest::Acquire(keys) => self.acquire(at, session, id, keys),
@@ -56,6 +62,14 @@ impl Server {
                 Answer::Failed(MembershipError::Unsupported { backend: NAME, what })
             }
         }
+    }
+
+    /// Returns a page with the current record after `cursor`, so that the pages are of different instants.
+    fn next_record(&self, cursor: Option<&DumpCursor>) -> DumpPage {
+        let after = cursor.and_then(DumpCursor::position::<Key>);
+        let next = self.records().find(|(key, _)| Some(key) > after);
+        let cursor = next.as_ref().map(|(key, _)| DumpCursor::new(key.clone()));
+        DumpPage::new(next.into_iter().map(|(key, record)| (key, Some(record))).collect(), cursor)
     }
 
     fn set_status(

@@ -1,5 +1,6 @@
 //! The phases of one fault test: form the cluster, inject faults under load, heal, and read the final states.
 
+mod backup;
 mod quorum_change;
 
 use std::{
@@ -72,12 +73,24 @@ impl<'a> FaultRun<'a> {
                 "the test has no children: call `clients` or `declare`".to_owned(),
             ));
         }
+        if test.has_backup && test.invariants.is_empty() {
+            return Err(KitError::Refused(
+                "`backup` has nothing to check: call `invariant`".to_owned(),
+            ));
+        }
         if test.outage.max(test.clock_error) > MAX_SKIP {
             return Err(KitError::Refused(
                 "`outage` and `clock_error` must be at most a year".to_owned(),
             ));
         }
-        let quorum_change = test.quorum_change(plan)?;
+        Self::create(test, plan, test.quorum_change(plan)?)
+    }
+
+    fn create(
+        test: &'a FaultTest,
+        plan: &Plan,
+        quorum_change: Option<QuorumChange>,
+    ) -> Result<Self, KitError> {
         let initial = quorum_change.map_or_else(|| plan.clone(), |it| it.initial_plan(plan));
         let cluster = SimCluster::create(&initial, Rc::clone(&test.kinds), Laws::basic())?;
         let kinds = (test.kinds)()?;
@@ -115,6 +128,7 @@ impl<'a> FaultRun<'a> {
             self.change_quorum(change)?;
         }
         self.write_first()?;
+        let backup = self.test.has_backup.then(|| self.begin_backup());
         self.inject_faults()?;
         if is_update {
             self.finish_update()?;
@@ -124,7 +138,11 @@ impl<'a> FaultRun<'a> {
         self.read_final_states()?;
         let report = FaultReport { has_checked_invariants, ..self.judge()? };
         self.check_progress()?;
-        Ok(report)
+        let has_checked_backup = match backup.filter(|_| has_checked_invariants) {
+            Some(backup) => self.check_backup(backup)?,
+            None => false,
+        };
+        Ok(FaultReport { has_checked_backup, ..report })
     }
 
     /// Creates some children before the faults. Then lets most of the longest lifetime pass.
@@ -294,13 +312,16 @@ impl<'a> FaultRun<'a> {
         if may_fork || self.test.invariants.is_empty() {
             return Ok(false);
         }
+        self.await_invariants().map(|()| true)
+    }
+
+    fn await_invariants(&mut self) -> Result<(), Violation> {
         self.eventually(|run| {
             run.evaluate_invariants()?;
             // A pending transfer can hide a duplicate one.
             run.cluster.advance(RECHECK_DELAY);
             run.evaluate_invariants()
-        })?;
-        Ok(true)
+        })
     }
 
     fn evaluate_invariants(&mut self) -> Result<(), Violation> {

@@ -1,0 +1,75 @@
+//! Saves a snapshot during the faults, and checks the user's invariants on its restore into a new cluster.
+
+use std::{error::Error, time::Duration};
+
+use pogo_core::{
+    node::{Listing, Status},
+    runtime::{ClusterSnapshot, RestoreOptions, Supervisor},
+};
+
+use super::{FAULT_TIME, FaultRun, unavailable};
+use crate::{invariant::Violation, kit::Beside};
+
+/// A save in progress. It has no result if no attempt was exact.
+type Backup = Beside<Option<ClusterSnapshot>>;
+
+impl FaultRun<'_> {
+    pub(super) fn begin_backup(&mut self) -> Backup {
+        let save = self.client().back_up(self.part_of_fault_time("backup"), FAULT_TIME * 2);
+        self.cluster.spawn(save)
+    }
+
+    /// Returns `false` if the faults have prevented an exact save.
+    pub(super) fn check_backup(&mut self, backup: Backup) -> Result<bool, Violation> {
+        let saved = self.complete(backup.0)?;
+        let saved = saved.map_err(|it| unavailable(None, format!("the save has failed: {it}")))?;
+        let Some(snapshot) = saved else {
+            let error = || unavailable(None, "no save was exact, even without faults".to_owned());
+            return if self.test.has_faults() { Ok(false) } else { Err(error()) };
+        };
+        let plan = self.test.restore_plan();
+        let mut target = Self::create(self.test, &plan, None)
+            .map_err(|error| unavailable(None, error.to_string()))?;
+        // The restore comes after the save, also on the wall clock.
+        let elapsed =
+            self.cluster.world.wall_time().duration_since(target.cluster.world.wall_time());
+        target.check_restore(snapshot, elapsed.unwrap_or_default()).map_err(|violation| {
+            let what = format!("after a restore on {}: {}", plan.options.backend, violation.what);
+            Violation { what, ..violation }
+        })?;
+        Ok(true)
+    }
+
+    fn check_restore(
+        &mut self,
+        snapshot: ClusterSnapshot,
+        skipped: Duration,
+    ) -> Result<(), Violation> {
+        self.converge()?;
+        self.cluster.change(|world| world.skip(skipped));
+        let mut client = self.client();
+        self.complete(async move { restore(client.member().await, snapshot).await })?
+            .map_err(|error| unavailable(None, format!("the restore has failed: {error}")))?;
+        self.await_invariants()
+    }
+}
+
+/// Restores a snapshot, and undoes the cordons and pauses that it has saved.
+async fn restore(
+    member: Supervisor<()>,
+    snapshot: ClusterSnapshot,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let report = member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| {}).await?;
+    if let Some(id) = report.recreated.first() {
+        return Err(format!("{id} was created before its state was back").into());
+    }
+    for other in member.members().await? {
+        member.uncordon(&other.id.name).await?;
+    }
+    for child in member.which_children(Listing::Global).await? {
+        if child.status == Status::Paused {
+            member.resume_child(&child.id).await?;
+        }
+    }
+    Ok(())
+}
