@@ -362,6 +362,7 @@ impl TestNode {
             MembershipRequest::SetStatus(_) => Answer::Done,
             MembershipRequest::Collect(batch) => self.collect(&batch),
             MembershipRequest::Epoch(_) => Answer::Epoch(None),
+            MembershipRequest::Dump(..) => panic!("the node reads no dump"),
         })
     }
 
