@@ -279,7 +279,7 @@ fn every_rule_that_the_code_cites_is_explained() {
 #[test]
 fn backend_mutants_match_the_documented_table() {
     let mut files = Vec::new();
-    for directory in LOGS.iter().chain(&["pogo-entity/src"]) {
+    for directory in LOGS.iter().chain(&["pogo-entity/src", "pogo-sim/src"]) {
         source_files(&root().join(directory), &mut files);
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
