@@ -18,6 +18,7 @@ mod log_backlog;
 pub mod program;
 pub mod run_log;
 pub mod run_tracker;
+#[cfg(feature = "sim")]
 pub mod sim;
 pub mod text;
 pub mod verdict;

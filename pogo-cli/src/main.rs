@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use pogo_cli::{program, sim::Build};
+use pogo_cli::program::{self, Build};
 
 /// Version information. The release script sets `POGO_COMMIT`.
 const BUILD: Build =

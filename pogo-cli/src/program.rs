@@ -22,11 +22,19 @@ use crate::{
     help,
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
-    sim::{self, Build, SimArgs},
     text::{is_unset, printable_lines, without_passwords},
     verdict::Verdict,
 };
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, builder::Resettable};
+
+/// Version information included in reports.
+#[derive(Debug, Clone, Copy)]
+pub struct Build {
+    /// The Pogo version.
+    pub version: &'static str,
+    /// The commit hash, if it was supplied at build time.
+    pub commit: Option<&'static str>,
+}
 
 /// A distributed supervisor that keeps each named child running on one member of a cluster.
 #[derive(Debug, Parser)]
@@ -41,7 +49,14 @@ enum Command {
     Agent(AgentCommand),
     Demo(DemoCommand),
     Bench(BenchCommand),
-    Sim(SimArgs),
+    #[cfg(feature = "sim")]
+    Sim(crate::sim::SimArgs),
+    /// Not in this build; needs the Cargo feature `sim`
+    #[cfg(not(feature = "sim"))]
+    Sim {
+        #[arg(hide = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
     /// Lists services that are down or half deployed,
@@ -69,6 +84,7 @@ const USAGE: u8 = 2;
 const LEFT_BEHIND: u8 = 3;
 
 /// Runs the command given on the command line and returns its exit code.
+#[cfg_attr(not(feature = "sim"), expect(unused_variables, reason = "only `pogo sim` reports it"))]
 pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
@@ -92,10 +108,18 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Sim(args) => match run(sim::run(args, build)) {
+        #[cfg(feature = "sim")]
+        Command::Sim(args) => match run(crate::sim::run(args, build)) {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
+        #[cfg(not(feature = "sim"))]
+        Command::Sim { .. } => {
+            print_error(
+                "this program was built without the simulator: build it with --features sim",
+            );
+            ExitCode::from(USAGE)
+        }
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
         Command::Client(command) => {

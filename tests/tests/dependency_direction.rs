@@ -116,11 +116,10 @@ fn layer_table_allows_no_upward_dependency() {
     }
 }
 
-#[test]
-fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
+fn dependencies_without_default_features(package: &str) -> BTreeSet<String> {
     // `cargo metadata` resolves the features of all members together; only `cargo tree -p` shows this build alone.
     let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "-p", "pogo-core", "--no-default-features"])
+        .args(["tree", "--locked", "-p", package, "--no-default-features"])
         .args(["-e", "normal", "--target", "all", "--prefix", "none", "--format", "{p}"])
         .current_dir(workspace().workspace_root)
         .output()
@@ -128,10 +127,25 @@ fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
 
     let text = String::from_utf8(tree.stdout).expect("cargo tree prints UTF-8");
-    let reached: BTreeSet<&str> = text.lines().filter_map(|line| line.split(' ').next()).collect();
+    let reached: BTreeSet<_> =
+        text.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect();
     assert!(reached.contains("serde"), "cargo tree shows no dependency at all:\n{text}");
-    let impure: Vec<_> = IMPURE.iter().filter(|name| reached.contains(*name)).collect();
-    assert!(impure.is_empty(), "pogo-core without `runtime` depends on {impure:?}:\n{text}");
+    reached
+}
+
+#[test]
+fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
+    let reached = dependencies_without_default_features("pogo-core");
+    let impure: Vec<_> = IMPURE.iter().filter(|name| reached.contains(**name)).collect();
+    assert!(impure.is_empty(), "pogo-core without `runtime` depends on {impure:?}");
+}
+
+#[test]
+fn demo_compiles_only_what_it_runs() {
+    let reached = dependencies_without_default_features("pogo-cli");
+    for name in ["etcd-client", "libp2p", "pogo-sim", "ratatui", "redis", "serde-saphyr"] {
+        assert!(!reached.contains(name), "the README's first command compiles {name}");
+    }
 }
 
 #[test]

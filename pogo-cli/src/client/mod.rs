@@ -27,6 +27,7 @@ mod specs;
 pub(crate) mod state;
 pub(crate) mod status;
 mod table;
+#[cfg(feature = "top")]
 mod top;
 pub(crate) mod wait;
 
@@ -236,7 +237,12 @@ pub(crate) async fn run_with(
         C::Logs { id, follow, lines, target } => {
             logs::show(&Client::of(&target)?, &id, lines, follow).await
         }
+        #[cfg(feature = "top")]
         C::Top { target } => top::show(&Client::of(&target)?).await,
+        #[cfg(not(feature = "top"))]
+        C::Top { .. } => Err(ClientError::Usage(
+            "this program was built without `pogo top`: build it with --features top".to_owned(),
+        )),
         C::Start { start, target } => {
             children::start(&Client::of(&target)?.wait_for_startup(), &start).await
         }

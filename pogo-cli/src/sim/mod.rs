@@ -26,6 +26,7 @@ use pogo_sim::{
 
 pub use self::options::{Mode, SimArgs, Span, SpanError};
 use self::{batch::Batch, failures::FailureHandler, output::Printer};
+pub use crate::program::Build;
 use crate::{interrupts::Interrupts, verdict::Verdict};
 
 /// The default cluster size.
@@ -94,15 +95,6 @@ impl SimError {
     pub const fn is_usage(&self) -> bool {
         !matches!(self, Self::System(_))
     }
-}
-
-/// Version information included in reports.
-#[derive(Debug, Clone, Copy)]
-pub struct Build {
-    /// The Pogo version.
-    pub version: &'static str,
-    /// The commit hash, if it was supplied at build time.
-    pub commit: Option<&'static str>,
 }
 
 /// Runs `pogo sim` and prints the results.

@@ -10,7 +10,7 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use super::{from_toml, position, spec_files::specs_of, yaml};
+use super::{from_toml, position, spec_files::specs_of};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -52,7 +52,14 @@ impl Format {
                 let nodes = values.map(|raw| json_node(raw?.get(), text));
                 nodes.collect::<Result<_, _>>().map_err(|error| error.to_string())
             }
-            Self::Yaml => yaml::parse(text),
+            #[cfg(feature = "yaml")]
+            Self::Yaml => super::yaml::parse(text),
+            #[cfg(not(feature = "yaml"))]
+            Self::Yaml => {
+                Err("this program was built without YAML: use JSON or TOML, or build it \
+                               with --features yaml"
+                    .to_owned())
+            }
             Self::Toml => {
                 let value = from_toml(text).map_err(|(at, reason)| {
                     let (line, column) = position(text, at);

@@ -9,6 +9,7 @@ mod spec_dir;
 mod spec_files;
 mod spec_source;
 mod toml;
+#[cfg(feature = "yaml")]
 mod yaml;
 
 pub use pogo_http::text::*;
