@@ -3,7 +3,7 @@
 use std::{env, ops::Range, time::Duration};
 
 use pogo_core::random::Rng;
-use pogo_test_support::by_tier;
+use pogo_test_support::{by_tier, first_seed};
 use rustix::process::Signal;
 
 use crate::{
@@ -22,7 +22,9 @@ const RESULTS: [&str; 7] =
     ["read", "missing", "created", "changed", "deleted", "rejected", "repeated"];
 
 fn seeds() -> Range<u64> {
-    let Ok(text) = env::var("POGO_FAULT_SEEDS") else { return 0..by_tier(1, 2) };
+    let Ok(text) = env::var("POGO_FAULT_SEEDS") else {
+        return first_seed()..first_seed() + by_tier(1, 2);
+    };
     let range =
         text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     range.filter(|it| !it.is_empty()).expect("POGO_FAULT_SEEDS must be a range such as 0..10")

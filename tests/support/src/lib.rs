@@ -27,6 +27,14 @@ pub fn by_tier<T>(default: T, soak: T) -> T {
     if is_enabled("POGO_SOAK") { soak } else { default }
 }
 
+/// Returns the first seed of a random test.
+///
+/// `scripts/test.sh` derives it from the commit, and passes it in `POGO_FIRST_SEED`. The default is 0.
+pub fn first_seed() -> u64 {
+    env::var("POGO_FIRST_SEED")
+        .map_or(0, |it| it.parse().expect("POGO_FIRST_SEED must be a number"))
+}
+
 /// Prints a measurement of real time for the latency benchmark, `scripts/test.sh latency`.
 ///
 /// The benchmark runs one test at a time and sets `POGO_LATENCY` to `1`. Other runs do not enforce
