@@ -30,20 +30,25 @@ fn figure(trial: &Value, name: &str) -> f64 {
     trial[name].as_f64().unwrap_or_else(|| panic!("{name} in {trial}"))
 }
 
-#[tokio::test]
-async fn no_child_is_lost_or_doubled_over_etcd_whoever_joins_or_is_killed() {
-    let server = EtcdServer::start().await;
-    loses_none(&format!("etcd://{}/bench?new=yes", server.endpoint())).await;
-}
+/// The tests of `pogo-cli` run these scenarios on gossip, and the fault tests kill members on both stores.
+mod soak {
+    use super::{EtcdServer, RedisServer, loses_none};
 
-#[tokio::test]
-async fn no_child_is_lost_or_doubled_over_redis_whoever_joins_or_is_killed() {
-    let server = RedisServer::start().await;
-    loses_none(&format!("redis://{}/bench?new=yes", server.endpoint())).await;
+    #[tokio::test]
+    async fn no_child_is_lost_or_doubled_over_etcd_whoever_joins_or_is_killed() {
+        let server = EtcdServer::start().await;
+        loses_none(&format!("etcd://{}/bench?new=yes", server.endpoint())).await;
+    }
+
+    #[tokio::test]
+    async fn no_child_is_lost_or_doubled_over_redis_whoever_joins_or_is_killed() {
+        let server = RedisServer::start().await;
+        loses_none(&format!("redis://{}/bench?new=yes", server.endpoint())).await;
+    }
 }
 
 async fn loses_none(server: &str) {
-    let children = by_tier(400, 2_000);
+    let children = 2_000;
     let start = trial(server, "start", children).await;
     assert!(
         figure(&start, "all_visible_ms") > 0.0,

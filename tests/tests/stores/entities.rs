@@ -131,23 +131,28 @@ async fn on_store(scheme: &str, endpoint: &str) {
 }
 
 #[tokio::test]
-async fn wallets_survive_restarts_and_kills_on_gossip() {
-    between_peers("gossip", "seeds").await;
-}
-
-#[tokio::test]
-async fn wallets_survive_restarts_and_kills_on_libp2p() {
-    between_peers("libp2p", "bootstrap").await;
-}
-
-#[tokio::test]
 async fn wallets_survive_restarts_and_kills_on_etcd() {
     let server = EtcdServer::start().await;
     on_store("etcd", &server.endpoint()).await;
 }
 
-#[tokio::test]
-async fn wallets_survive_restarts_and_kills_on_redis() {
-    let server = RedisServer::start().await;
-    on_store("redis", &server.endpoint()).await;
+/// The fault tests restart and kill members on these backends too.
+mod soak {
+    use super::{RedisServer, between_peers, on_store};
+
+    #[tokio::test]
+    async fn wallets_survive_restarts_and_kills_on_gossip() {
+        between_peers("gossip", "seeds").await;
+    }
+
+    #[tokio::test]
+    async fn wallets_survive_restarts_and_kills_on_libp2p() {
+        between_peers("libp2p", "bootstrap").await;
+    }
+
+    #[tokio::test]
+    async fn wallets_survive_restarts_and_kills_on_redis() {
+        let server = RedisServer::start().await;
+        on_store("redis", &server.endpoint()).await;
+    }
 }

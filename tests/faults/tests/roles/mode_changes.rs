@@ -73,7 +73,10 @@ fn entities_change_their_mode_under_load_on_gossip() {
     entities_change_their_mode_under_load(Backend::Gossip);
 }
 
-#[test]
-fn entities_change_their_mode_under_load_on_libp2p() {
-    entities_change_their_mode_under_load(Backend::Libp2p);
+/// Both backends change modes through the same engine.
+mod soak {
+    #[test]
+    fn entities_change_their_mode_under_load_on_libp2p() {
+        super::entities_change_their_mode_under_load(super::Backend::Libp2p);
+    }
 }
