@@ -12,49 +12,54 @@ PATH+=:/usr/sbin:/sbin
 # A build from scratch has no use for incremental state or small codegen units, and a panic names its line without debug info.
 if [[ ${POGO_INCREMENTAL:-} != 1 ]]; then
     export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_INCREMENTAL=0
+    export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/test/rustc-wrapper.sh
 fi
+if [[ " $* " == *" --soak "* ]]; then export POGO_SOAK=1; fi
 
-QUICK_STAGES=(fmt rules links scripts clippy pure test)
-STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores faults containers browser api alerts)
-SOAK_STAGES=("${STAGES[@]}" versions mutants msrv semver platforms deny workflows book)
+QUICK_STAGES=(test compute)
+# These stages mostly wait for timers and servers.
+WAITING_STAGES=(agent network wan stores faults containers browser api alerts)
+LINT_STAGES=(fmt rules links scripts clippy minimal doc)
+# No test in these stages depends on real time, so they can run at the lowest priority.
+COMPUTING_STAGES=(compute sim counts doctest package "${LINT_STAGES[@]}")
+DEFAULT_STAGES=("${QUICK_STAGES[@]}" load "${WAITING_STAGES[@]}" sim counts doctest package)
+SOAK_STAGES=("${DEFAULT_STAGES[@]}" demo versions upgrade mutants msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.
-LINUX_STAGES="counts network wan stores faults containers browser alerts versions mutants platforms latency"
+LINUX_STAGES="counts network wan stores load faults containers browser alerts versions upgrade mutants platforms latency"
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
 LOGS=$TARGET/test-logs
 
+is_soak() {
+    [[ ${POGO_SOAK:-} == 1 ]]
+}
+
 source scripts/test/requirements.sh
+source scripts/test/runner.sh
+source scripts/test/build.sh
 source scripts/test/lint.sh
 source scripts/test/stages.sh
+source scripts/test/upgrade.sh
 source scripts/test/release.sh
 
 usage() {
     cat <<'TEXT'
-usage: scripts/test.sh [--quick | --soak] [--yes] [--verbose] [STAGE...]
+usage: scripts/test.sh [--quick | --soak] [--yes] [--verbose] [tests] [lints] [STAGE...]
 
-Runs the named stages, or all stages of the tier.
+Builds once, and then runs the named stages. `tests` stands for the tests of the tier, and is the default. `lints` stands
+for the lints. CI runs both.
 
 tiers:
-  --quick     format, lint, unit and in-process tests (the stages marked *); needs no Docker, browser or root
-  (default)   all stages: tests every behaviour at least once, as CI does
-  --soak      all stages, with many more repetitions, the release build and the release checks
+  --quick     unit and in-process tests (the stages marked *); needs no Docker, browser or root
+  (default)   tests every behaviour once; the stages that compute run beside those that wait
+  --soak      one stage at a time, with many more repetitions, the release build and the release checks
 
-stages:
-* fmt         formatting (cargo fmt --check)
-* rules       the conventions in CONTRIBUTING.md that a text search can check
-* links       the manual's links, anchors, paths and rule numbers, and that SUMMARY.md lists every page
-* scripts     linters for shell, Python and JavaScript files
-* clippy      clippy on every target
-* pure        clippy on pogo-core without its runtime (no tokio, clock or randomness)
+tests:
 * test        unit tests and in-process cluster tests
+* compute     tests in virtual time: scenarios, saved plans, fault tests and exhaustive searches; the macro's errors
+  load        the store tests that need an idle machine
   agent       the pogo program and the examples, as real processes
-  doctest     the code examples in the documentation
-  doc         the API documentation builds without warnings
-  package     the crates can be packaged, and examples build outside the checkout from the packages (soak: and from git)
-  demo        the demo kills members, loses no child and runs none twice
-  sim         random clusters keep every invariant in the simulator
-  counts      messages, allocations, instructions and memory stay within their limits
   network     agents under partitions and packet loss, in network namespaces
   wan         every member is replaced and the key is rotated, across three simulated regions
   stores      the etcd and Redis backends against real servers that fail
@@ -63,9 +68,15 @@ stages:
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document
   alerts      every Prometheus alert fires when it should
+  sim         random clusters keep every invariant in the simulator
+  counts      messages, allocations, instructions and memory stay within their limits
+  doctest     the code examples in the documentation
+  package     the crates can be packaged (soak: examples build outside the checkout, from the packages and from git)
 
 soak tier only:
+  demo        the README's first command builds, and both demos lose nothing
   versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases
+  upgrade     a cluster of the last release is upgraded and rolled back, on every backend
   mutants     the simulator and the backend tests detect every mutant
   msrv        every target compiles with the minimum supported Rust version
   semver      the public API is compatible with the last release
@@ -74,16 +85,27 @@ soak tier only:
   workflows   actionlint on the GitHub Actions workflows
   book        mdBook builds the manual without warnings
 
+lints:
+  fmt         formatting (cargo fmt --check)
+  rules       the conventions in CONTRIBUTING.md that a text search can check
+  links       the manual's links, anchors, paths and rule numbers, and that SUMMARY.md lists every page
+  scripts     linters for shell, Python and JavaScript files
+  clippy      clippy on every target
+  minimal     clippy without default features, on pogo-core (no tokio, clock or randomness) and on the demo's program
+  doc         the API documentation builds without warnings
+
 benchmark, run only if named:
   latency     checks limits on real time, one test at a time; needs an idle machine
 
 options:
   --yes       install missing programs without asking (the default if there is no terminal)
-  --verbose   show the output of each stage while it runs
+  --verbose   run one stage at a time, and show its output
   --help      show this text
 
 environment:
-  POGO_INCREMENTAL=1   share the build of a plain `cargo test`: slower and larger at first, but faster after an edit
+  POGO_INCREMENTAL=1          share the build of a plain `cargo test`: slower and larger at first, but faster after an edit
+  POGO_FIRST_SEED=N           start the random tests at this seed instead of one derived from the commit
+  POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against an older release
 
 A stage is never skipped because a program is missing. On systems other than Linux, a tier omits the stages that need
 Linux and names them in its summary. docs/development/testing.md lists what each stage needs.
@@ -107,38 +129,31 @@ select_supported() {
     done
 }
 
-# Runs a stage and adds its result to the summary, with its last output line that starts with "summary:".
-run_stage() {
-    local stage=$1 log="$LOGS/$1.log" began=$SECONDS status outcome=ok result
-    printf '%-11s ' "$stage"
-    # Inside `if` or `||`, bash would ignore `set -e` and with it every error of the stage but the last.
-    set +e
-    if ((verbose)); then
-        echo
-        (set -e; "stage_$stage") 2>&1 | tee "$log"
-        status=${PIPESTATUS[0]}
-    else
-        (set -e; "stage_$stage") >"$log" 2>&1
-        status=$?
-    fi
-    set -e
+# Adds the stage $1 to `selected`, or the stages of the group with that name.
+select_by_name() {
+    case $1/$tier in
+        tests/--quick) select_supported "${QUICK_STAGES[@]}" ;;
+        tests/--soak) select_supported "${SOAK_STAGES[@]}" ;;
+        tests/*) select_supported "${DEFAULT_STAGES[@]}" ;;
+        lints/*) select_supported "${LINT_STAGES[@]}" ;;
+        *)
+            if [[ $1 == build ]] || ! declare -F "stage_$1" >/dev/null; then usage_error "unknown stage or option '$1'"; fi
+            is_supported_here "$1" || usage_error "the stage '$1' needs Linux"
+            selected+=("$1")
+            ;;
+    esac
+}
 
-    if ((status != 0)); then outcome=FAILED; fi
-    printf -v result '%-7s %4ds  %s' "$outcome" "$((SECONDS - began))" \
-        "$(sed -nE 's/^(summary:| *Summary \[[^]]*\]) //p' "$log" | tail -n 1 | sed -E 's/, [0-9]+ skipped$//')"
-    echo "$result"
-    results+=("$(printf '  %-11s %s' "$stage" "$result")")
-    if ((status != 0)); then
-        failed+=("$stage")
-        if ((!verbose)); then tail -n 200 "$log" | cut -c -400; fi
-        # Server and agent logs can push the cause out of the last lines.
-        grep -a -m 8 -A 8 'panicked at' "$log" | cut -c -400 || true
-        echo "stage '$stage' failed; its full output is in $log"
-    fi
+# Each commit gets its own range of seeds, so that successive runs explore more, and a repeated run explores the same.
+choose_first_seed() {
+    local commit
+    commit=$(git rev-parse --verify --quiet HEAD 2>/dev/null) || commit=0
+    export POGO_FIRST_SEED=${POGO_FIRST_SEED:-$((16#${commit:0:7} * 10000))}
+    [[ $POGO_FIRST_SEED =~ ^(0|[1-9][0-9]{0,17})$ ]] || usage_error "POGO_FIRST_SEED must be a number of at most 18 digits"
 }
 
 main() {
-    local assume_yes=0 verbose=0 tier='' selected=() omitted=() failed=() results=() argument stage
+    local assume_yes=0 verbose=0 tier='' names=() selected=() omitted=() failed=() build=() argument stage
     for argument in "$@"; do
         case $argument in
             --quick | --soak)
@@ -148,30 +163,30 @@ main() {
             --yes) assume_yes=1 ;;
             --verbose) verbose=1 ;;
             --help | -h) usage; exit 0 ;;
-            *)
-                declare -F "stage_$argument" >/dev/null || usage_error "unknown stage or option '$argument'"
-                is_supported_here "$argument" || usage_error "the stage '$argument' needs Linux"
-                selected+=("$argument")
-                ;;
+            *) names+=("$argument") ;;
         esac
     done
-    if [[ ${#selected[@]} -eq 0 ]]; then
-        case $tier in
-            --quick) select_supported "${QUICK_STAGES[@]}" ;;
-            --soak) select_supported "${SOAK_STAGES[@]}" ;;
-            *) select_supported "${STAGES[@]}" ;;
-        esac
+    for argument in "${names[@]:-tests}"; do select_by_name "$argument"; done
+    choose_first_seed
+
+    mapfile -t BUILD_TARGETS < <(targets_of_all "${selected[@]}")
+    if [[ ${#BUILD_TARGETS[@]} -gt 0 ]]; then build=(build); fi
+    install_missing "$assume_yes" "${build[@]}" "${selected[@]}"
+    for stage in "${build[@]}" "${selected[@]}"; do rm -f "$LOGS/$stage.result"; done
+
+    if [[ ${#build[@]} -gt 0 ]]; then
+        echo "the random tests start at seed $POGO_FIRST_SEED; the first build takes about 15 minutes on two cores"
     fi
-    if [[ $tier == --soak ]]; then export POGO_SOAK=1; fi
+    print_heading
+    run_in_sequence "$verbose" "${build[@]}"
+    if [[ ${#build[@]} -gt 0 ]] && ! has_passed build; then exit 1; fi
+    if ((verbose)) || is_soak; then run_in_sequence "$verbose" "${selected[@]}"; else run_overlapped "${selected[@]}"; fi
 
-    install_missing "$assume_yes" "${selected[@]}"
-    for stage in "${selected[@]}"; do run_stage "$stage"; done
-
-    printf '\nsummary (%ds in total)\n' "$SECONDS"
-    printf '%s\n' "${results[@]}"
+    print_summary "${build[@]}" "${selected[@]}"
+    for stage in "${selected[@]}"; do has_passed "$stage" || failed+=("$stage"); done
     if [[ ${#omitted[@]} -gt 0 ]]; then echo "not run, because they need Linux: ${omitted[*]}"; fi
     if [[ ${#failed[@]} -gt 0 ]]; then
-        echo "to repeat the failed stages: scripts/test.sh ${tier:+$tier }${failed[*]}"
+        echo "to repeat the failed stages: POGO_FIRST_SEED=$POGO_FIRST_SEED scripts/test.sh ${tier:+$tier }${failed[*]}"
     fi
     # Counts stages, not tests, because a stage can also fail to build.
     echo "stages: $((${#selected[@]} - ${#failed[@]})) passed, ${#failed[@]} failed"

@@ -15,15 +15,21 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  check:
+    name: ${{ matrix.stages }}
+    strategy:
+      fail-fast: false
+      matrix:
+        stages: [tests, lints]
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.soak && 360 || 90 }}
+    timeout-minutes: ${{ inputs.soak && 360 || 60 }}
     steps:
       - uses: actions/checkout@v5
         with:
-          # The stage `semver` reads the last release from the history.
+          # The stages `semver` and `upgrade` read the last release from the history.
           fetch-depth: 0
           persist-credentials: false
       - name: Allow the network tests to create namespaces
+        if: matrix.stages == 'tests'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: scripts/test.sh --yes ${{ inputs.soak && '--soak' || '' }}
+      - run: scripts/test.sh --yes ${{ inputs.soak && '--soak' || '' }} ${{ matrix.stages }}

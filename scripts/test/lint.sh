@@ -116,10 +116,13 @@ stage_clippy() {
     echo "summary: no warnings"
 }
 
-# tests/tests/dependency_direction.rs checks that this build does not depend on tokio, a clock or randomness.
-stage_pure() {
-    cargo clippy --locked --quiet -p pogo-core --no-default-features -- -D warnings
-    echo "summary: pogo-core builds without its runtime"
+# tests/tests/dependency_direction.rs checks what these builds depend on.
+stage_minimal() {
+    local package
+    for package in pogo-core pogo-cli; do
+        cargo clippy --locked --quiet --package "$package" --no-default-features -- -D warnings
+    done
+    echo "summary: no warnings"
 }
 
 # With an example, cargo resolves the same features as for clippy, and so reuses the checked dependencies.

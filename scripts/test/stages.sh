@@ -1,13 +1,5 @@
 # shellcheck shell=bash
-# The stages that build and run code. Sourced by scripts/test.sh, which runs each stage in a subshell.
-
-# Every build selects the whole workspace and a test or example. Any other selection would resolve different features,
-# and cargo would compile the dependencies again.
-WORKSPACE=(--locked --workspace)
-
-is_soak() {
-    [[ ${POGO_SOAK:-} == 1 ]]
-}
+# The stages that run code. Sourced by scripts/test.sh, which runs each stage in a subshell.
 
 # Prints $1 in the default tier and $2 in the soak tier.
 by_tier() {
@@ -19,35 +11,30 @@ number_in() {
     sed -nE "s/.*\"$2\": ?([0-9]+)[,}].*/\1/p" <<<"$1"
 }
 
-# Builds the examples and the pogo program with all backends.
-build_programs() {
-    cargo build "${WORKSPACE[@]}" --quiet --examples --bin pogo
-}
-
-# Builds the pogo program with all backends and prints its path. Only the soak tier uses the release build.
-tier_program() {
-    if is_soak; then scripts/program.sh; else build_programs && echo "$TARGET/debug/pogo"; fi
-}
-
-# Followed by the name of a profile in .config/nextest.toml, which selects and schedules the tests.
-NEXTEST=(cargo nextest run "${WORKSPACE[@]}" --cargo-quiet --profile)
-
 # Copies the output of `cargo test` and adds a summary. Fails if no test passed.
 count_passed() {
     awk '{ print } /^test result:/ { passed += $4 } END { print "summary: " passed + 0 " passed"; exit !passed }'
 }
 
 stage_test() {
-    "${NEXTEST[@]}" in-process --lib --tests
+    "${NEXTEST[@]}" in-process
+}
+
+stage_compute() {
+    "${NEXTEST[@]}" compute
 }
 
 stage_agent() {
-    build_programs
-    "${NEXTEST[@]}" agent --test main
+    "${NEXTEST[@]}" agent
 }
 
 stage_doctest() {
     cargo test "${WORKSPACE[@]}" --quiet --no-fail-fast --doc | count_passed
+}
+
+# Prints the workspace's development profile. A project with the same profile and versions reuses the built dependencies.
+development_profile() {
+    sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml
 }
 
 # Writes a project with two examples to the directory $1. It has the dependencies that the manual lists, and $2 is the
@@ -57,12 +44,11 @@ write_user_project() {
     dependencies=$(sed -n '/^\[dependencies\]/,/^```/p' docs/library/embedding.md | grep -v '^```')
     mkdir -p "$1/src/bin"
     cp examples/{hello,chat_service}.rs "$1/src/bin/"
-    # With the workspace's versions and profile, cargo reuses the dependencies that other stages have built.
     cp Cargo.lock "$1/"
     {
         printf '[package]\nname = "user"\nedition = "2024"\n[workspace]\n'
         echo "${dependencies/'path = "../pogo/pogo"'/"$2"}"
-        sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml
+        development_profile
     } >"$1/Cargo.toml"
 }
 
@@ -93,7 +79,7 @@ stage_package() {
     trap 'rm -rf "$USER_PROJECT"' EXIT
     rm -f "$TARGET"/package/*.crate
     cargo fetch --locked --quiet
-    # Verification would build each package from scratch. The project below builds the ones that users depend on.
+    # Verification would build each package from scratch. In the soak tier, the project below builds those that users need.
     cargo package "${WORKSPACE[@]}" --offline --quiet --no-verify --allow-dirty --no-metadata
 
     write_user_project "$USER_PROJECT" 'version = "*"'
@@ -106,24 +92,27 @@ stage_package() {
             printf '%s = { path = "%s" }\n' "${name%-[0-9]*}" "$name"
         done
     } >>"$USER_PROJECT/Cargo.toml"
-    build_user_project "$USER_PROJECT"
+    cargo fetch --offline --quiet --manifest-path "$USER_PROJECT/Cargo.toml"
+    if is_soak; then build_user_project "$USER_PROJECT"; fi
 
     # In offline mode, cargo would not clone even a local repository.
     snapshot_repository "$repository"
     write_user_project "$USER_PROJECT" "git = \"file://$repository\""
     cargo fetch --quiet --manifest-path "$USER_PROJECT/Cargo.toml"
-    # The repository contains every file of the packages, so the default tier checks only that its crates resolve.
     if is_soak; then build_user_project "$USER_PROJECT"; fi
-    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; two examples build from them," \
-        "and $(by_tier resolve build) from git"
+    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages;" \
+        "two examples $(by_tier resolve build) from them and from git"
 }
 
 stage_demo() {
-    local program failovers summary children running lost duplicates
-    # The README's first command uses the default features, and must work without protoc.
-    PROTOC=false cargo check --locked --quiet --package pogo-cli --bin pogo
-    program=$(tier_program)
-    "$program" demo --nodes 3 --children 300 --kill-every 4s --for "$(by_tier 14s 20s)" --json | tee "$LOGS/demo.json"
+    local command failovers summary children running lost duplicates
+    read -ra command < <(grep -m 1 '^cargo run .* -- demo$' README.md)
+    # The command must work without protoc, and with the settings of its own profile.
+    export PROTOC=false
+    unset CARGO_PROFILE_DEV_CODEGEN_UNITS RUSTC_WORKSPACE_WRAPPER
+    # This demo fails if the total of its wallets changes.
+    "${command[@]}" --wallets --kill-every 6s --for 20s --json | tail -n 1
+    "${command[@]}" --nodes 3 --children 300 --kill-every 4s --for 20s --json | tee "$LOGS/demo.json"
 
     failovers=$(grep -c '"event":"failover"' "$LOGS/demo.json")
     summary=$(grep '"event":"summary"' "$LOGS/demo.json")
@@ -137,18 +126,21 @@ stage_demo() {
 
 stage_sim() {
     # The CPU limit catches plans that never end. `cargo bench -p pogo-sim` measures the simulator's speed.
-    local program log=$LOGS/sim.json max_cpu_seconds=600 count scenario
+    local program log=$LOGS/sim.json max_cpu_seconds_per_seed=2 count scenario
     program=$(tier_program)
-    count=$(by_tier 400 2000)
-    "$program" sim --seeds "0..$count" --nodes 5 --children 20 --seconds 60 --no-shrink --coverage --json \
+    count=$(by_tier 100 2000)
+    local range=$POGO_FIRST_SEED..$((POGO_FIRST_SEED + count))
+    "$program" sim --seeds "$range" --nodes 5 --children 20 --seconds 60 --no-shrink --coverage --json \
         --save "$LOGS/failing-plans" >"$log" || [[ $? -eq 1 ]]
     # Omit the plans, which are long and have been saved to files.
     sed -E 's/"plan":"([^"\\]|\\.)*",?//' "$log"
 
-    # The tests of these scenarios use seeds below 100.
-    for scenario in chaos netsplit; do
-        "$program" sim --scenario "$scenario" --backend hub --seeds "100..$(by_tier 120 400)"
-    done
+    # The stage `compute` runs the first seeds of these scenarios.
+    if is_soak; then
+        for scenario in chaos netsplit; do
+            "$program" sim --scenario "$scenario" --backend hub --seeds "$POGO_FIRST_SEED..$((POGO_FIRST_SEED + 300))"
+        done
+    fi
 
     local summary seeds violations cpu unreached
     unreached=$(grep '"event":"coverage"' "$log" | sed -nE 's/.*"never_reached":\[([^]]*)\].*/\1/p')
@@ -157,8 +149,10 @@ stage_sim() {
     seeds=$(number_in "$summary" seeds)
     violations=$(number_in "$summary" violations)
     cpu=$(number_in "$summary" cpu_seconds)
-    echo "summary: $seeds seeds, $violations violations, $cpu s of CPU, states never reached: ${unreached:-none}"
-    [[ $seeds == "$count" && $violations == 0 && -z $unreached && $cpu -le $max_cpu_seconds ]]
+    # A short run misses some rare states.
+    if ! is_soak; then unreached=; fi
+    echo "summary: seeds $range, $violations violations${unreached:+, states never reached: $unreached}"
+    [[ $seeds == "$count" && $violations == 0 && -z $unreached && $cpu -le $((count * max_cpu_seconds_per_seed)) ]]
 }
 
 stage_counts() {
@@ -166,14 +160,12 @@ stage_counts() {
 }
 
 stage_network() {
-    build_programs
-    with_network_privileges "${NEXTEST[@]}" network --test network
+    with_network_privileges "${NEXTEST[@]}" network
 }
 
 stage_wan() {
     local agents backend processes=() process status=0
     agents=$(by_tier 3 9)
-    build_programs
     # The backends run side by side, because both mostly wait for the network.
     for backend in gossip libp2p; do
         with_network_privileges scripts/wan_bench.py "$TARGET/debug/pogo" --backend "$backend" --agents "$agents" \
@@ -194,34 +186,34 @@ export_store_images() {
     while IFS= read -r image; do export "${image?}"; done <<<"$images"
 }
 
+# These store tests run alone, because leases and time limits expire if they compete for CPU time.
+# The first has 50 members on one thread.
+LOAD_TESTS=(many_members_that_join_at_once with_large_states blocks_the_server)
+if is_soak; then LOAD_TESTS+=(garbage_collection:: jobs_due_together); fi
+
 stage_stores() {
-    local options=(--test-threads=6) status=0
+    local options=("${LOAD_TESTS[@]/#/--skip=}")
     if stores_are_processes; then
         echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
         options+=(--skip partitions::)
     fi
     # The random outages take long, and the fixture checks test only the test servers and proxies.
-    if ! is_soak; then options+=(--skip random_outages:: --skip fixture_checks::); fi
+    if ! is_soak; then options+=(--skip soak:: --skip random_outages:: --skip fixture_checks::); fi
     export_store_images
-    build_programs
-    # Not nextest: with a process for each test, the conformance cases could not share a server container.
-    local run=(timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}")
-    # These tests run alone, because leases and time limits expire if they compete for CPU time.
-    # The first has 50 members on one thread.
-    local alone=(many_members_that_join_at_once with_large_states blocks_the_server) filter
-    if is_soak; then alone+=(garbage_collection:: jobs_due_together); fi
-    {
-        "${run[@]}" "${alone[@]/#/--skip=}" || status=$?
-        for filter in "${alone[@]}"; do "${run[@]}" "$filter" || status=$?; done
-    } >"$LOGS/stores.tests" 2>&1
-    count_passed <"$LOGS/stores.tests"
+    run_store_tests "${options[@]}" 2>&1 | count_passed
+}
+
+stage_load() {
+    local filter status=0
+    export_store_images
+    for filter in "${LOAD_TESTS[@]}"; do run_store_tests "$filter" || status=$?; done >"$LOGS/load.tests" 2>&1
+    count_passed <"$LOGS/load.tests"
     return "$status"
 }
 
 stage_faults() {
     local log=$LOGS/faults.tests status=0
-    build_programs
-    with_network_privileges "${NEXTEST[@]}" faults --test faults 2>&1 | tee "$log" || status=$?
+    with_network_privileges "${NEXTEST[@]}" faults 2>&1 | tee "$log" || status=$?
     awk '$1 == "histories:" { checked += $2; failed += $4 }
         END { print "summary: " checked + 0 " histories, " failed + 0 " not linearizable" }' "$log"
     return "$status"
@@ -239,17 +231,17 @@ has_all_backends() {
 
 stage_versions() {
     local server
-    build_programs
     for server in "${CURRENT_SERVERS[@]}"; do
         "$(server_directory "$server")/bin/redis-server" --version
-        PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process \
-            timeout --foreground 20m cargo test "${WORKSPACE[@]}" --test stores -- --test-threads=6 redis:: | count_passed
+        PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process run_store_tests redis:: | count_passed
     done
     echo "summary: the Redis tests pass on ${CURRENT_SERVERS[*]}"
 }
 
 stage_mutants() {
     local log=$LOGS/mutants.sim status=0
+    # A mutant must be detected by fixed seeds.
+    unset POGO_FIRST_SEED
     # The flag changes every crate, so this build has its own target directory.
     RUSTFLAGS="${RUSTFLAGS:-} --cfg pogo_mutants" cargo test --locked -p pogo-sim --target-dir "$TARGET/mutants" \
         --test main mutants:: -- --nocapture 2>&1 | tee "$log" || status=$?
@@ -282,17 +274,16 @@ stage_containers() {
     has_all_backends "$directory/unpacked/usr/bin/pogo"
     has_all_backends docker run --rm --network none pogo:local
 
-    "${NEXTEST[@]}" containers --test network
+    "${NEXTEST[@]}" containers
 }
 
 stage_browser() {
-    "${NEXTEST[@]}" browser --test browser
+    "${NEXTEST[@]}" browser
 }
 
 # Sends generated requests to an agent, which must keep running and never return a server error.
 stage_api() {
     local program=$TARGET/debug/pogo log=$LOGS/api-agent.log line address process input status=0
-    build_programs
     coproc AGENT {
         exec "$program" agent --json --until-stdin-closes --name shop-1 --backend memory://api --http 127.0.0.1:0 2>"$log"
     }
@@ -336,5 +327,5 @@ stage_alerts() {
 stage_latency() {
     export_store_images
     export POGO_LATENCY=1
-    with_network_privileges "${NEXTEST[@]}" latency --test '*'
+    with_network_privileges "${NEXTEST[@]}" latency
 }
