@@ -19,3 +19,5 @@ mod linearizability;
 mod roles;
 #[cfg(test)]
 mod transfers;
+#[cfg(test)]
+mod upgrade;

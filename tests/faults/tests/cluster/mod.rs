@@ -65,7 +65,8 @@ pub(crate) struct Cluster {
     /// The injected faults and their times.
     pub(crate) events: Vec<(Duration, String)>,
     pub(crate) backend: Backend,
-    program: PathBuf,
+    /// The program for the next start of any member.
+    pub(crate) program: PathBuf,
     server: Option<Child>,
     sender: Sender<Response<Value>>,
     responses: Receiver<Response<Value>>,
@@ -76,7 +77,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts the example `program` once for each entry of `settings`, and waits until all members are ready.
     pub(crate) fn start(backend: Backend, program: &str, settings: &[Settings]) -> Self {
-        let program = built(&format!("examples/{program}"));
+        Self::start_program(backend, built(&format!("examples/{program}")), settings)
+    }
+
+    /// Does the same as [`Self::start`] for a program at any path.
+    pub(crate) fn start_program(backend: Backend, program: PathBuf, settings: &[Settings]) -> Self {
         let server_machine = settings.len() + SPARE_MACHINES;
         let (sender, responses) = mpsc::channel();
         let mut cluster = Self {
@@ -202,7 +207,7 @@ impl Drop for Cluster {
 }
 
 /// Returns the path of a program in Cargo's target directory.
-fn built(program: &str) -> PathBuf {
+pub(crate) fn built(program: &str) -> PathBuf {
     let path = env::current_exe().unwrap().parent().unwrap().with_file_name(program);
     assert!(path.exists(), "{}: `scripts/test.sh faults` builds it first", path.display());
     path

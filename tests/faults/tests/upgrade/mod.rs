@@ -1,0 +1,194 @@
+//! A cluster of the last release is upgraded, rolled back and upgraded again, and loses nothing.
+//!
+//! `scripts/test.sh upgrade` builds the older member, and passes its path in `POGO_RELEASED_MEMBER`.
+
+#[path = "../../programs/upgrade_member/requests.rs"]
+mod requests;
+mod wallets;
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Output,
+};
+
+use pogo_test_support::wait::blocking::eventually;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use self::{
+    requests::TASKS,
+    wallets::{GROUP_SIZE, Transfer, expect_balance, open},
+};
+use crate::cluster::{Backend, Cluster, Settings, WITHIN, built};
+
+const PROGRAM: &str = "upgrade_member";
+const MEMBERS: [Settings; 3] = [Settings::VOTER; 3];
+const OPENING: u64 = 1_000;
+const CENTS: u64 = 7;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Version {
+    Released,
+    Current,
+}
+
+impl Version {
+    fn program(self) -> PathBuf {
+        match self {
+            Self::Released => env::var_os("POGO_RELEASED_MEMBER")
+                .expect("run this test with `scripts/test.sh upgrade`")
+                .into(),
+            Self::Current => built(&format!("examples/{PROGRAM}")),
+        }
+    }
+}
+
+/// Drains `members` together, and starts them with `version`.
+fn deploy(cluster: &mut Cluster, members: &[usize], version: Version) {
+    cluster.record(format!("{members:?} get the version {version:?}"));
+    cluster.program = version.program();
+    for &at in members {
+        cluster.members[at].signal(Signal::TERM);
+    }
+    for &at in members {
+        let exit = || cluster.members[at].exit_status().ok_or(());
+        assert!(eventually("the member exits", WITHIN, exit).success());
+    }
+    for &at in members {
+        cluster.restart(at);
+    }
+    eventually("all members are ready", WITHIN, || cluster.is_ready().then_some(()).ok_or(()));
+}
+
+/// Runs a command that must succeed.
+fn run(cluster: &Cluster, at: usize, arguments: &str) -> Output {
+    let output = cluster.pogo(at, arguments).wait_with_output().unwrap();
+    assert!(output.status.success(), "pogo {arguments}: {output:?}");
+    output
+}
+
+/// Saves a snapshot through member `at`. If it is not exact, returns the warning.
+fn save(cluster: &Cluster, at: usize, path: &Path) -> Result<(), String> {
+    let output = run(cluster, at, &format!("snapshot save {} --json", path.display()));
+    let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let warning = String::from_utf8_lossy(&output.stderr);
+    if summary["exact"] == true { Ok(()) } else { Err(warning.into_owned()) }
+}
+
+/// An exact snapshot on gossip and libp2p needs a quorum of voters that support it. Until then, a save must say so.
+fn check_exact_snapshots(cluster: &Cluster, at: usize, supporters: usize) {
+    let path = cluster.directory().join("mixed.snapshot");
+    if cluster.backend.is_store() || supporters > MEMBERS.len() / 2 {
+        eventually("a snapshot is exact", WITHIN, || save(cluster, at, &path));
+    } else {
+        eventually("the warning asks for an upgrade", WITHIN, || {
+            let warning = save(cluster, at, &path).expect_err("the snapshot claims to be exact");
+            if warning.contains("must be upgraded") { Ok(()) } else { Err(warning) }
+        });
+    }
+}
+
+/// Waits until every task runs, and checks that none has lost its checkpoint. Returns the lowest number of starts.
+fn check_tasks(cluster: &Cluster, at: usize) -> u64 {
+    eventually("all tasks run", WITHIN, || {
+        let tasks: Vec<Value> = cluster.query(at, "children --kind task");
+        let running = tasks.iter().filter(|it| it["status"]["state"] == "running").count();
+        if running == TASKS.len() { Ok(()) } else { Err(tasks) }
+    });
+    let starts = TASKS.map(|name| {
+        let path = cluster.directory().join(format!("{name}.starts"));
+        let counts: Vec<u64> = eventually("the task has stored a checkpoint", WITHIN, || {
+            let text = fs::read_to_string(&path).unwrap_or_default();
+            if text.is_empty() {
+                return Err(());
+            }
+            Ok(text.lines().map(|it| it.parse().unwrap()).collect())
+        });
+        assert!(counts.is_sorted(), "{name} has lost a checkpoint: {counts:?}");
+        counts[counts.len() - 1]
+    });
+    starts.into_iter().min().unwrap()
+}
+
+fn upgrade_and_rollback_lose_nothing(backend: Backend) {
+    let mut cluster = Cluster::start_program(backend, Version::Released.program(), &MEMBERS);
+    for group in ["payer", "payee", "paused"] {
+        open(&cluster, 0, group, OPENING);
+    }
+    check_tasks(&cluster, 0);
+    let snapshot = cluster.directory().join("released.snapshot");
+    let release_saves_exactly = save(&cluster, 0, &snapshot).is_ok();
+
+    // These messages stay in their outboxes until the end.
+    for number in 0..GROUP_SIZE {
+        run(&cluster, 0, &format!("pause wallet/paused{number} --wait"));
+    }
+    let pending =
+        Transfer { from: "payer", to: "paused", cents: CENTS, remaining: OPENING - CENTS };
+    pending.send(&cluster, 0);
+
+    let mut paid = 0;
+    let upgrade = [0, 1, 2].map(|at| (at, Version::Current));
+    let rollback = [2, 1, 0].map(|at| (at, Version::Released));
+    for (at, version) in upgrade.into_iter().chain(rollback) {
+        deploy(&mut cluster, &[at], version);
+        paid += CENTS;
+        let transfer = Transfer { to: "payee", remaining: pending.remaining - paid, ..pending };
+        // Every member after the first repeats the key.
+        for member in cluster.all() {
+            transfer.send(&cluster, member);
+            expect_balance(&cluster, member, "payee", OPENING + paid);
+        }
+        open(&cluster, at, "payer", OPENING);
+        check_tasks(&cluster, at);
+        if version == Version::Current {
+            let supporters = if release_saves_exactly { MEMBERS.len() } else { at + 1 };
+            check_exact_snapshots(&cluster, at, supporters);
+        }
+    }
+
+    let starts = check_tasks(&cluster, 0);
+    assert!(starts > 1, "a task has never inherited its checkpoint");
+    deploy(&mut cluster, &[0, 1, 2], Version::Current);
+    pending.send(&cluster, 1);
+    for number in 0..GROUP_SIZE {
+        run(&cluster, 1, &format!("resume wallet/paused{number}"));
+    }
+    expect_balance(&cluster, 2, "paused", OPENING + CENTS);
+    expect_balance(&cluster, 2, "payee", OPENING + paid);
+    expect_balance(&cluster, 2, "payer", pending.remaining - paid);
+    eventually("every task counts another start", WITHIN, || {
+        (check_tasks(&cluster, 2) > starts).then_some(()).ok_or(starts)
+    });
+
+    restore_into_new_cluster(backend, &snapshot);
+}
+
+fn restore_into_new_cluster(backend: Backend, snapshot: &Path) {
+    let fresh = Cluster::start(backend, PROGRAM, &MEMBERS);
+    run(&fresh, 0, &format!("snapshot restore {}", snapshot.display()));
+    // A read comes first, because the deposit would also return this balance from an empty wallet.
+    expect_balance(&fresh, 1, "payer", OPENING);
+    open(&fresh, 1, "payer", OPENING);
+}
+
+#[test]
+fn upgrade_and_rollback_lose_nothing_on_gossip() {
+    upgrade_and_rollback_lose_nothing(Backend::Gossip);
+}
+
+#[test]
+fn upgrade_and_rollback_lose_nothing_on_libp2p() {
+    upgrade_and_rollback_lose_nothing(Backend::Libp2p);
+}
+
+#[test]
+fn upgrade_and_rollback_lose_nothing_on_etcd() {
+    upgrade_and_rollback_lose_nothing(Backend::Etcd);
+}
+
+#[test]
+fn upgrade_and_rollback_lose_nothing_on_redis() {
+    upgrade_and_rollback_lose_nothing(Backend::Redis);
+}
