@@ -12,6 +12,8 @@ use std::{
     time::Duration,
 };
 
+#[cfg(feature = "sim")]
+use crate::sim::{self, SimArgs};
 use crate::{
     agent::{self, AgentCommand, AgentError, Departure},
     bench::{self, BenchCommand},
@@ -49,14 +51,7 @@ enum Command {
     Agent(AgentCommand),
     Demo(DemoCommand),
     Bench(BenchCommand),
-    #[cfg(feature = "sim")]
-    Sim(crate::sim::SimArgs),
-    /// Not in this build; needs the Cargo feature `sim`
-    #[cfg(not(feature = "sim"))]
-    Sim {
-        #[arg(hide = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Sim(SimArgs),
     /// Summarizes the cluster, and exits with code 1 if something needs attention
     ///
     /// Lists services that are down or half deployed,
@@ -78,13 +73,20 @@ enum Command {
     Completions(CompletionsArgs),
 }
 
+/// Not in this build; needs the Cargo feature `sim`
+#[cfg(not(feature = "sim"))]
+#[derive(Debug, clap::Args)]
+struct SimArgs {
+    #[arg(hide = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
 /// Exit code for a usage error.
 const USAGE: u8 = 2;
 /// Exit code for a drain that left children behind.
 const LEFT_BEHIND: u8 = 3;
 
 /// Runs the command given on the command line and returns its exit code.
-#[cfg_attr(not(feature = "sim"), expect(unused_variables, reason = "only `pogo sim` reports it"))]
 pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
@@ -108,18 +110,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        #[cfg(feature = "sim")]
-        Command::Sim(args) => match run(crate::sim::run(args, build)) {
-            Ok(verdict) => exit_code(verdict),
-            Err(error) => fail(&error, error.is_usage()),
-        },
-        #[cfg(not(feature = "sim"))]
-        Command::Sim { .. } => {
-            print_error(
-                "this program was built without the simulator: build it with --features sim",
-            );
-            ExitCode::from(USAGE)
-        }
+        Command::Sim(args) => simulate(args, build),
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
         Command::Client(command) => {
@@ -147,6 +138,20 @@ pub fn main(build: Build) -> ExitCode {
             Err(error) => fail(&error, error.is_usage()),
         },
     }
+}
+
+#[cfg(feature = "sim")]
+fn simulate(args: SimArgs, build: Build) -> ExitCode {
+    match run(sim::run(args, build)) {
+        Ok(verdict) => exit_code(verdict),
+        Err(error) => fail(&error, error.is_usage()),
+    }
+}
+
+#[cfg(not(feature = "sim"))]
+fn simulate(_args: SimArgs, _build: Build) -> ExitCode {
+    print_error("this program was built without the simulator: build it with --features sim");
+    ExitCode::from(USAGE)
 }
 
 /// Returns the complete definition of the command line.

@@ -207,8 +207,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(plan: &Plan) -> Self {
         let options = plan.options.clone();
-        let spread = options.spread();
-        let horizon = options.request_timeout + Duration::from_secs(1) + spread;
+        let horizon = options.request_timeout + Duration::from_secs(1) + options.spread();
         Self {
             draws: Draws::new(plan.seed),
             delay: options.delay,
@@ -231,7 +230,7 @@ impl World {
                 patience: options.restarts().patience,
                 ..Picture::default()
             },
-            oracle: Oracle::new(spread, horizon)
+            oracle: Oracle::new(options.spread(), horizon)
                 .lagging(options.lag())
                 .with_default_mode(options.mode),
             laws: Laws::new(&options),

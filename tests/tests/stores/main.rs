@@ -11,6 +11,7 @@
 mod backend_change;
 #[cfg(test)]
 mod backups;
+#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod calls_under_faults;
@@ -30,6 +31,7 @@ mod declared;
 mod documented_urls;
 #[cfg(test)]
 mod dumps;
+#[cfg(test)]
 mod entities;
 #[cfg(test)]
 mod epoch;
