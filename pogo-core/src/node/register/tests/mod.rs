@@ -34,6 +34,18 @@ fn latest_pause_or_resume_and_a_concurrent_replacement_both_take_effect() {
 }
 
 #[test]
+fn hold_and_its_release_undo_no_change_of_a_client() {
+    let ops = [Op::Hold, Op::Release, Op::Pause, Op::Replace];
+    Model::new(&ops, Clocks::Synchronized).explore(true, OPERATIONS, |ops, last| {
+        let last = last.unwrap();
+        let is_paused = suspension_of(last) == Some(Suspension::Paused);
+        let stays_paused = is_paused && last.activation().unwrap().held_by.is_none();
+        assert_eq!(stays_paused, ops.contains(&Op::Pause), "{ops:?}");
+        assert_eq!(args_of(last) != Some(0), ops.contains(&Op::Replace), "{ops:?}");
+    });
+}
+
+#[test]
 fn newest_revision_wins() {
     // The last list of each family changes the child, removes it, or restores an earlier spec.
     let families =

@@ -3,7 +3,7 @@
 //! Any replica may perform any operation that applies to its copy. Any record that was ever written may reach any
 //! replica at any time, and so may the manifests.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
@@ -34,6 +34,8 @@ pub(super) enum Op {
     Resume,
     GoIdle,
     Wake,
+    Hold,
+    Release,
     Stop,
     Finish,
     /// Applies the revision of a set that has these arguments for the child, or lacks it.
@@ -291,7 +293,7 @@ impl Model {
         let known = self.record(index)?.clone();
         let spec = known.spec()?;
         let suspension = suspension_of(&known);
-        let activation = known.activation()?;
+        let activation = known.activation().unwrap_or_default();
         let transition = |it: Transition| {
             (it.apply(activation) != activation).then_some(Intent::Put(spec, Put::Transition(it)))
         };
@@ -302,6 +304,8 @@ impl Model {
             Op::Pause => transition(Transition::Pause)?,
             Op::Resume => transition(Transition::Resume)?,
             Op::Wake => transition(Transition::Wake)?,
+            Op::Hold => transition(Transition::Hold(NonZeroU32::MIN))?,
+            Op::Release => transition(Transition::Release(NonZeroU32::MIN))?,
             Op::Stop => Intent::Stop,
             Op::GoIdle if suspension.is_none() => {
                 return Some(self.intern(idle(&known, None, false, boot(replica), time)?, 0));
