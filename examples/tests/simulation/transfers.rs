@@ -107,3 +107,10 @@ fn deduplicated_transfer_keeps_the_total_despite_outages_and_wrong_clocks() {
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));
 }
+
+/// No client calls the shop, so the test's operator must find it by itself.
+#[test]
+fn entity_that_a_handler_created_continues_after_a_data_loss() {
+    let test = transfers(1_965_791_280_009, Deduplication::State).outage(DAY).clock_error(DAY / 24);
+    assert!(test.run().unwrap().has_lost_data);
+}

@@ -16,7 +16,7 @@ use std::{
 use futures_util::future::join_all;
 use pogo_core::{
     id::{ChildId, MemberName},
-    node::{Config, Status},
+    node::{Config, Listing, Status},
     runtime::{ChildKinds, ChildRunner},
     spec::Exclusivity,
 };
@@ -134,6 +134,9 @@ impl<'a> FaultRun<'a> {
             self.finish_update()?;
         }
         self.repair()?;
+        if self.course().last_data_loss().is_some() {
+            self.continue_other_children()?;
+        }
         let has_checked_invariants = self.check_invariants()?;
         self.read_final_states()?;
         let report = FaultReport { has_checked_invariants, ..self.judge()? };
@@ -301,6 +304,26 @@ impl<'a> FaultRun<'a> {
                 )),
                 None => Ok(()),
             }
+        })
+    }
+
+    /// Lets the children that handlers have created continue if their checkpoint is lost, as an operator would.
+    fn continue_other_children(&mut self) -> Result<(), Violation> {
+        self.eventually(|run| {
+            let mut client = run.client();
+            let known = run.children();
+            let choices = async move {
+                let member = client.member().await;
+                let children = member.which_children(Listing::Global).await?;
+                for child in children.iter().filter(|it| !known.contains(&it.id)) {
+                    let state = member.child_state(&child.id).await?;
+                    if let Some(choice) = choice_after_loss(Some(child), &state) {
+                        member.choose_state(&child.id, choice).await?;
+                    }
+                }
+                Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
+            };
+            run.complete(choices)?.map_err(|error| unavailable(None, error.to_string()))
         })
     }
 
