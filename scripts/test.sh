@@ -175,7 +175,7 @@ main() {
     for stage in "${build[@]}" "${selected[@]}"; do rm -f "$LOGS/$stage.result"; done
 
     if [[ ${#build[@]} -gt 0 ]]; then
-        echo "the random tests start at seed $POGO_FIRST_SEED; the first build takes about 15 minutes on two cores"
+        echo "the random tests start at seed $POGO_FIRST_SEED; the first build takes about 20 minutes on two cores"
     fi
     print_heading
     run_in_sequence "$verbose" "${build[@]}"

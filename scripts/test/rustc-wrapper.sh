@@ -3,7 +3,7 @@
 # which a Cargo profile cannot do without also turning it off for their libraries.
 
 # These test programs compute, so optimizing them saves more time than it costs. Each entry is a package and a target.
-OPTIMIZED=(pogo-entity::pogo_entity pogo-gossip::pogo_gossip)
+OPTIMIZED=(pogo-core::pogo_core pogo-entity::pogo_entity pogo-gossip::pogo_gossip)
 
 target=${CARGO_PKG_NAME:-}::${CARGO_CRATE_NAME:-}
 if [[ " $* " == *" --test "* && " ${OPTIMIZED[*]} " != *" $target "* ]]; then exec "$@" -C opt-level=0; fi
