@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the tables of docs/development/benchmarks.md from runs of `pogo bench`, on a machine that does nothing else."""
+"""Makes the tables of docs/production/benchmarks.md from runs of `pogo bench`, on a machine that does nothing else."""
 
 import argparse
 import json
@@ -129,7 +129,7 @@ def main():
     table.add_argument("other", help="the program of the other build")
     table.set_defaults(make=beside)
     table = tables.add_parser("growth", help="more children, and more processes")
-    table.add_argument("--plot", default="docs/development/growth.svg", help="where the plot goes (default: %(default)s)")
+    table.add_argument("--plot", default="docs/production/growth.svg", help="where the plot goes (default: %(default)s)")
     table.set_defaults(make=growth)
     args = parser.parse_args()
     if args.trials < 1:

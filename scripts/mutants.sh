@@ -2,7 +2,7 @@
 # Shows that tests find the faults that are planted in the backends.
 set -euo pipefail
 
-PAGE=docs/development/mutation-tests.md
+PAGE=design/mutation-tests.md
 # How long one test may take. One that hangs has found nothing.
 TEST_SECONDS=300
 

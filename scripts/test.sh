@@ -108,7 +108,7 @@ environment:
   POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against an older release
 
 A stage is never skipped because a program is missing. On systems other than Linux, a tier omits the stages that need
-Linux and names them in its summary. docs/development/testing.md lists what each stage needs.
+Linux and names them in its summary. design/testing.md lists what each stage needs.
 TEXT
 }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the program `pogo` as a whole, guided by a profile of its own benches, and prints where it is. Arguments go to
 # `cargo build`, as in `--features full`. It is built twice; to measure the gain, see
-# docs/development/running-benchmarks.md. Needs Linux.
+# design/running-benchmarks.md. Needs Linux.
 # Flags for the compiler are taken from RUSTFLAGS alone, not from cargo's settings.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -103,7 +103,7 @@ fn load_bound_gives_a_new_agent_exactly_its_share() {
     assert_eq!((&trial["moved"], &trial["moved_minimum"]), (&2.into(), &2.into()), "{trial}");
 }
 
-// The next three tests are shorter versions of the benchmarks in docs/development/benchmarks.md.
+// The next three tests are shorter versions of the benchmarks in docs/production/benchmarks.md.
 
 #[test]
 fn no_child_is_lost_or_doubled_when_one_of_three_processes_is_killed() {

@@ -9,7 +9,7 @@
 //! * [`shrink`] minimizes a failing plan.
 //!
 //! Comments cite invariants as S1, L1 and so on, and the rules of
-//! `docs/development/algorithm/` as R1 and so on.
+//! `design/algorithm/` as R1 and so on.
 //!
 //! ```
 //! use pogo_sim::{plan::Plan, world::run_plan};

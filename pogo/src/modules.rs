@@ -58,7 +58,7 @@ pub mod error {
 
 /// Types for implementing a custom backend, and for selecting it by URL.
 ///
-/// Rule numbers such as R13 refer to `docs/development/algorithm/` in the repository.
+/// Rule numbers such as R13 refer to `design/algorithm/` in the repository.
 pub mod backend {
     pub use pogo_core::{
         id, membership,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Markdown pages outside `docs/`.
+/// Markdown pages outside `docs/` and `design/`.
 const PAGES: &[&str] = &[
     "README.md",
     "CONTRIBUTING.md",
@@ -38,7 +38,8 @@ fn files_in(directory: &str) -> Vec<String> {
 
 fn pages() -> Vec<String> {
     let is_markdown = |name: &String| Path::new(name).extension().is_some_and(|it| it == "md");
-    PAGES.iter().map(|&name| name.to_owned()).chain(files_in("docs")).filter(is_markdown).collect()
+    let listed = PAGES.iter().map(|&name| name.to_owned());
+    listed.chain(files_in("docs")).chain(files_in("design")).filter(is_markdown).collect()
 }
 
 /// Returns the link anchors of a page's headings.
@@ -98,13 +99,15 @@ fn every_link_resolves() {
 }
 
 #[test]
-fn summary_lists_every_manual_page() {
-    let summary = page("docs/SUMMARY.md");
-    let manual = pages();
-    let manual: Vec<&str> = manual.iter().filter_map(|name| name.strip_prefix("docs/")).collect();
-    assert!(manual.len() > 5, "only {manual:?}");
-    for name in manual.into_iter().filter(|&name| name != "SUMMARY.md") {
-        assert!(summary.contains(&format!("]({name})")), "docs/SUMMARY.md does not list {name}");
+fn tables_of_contents_list_every_page() {
+    let all = pages();
+    for (directory, index) in [("docs/", "SUMMARY.md"), ("design/", "README.md")] {
+        let contents = page(&format!("{directory}{index}"));
+        let names: Vec<&str> = all.iter().filter_map(|name| name.strip_prefix(directory)).collect();
+        assert!(names.len() > 5, "only {names:?}");
+        for name in names.into_iter().filter(|&name| name != index) {
+            assert!(contents.contains(&format!("]({name})")), "{directory}{index} lacks {name}");
+        }
     }
 }
 
@@ -255,14 +258,14 @@ fn every_log_statement_uses_a_documented_target() {
 
 #[test]
 fn every_rule_that_the_code_cites_is_explained() {
-    let algorithm: String = files_in("docs/development/algorithm")
+    let algorithm: String = files_in("design/algorithm")
         .iter()
         .filter(|name| !name.ends_with("/proofs.md"))
         .map(|name| page(name))
         .collect();
     let explained: BTreeSet<u32> =
         between(&algorithm, "## R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=41).collect(), "rules in docs/development/algorithm");
+    assert_eq!(explained, (1..=41).collect(), "rules in design/algorithm");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
@@ -285,7 +288,7 @@ fn backend_mutants_match_the_documented_table() {
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
     let code: String = files.iter().map(read).collect();
     let for_simulator = page("pogo-sim/MUTANTS.md");
-    let for_tests = page("docs/development/mutation-tests.md");
+    let for_tests = page("design/mutation-tests.md");
     let mut planted: BTreeSet<&str> = between(&code, "is_mutated(\"", '"').collect();
     planted.retain(|name| !for_simulator.contains(&format!("\n| {name} |")));
     let rows = for_tests.lines().filter(|line| line.ends_with("` |"));

@@ -13,7 +13,7 @@
 //! Inputs update the local copy of the cluster state and mark the affected children. Only those
 //! children are reconciled. A periodic sweep over all children is a safety net.
 //!
-//! `docs/development/architecture.md` lists the private modules by layer.
+//! `design/architecture.md` lists the private modules by layer.
 
 pub mod config;
 pub mod event;

@@ -13,7 +13,7 @@
 //! [`crate::node`] decides where and when each child runs, and this module executes that. Calls, idle timers, child
 //! sets and snapshots are built on top of it here.
 
-// The modules form layers, which docs/development/architecture.md lists. Inside `runtime`, import an item from the
+// The modules form layers, which design/architecture.md lists. Inside `runtime`, import an item from the
 // module that defines it, not from the re-exports below.
 
 mod builder;

@@ -5,7 +5,7 @@
 //! | Tickets, from a caller to an entity | [`inquiry`] | [`tickets`] |
 //! | Messages, between entities | [`channel`] | [`inbox`] |
 //!
-//! `docs/development/delivery.md` explains both. The tests explore every interleaving of a small configuration.
+//! `design/delivery.md` explains both. The tests explore every interleaving of a small configuration.
 
 pub(crate) mod barriers;
 pub(crate) mod channel;

@@ -120,7 +120,7 @@ fn mutant_table_matches_the_source_and_the_docs() {
         collect(&root.join(dir), &mut planted);
     }
     // The mutants on that page are detected by ordinary tests, not by the simulator.
-    let others = fs::read_to_string(root.join("docs/development/mutation-tests.md")).unwrap();
+    let others = fs::read_to_string(root.join("design/mutation-tests.md")).unwrap();
     planted.retain(|name| !others.contains(&format!("\n| {name} |")));
     let rows: BTreeSet<String> = MUTANTS.iter().map(|mutant| mutant.name.to_owned()).collect();
     assert_eq!(planted, rows);
