@@ -12,6 +12,7 @@ const PAGES: &[&str] = &[
     "CONTRIBUTING.md",
     "CHANGELOG.md",
     "SECURITY.md",
+    "UPGRADING.md",
     "pogo/README.md",
     "pogo-sim/MUTANTS.md",
     "pogo-sim/SCENARIOS.md",
