@@ -135,7 +135,7 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.handler }} of {{ $labels.kind }} fail"
           description: >-
             `pogo status` names the entities that keep failing, and the label `outcome` gives the cause.
-            See "Requests fail" in the runbook for entities.
+            See "Requests fail" in the troubleshooting guide.
 
       - alert: PogoEntitySlow
         expr: >-
@@ -156,7 +156,7 @@ groups:
           summary: "An entity of the kind {{ $labels.kind }} has stored over 768 KiB within the last hour"
           description: >-
             Its writes fail at 1 MiB. `pogo status` names it while it runs, and its member has logged it.
-            See "A state is too large" in the runbook for entities.
+            See "A state is too large" in the troubleshooting guide.
 
       - alert: PogoEntityOutboxStuck
         expr: max by (job, kind) (pogo_entity_outbox_age_seconds) > 300
@@ -174,4 +174,4 @@ groups:
           summary: "Messages of entities on {{ $labels.instance }} failed for good within the last hour"
           description: >-
             No result handler received their errors. The member's log names the sender, the receiver and the error.
-            See "A message has failed" in the runbook for entities.
+            See "A message has failed" in the troubleshooting guide.

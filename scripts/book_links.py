@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 SOURCE = "docs"
-# Maps a page that must stay in its crate to the chapter that it replaces.
-INCLUDED = {"pogo/README.md": "docs/library/guide.md"}
+# Maps a page that must stay outside docs/ to the chapter that it replaces.
+INCLUDED = {"README.md": "docs/introduction.md"}
 
 # Code is matched first, so that it is left unchanged.
 LINK = re.compile(r"```.*?```|`[^`]*`|\[(?P<text>[^\[\]]+)\]\((?P<target>[^)\s]+)\)", re.DOTALL)

@@ -57,6 +57,17 @@ enum Command {
     /// Lists services that are down or half deployed,
     /// children that are unhealthy, failing or unable to start, failed one-off jobs, forked
     /// state, members that failed in the last hour, a failed reload, and a degraded backend.
+    ///
+    /// The summary is one member's view, so it omits members that failed before that member started. It lists at most
+    /// 100 children and counts the rest. A line that begins with `notice:` does not change the exit code: it says
+    /// that entities can fork, or are changing their mode.
+    ///
+    /// A pending child is listed only if its wait may not end by itself. A starting child is listed only if it failed
+    /// recently, a backend error keeps it from getting its lock, or its checkpoint is missing. Paused and idle
+    /// children, moves, cordons and drains are not problems by themselves.
+    ///
+    /// If the command of a deploy was killed, `half-deployed` takes 30 s to appear. It is omitted if the backend is
+    /// degraded, or if the deploy records cannot be read within 3 s.
     Status(client::Target),
     Kinds(client::kinds::KindsArgs),
     Wait(client::wait::WaitArgs),

@@ -1,5 +1,7 @@
 //! Group commit and the gate: stores the finished turns, and releases each reply once it is known to be true.
 //!
+//! The rules are in `design/algorithm/entities.md`.
+//!
 //! One write is in flight at a time. It covers every turn that finished before it was sent, and proves that this instance
 //! is current. If those turns have changed nothing, a confirmation takes its place.
 

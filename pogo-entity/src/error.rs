@@ -72,6 +72,16 @@ impl<E> EntityError<E> {
 }
 
 /// Why a request or message was not applied.
+///
+/// | Cause | `is_retryable()` |
+/// |---|---|
+/// | `Unavailable` | Yes, unless this member has stopped or is misconfigured |
+/// | `Interrupted`, `Busy`, `StoreRefused`, `KeysFull`, `OutboxFull`, `CheckpointFull` | Yes |
+/// | `UnknownHandler`, which includes an unknown optional argument | Yes |
+/// | `Paused`, `TooLarge`, `InvalidValue` | No |
+/// | `InvalidRequest`, which includes a handler that calls its own entity | No |
+/// | `Panicked` | No. The panic affects no other request, and is logged and counted in `pogo_tasks_failed_total` |
+/// | `TimedOut` | No. The call has timed out by then, so mainly the senders of messages see this cause |
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

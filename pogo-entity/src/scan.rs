@@ -28,6 +28,12 @@ use crate::{Entity, json::decode, stored::Contents};
 ///   may not appear. No name appears twice.
 /// * If a state cannot be decoded or has been lost, its item is an error with the entity's name, and the scan continues.
 ///
+/// A scan sees only the current stored state, and neither a fork nor a handler's draft. It omits an entity without a
+/// successful write. A missing checkpoint is an error even if an older one remains.
+///
+/// A scan needs no quorum. It can miss a creation or deletion that has not reached this member yet. During a
+/// partition on gossip or libp2p, it shows what this member's side has stored.
+///
 /// # Examples
 /// ```
 /// # use pogo_entity::{Entity, Handlers, Scan, ScanError};

@@ -1,5 +1,7 @@
 //! The etcd membership backend for Pogo: `etcd://HOST1,HOST2:2379/CLUSTER`.
 //!
+//! `design/backends.md` in the repository explains how it works.
+//!
 //! * Each member registers a leased key, and logs its owned records under the same lease.
 //! * Shared records are ordinary keys, written with compare-and-set.
 //! * A claim (lock) is a leased key whose create revision gives the fencing token.

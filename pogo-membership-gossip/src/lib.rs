@@ -1,5 +1,7 @@
 //! The gossip backend, which needs no external service.
 //!
+//! `design/backends.md` in the repository explains how it works.
+//!
 //! Members connect directly over UDP and TCP, with traffic encrypted under a pre-shared key.
 //! Configure the backend with a `gossip://` URL (see [`GossipOnly`]), or with [`GossipConfig`] and
 //! [`GossipMembership`].

@@ -1,5 +1,7 @@
 //! The libp2p backend, for clusters that span networks without an external store.
 //!
+//! `design/backends.md` in the repository explains how it works.
+//!
 //! Peers are identified by public keys, discover each other through any member or by mDNS, and can
 //! connect through NAT. Configure the backend with a `libp2p://` URL (see [`Libp2pOnly`]), or with
 //! [`Libp2pConfig`] and [`Libp2pMembership`].

@@ -1,5 +1,7 @@
 //! The Redis and Valkey membership backend for Pogo: `redis://HOST:6379/CLUSTER`.
 //!
+//! `design/backends.md` in the repository explains how it works.
+//!
 //! * Each member registers in a hash and keeps a log of its owned records. Lua scripts renew and
 //!   expire its lease using the server's clock.
 //! * Shared records are hash fields, written with compare-and-set.

@@ -9,6 +9,7 @@
 #![doc = "[watch]: entity::Watch"]
 #![doc = ""]
 #![doc = include_str!("../README.md")]
+#![doc = include_str!("api_index.md")]
 
 mod backends;
 #[cfg(feature = "http")]
@@ -112,6 +113,91 @@ pub use pogo_schedule as schedule;
 ///
 /// To inject faults, pass one [`MemoryBackend`](memory::MemoryBackend) to [`Builder::membership`] of each member, and get the switches from its
 /// [`faults`](memory::MemoryBackend::faults).
+///
+/// # Examples
+///
+/// A partition duplicates a child, and one instance remains after it heals:
+///
+/// ```rust
+/// use std::sync::Arc;
+///
+/// use pogo::{ChildInfo, Status, Stopped, memory::MemoryBackend, prelude::*};
+///
+/// /// Waits until `member` sees the child running on `holder`.
+/// async fn sees(member: &Supervisor, id: &ChildId, holder: &str) -> Result<(), Stopped> {
+///     let mut child = member.watch(id).await?;
+///     while child.changed().await {
+///         let is_there = |it: ChildInfo| {
+///             it.status == Status::Running && it.member.is_some_and(|name| name.as_str() == holder)
+///         };
+///         if child.latest().is_some_and(is_there) {
+///             return Ok(());
+///         }
+///     }
+///     Err(Stopped)
+/// }
+///
+/// #[tokio::main]
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let backend = MemoryBackend::isolated();
+///     let faults = backend.faults(&"pogo".parse()?, &"test".parse()?); // the cluster and its scope
+///     let member = |name| {
+///         let builder = Supervisor::builder("test").name(name).membership(Arc::new(backend.clone()));
+///         let idle = |(): (), cx: ChildContext| async move {
+///             cx.stopping().await;
+///             Ok(())
+///         };
+///         builder.kind_fn("idle", idle).start()
+///     };
+///     let a = member("a").await?;
+///     let b = member("b").await?;
+///     let id: ChildId = "idle/x".parse()?;
+///     a.start_child(ChildSpec::of_kind(id.clone(), "idle".parse()?, Args::new(&())?)).await?;
+///
+///     faults.partition(&[["a".parse()?].into(), ["b".parse()?].into()]);
+///     sees(&a, &id, "a").await?;
+///     sees(&b, &id, "b").await?;
+///     faults.heal();
+///     tokio::select! { // placement decides which instance survives
+///         it = async { sees(&a, &id, "b").await } => it?,
+///         it = async { sees(&b, &id, "a").await } => it?,
+///     }
+///     Ok(())
+/// }
+/// ```
+///
+/// With tokio's `test-util` feature, a child's timers can fire immediately. The supervisor has its own clock, so the
+/// timeouts of `wait_running` and `wait_gone` still use real time.
+///
+/// ```rust
+/// use std::time::Duration;
+///
+/// use pogo::prelude::*;
+///
+/// #[tokio::main(flavor = "current_thread", start_paused = true)] // or `tokio::test`
+/// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+///     let daily = |(): (), cx: ChildContext| async move {
+///         tokio::time::sleep(Duration::from_secs(24 * 60 * 60)).await;
+///         cx.set_status(&"a day has passed")?;
+///         cx.stopping().await;
+///         Ok(())
+///     };
+///     let builder = Supervisor::builder("test").backend("memory://days").kind_fn("daily", daily);
+///     let member = builder.start().await?;
+///     let id: ChildId = "daily/x".parse()?;
+///     member.start_child(ChildSpec::of_kind(id.clone(), "daily".parse()?, Args::new(&())?)).await?;
+///     member.wait_running(&id, Duration::from_secs(5)).await?;
+///
+///     let mut child = member.watch(&id).await?;
+///     while child.changed().await {
+///         if child.latest().is_some_and(|it| it.finding.is_some()) {
+///             break;
+///         }
+///     }
+///     member.shutdown().await;
+///     Ok(())
+/// }
+/// ```
 pub mod memory {
     pub use pogo_core::memory::{Backup, Faults, HubConfig, MemoryBackend};
 }
@@ -134,16 +220,12 @@ mod manual {
     mod tasks {}
     #[doc = include_str!("../../docs/library/outbox.md")]
     mod outbox {}
-    #[doc = include_str!("../../docs/library/scanning.md")]
-    mod scanning {}
     #[doc = include_str!("../../docs/library/entities.md")]
     mod entities {}
     #[doc = include_str!("../../docs/library/state.md")]
     mod state {}
-    #[doc = include_str!("../../docs/library/alarms.md")]
-    mod alarms {}
-    #[doc = include_str!("../../docs/library/on-demand.md")]
-    mod on_demand {}
+    #[doc = include_str!("../../docs/library/by-hand.md")]
+    mod by_hand {}
     #[doc = include_str!("../../docs/production/voters.md")]
     mod voters {}
 }

@@ -10,27 +10,12 @@ pub mod cluster;
 #[doc = include_str!("../../docs/library/evolving-children.md")]
 pub struct EvolvingChildren;
 
-/// Runs the examples in `docs/library/reference.md` as doctests.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/library/reference.md")]
-pub struct Library;
-
-/// Compiles the example in `docs/library/calls.md` as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/library/calls.md")]
-pub struct Calls;
-
-/// Compiles the example in `docs/production/health.md` as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/production/health.md")]
-struct Health;
-
 /// Runs the example in `docs/children/moves.md` as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/children/moves.md")]
 pub struct Moves;
 
-/// Compiles the example in `docs/children/sets.md` as a doctest.
+/// Compiles the examples in `docs/children/sets.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/children/sets.md")]
 pub struct Sets;
@@ -39,8 +24,3 @@ pub struct Sets;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/production/snapshots.md")]
 pub struct Snapshots;
-
-/// Compiles the example in `docs/library/declaring.md` as a doctest.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/library/declaring.md")]
-pub struct Declaring;

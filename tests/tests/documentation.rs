@@ -1,5 +1,5 @@
-//! Checks the documentation against the code: links, file paths, rule numbers, log targets and
-//! mutants.
+//! Checks the documentation against the code: links, file paths, rule numbers, log targets,
+//! limits and mutants.
 //!
 //! `scripts/test.sh links` compiles this file alone, so it may use only the standard library.
 
@@ -13,6 +13,7 @@ const PAGES: &[&str] = &[
     "CHANGELOG.md",
     "SECURITY.md",
     "UPGRADING.md",
+    "examples/README.md",
     "pogo/README.md",
     "pogo-sim/MUTANTS.md",
     "pogo-sim/SCENARIOS.md",
@@ -154,6 +155,87 @@ fn every_file_that_the_pages_name_exists() {
     assert!(checked > 20, "only {checked} paths found: are they still between backticks?");
 }
 
+const CORE_LIMITS: &str = "pogo-core/src/spec.rs";
+const FILE_LIMITS: &str = "pogo-http/src/text/files.rs";
+
+/// Each row of the manual's table of limits, with the file and the names of its constants.
+const LIMITS: &[(&str, &str, &[&str])] = &[
+    ("Child id", CORE_LIMITS, &["ID_BYTES"]),
+    ("Kind, scope or cluster name", CORE_LIMITS, &["KIND_BYTES", "SCOPE_BYTES", "CLUSTER_BYTES"]),
+    (
+        "Member name, set name or application version",
+        CORE_LIMITS,
+        &["MEMBER_BYTES", "SET_BYTES", "VERSION_BYTES"],
+    ),
+    ("Labels", CORE_LIMITS, &["LABELS"]),
+    ("Label key, label value or group name", CORE_LIMITS, &["LABEL_BYTES"]),
+    ("Arguments of a child", CORE_LIMITS, &["ARGS_BYTES"]),
+    ("Nesting of arguments", CORE_LIMITS, &["ARGS_DEPTH"]),
+    ("Application status", CORE_LIMITS, &["FINDING_BYTES"]),
+    ("Nesting of a status", CORE_LIMITS, &["FINDING_DEPTH"]),
+    ("Published address", CORE_LIMITS, &["ENDPOINT_BYTES"]),
+    ("Checkpoint or handed-over state", CORE_LIMITS, &["STATE_BYTES"]),
+    ("State of an entity", "pogo-entity/src/space.rs", &["STATE_BYTES"]),
+    ("Idempotency key", "pogo-entity/src/reference.rs", &["KEY_BYTES"]),
+    ("Keys of an entity", "pogo-entity/src/entity.rs", &["MAX_KEYS"]),
+    ("Request or reply between members", CORE_LIMITS, &["CALL_BYTES"]),
+    ("Pending requests of a child", CORE_LIMITS, &["CALLS_WAITING"]),
+    ("Their size, if they come from other members", CORE_LIMITS, &["CALL_BYTES_WAITING"]),
+    ("Children in a list with a revision", CORE_LIMITS, &["SET_CHILDREN"]),
+    ("HTTP request body", "pogo-http/src/text/specs.rs", &["BODY_BYTES"]),
+    ("Specs in an HTTP request", "pogo-http/src/text/specs.rs", &["BODY_SPECS"]),
+    ("One spec in an HTTP request", "pogo-http/src/limits.rs", &["SPEC_BYTES"]),
+    ("Spec file", FILE_LIMITS, &["SPECS"]),
+    ("Agent settings file", FILE_LIMITS, &["SETTINGS"]),
+    ("HTTP token file", FILE_LIMITS, &["TOKEN"]),
+    ("Demo services file", FILE_LIMITS, &["SERVICES"]),
+];
+
+/// Evaluates an expression of numbers, the constants of `file`, `-` and `*`.
+///
+/// Some limits are private to their crates, so the test reads the source instead of importing them.
+fn evaluate(file: &str, expression: &str) -> u32 {
+    if let Some((left, right)) = expression.rsplit_once(" - ") {
+        return evaluate(file, left) - evaluate(file, right);
+    }
+    if let Some((left, right)) = expression.rsplit_once(" * ") {
+        return evaluate(file, left) * evaluate(file, right);
+    }
+    if let Some(name) = expression.strip_prefix("limits::") {
+        return evaluate(CORE_LIMITS, name);
+    }
+    if let Ok(number) = expression.replace('_', "").parse() {
+        return number;
+    }
+    let source = page(file);
+    let start = format!("const {expression}: ");
+    let definition = between(&source, &start, ';').find_map(|it| it.split_once(" = "));
+    let (_, value) = definition.unwrap_or_else(|| panic!("{file} has no constant {expression}"));
+    evaluate(file, value)
+}
+
+#[test]
+fn table_of_limits_matches_the_code() {
+    let manual = page("docs/getting-started/limits.md");
+    let rows = manual.lines().filter(|line| line.starts_with("| ")).skip(1);
+    assert_eq!(rows.count(), LIMITS.len(), "each row needs an entry in LIMITS");
+    for (item, file, constants) in LIMITS {
+        let start = format!("| {item} | ");
+        let cell = between(&manual, &start, '|').next().expect(item).replace(',', "");
+        let (number, unit) = cell.split_once(' ').expect("a space after the number");
+        let factor = match unit.trim() {
+            "" | "bytes" => 1.0,
+            "KiB" => 1024.0,
+            "MiB" => 1024.0 * 1024.0,
+            other => panic!("{item}: unknown unit {other}"),
+        };
+        for constant in *constants {
+            let in_code = f64::from(evaluate(file, constant)) / factor;
+            assert_eq!(number, in_code.to_string(), "{item}: {constant} in {file}");
+        }
+    }
+}
+
 /// Returns whether a line of code declares a public item, field or enum variant.
 fn is_public(code: &str) -> bool {
     let code = code.trim_start();
@@ -231,10 +313,10 @@ const LOGS: &[&str] = &[
 
 #[test]
 fn every_log_statement_uses_a_documented_target() {
-    let library = page("docs/library/reference.md");
+    let manual = page("docs/production/metrics.md");
     for target in ["pogo::supervisor", "pogo::gossip", "pogo::libp2p", "pogo::etcd", "pogo::redis"]
     {
-        assert!(library.contains(&format!("| `{target}` |")), "{target} is not explained");
+        assert!(manual.contains(&format!("| `{target}` |")), "{target} is not explained");
     }
     for directory in LOGS {
         let mut files = Vec::new();

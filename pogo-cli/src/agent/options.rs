@@ -32,6 +32,18 @@ use crate::text::{address, backend, duration, label, option_name, parsed};
 /// `OTEL_EXPORTER_OTLP_ENDPOINT` to export metrics to an OpenTelemetry collector.
 ///
 /// Durations need a unit, as in 500ms, 10s or 2m. The maximum is one year.
+///
+/// Metrics export: the agent sends OTLP JSON over plain HTTP, so use a local collector for TLS. It appends
+/// `/v1/metrics` to `OTEL_EXPORTER_OTLP_ENDPOINT`, such as `http://127.0.0.1:4318`. A complete URL in
+/// `OTEL_EXPORTER_OTLP_METRICS_ENDPOINT` takes precedence. `OTEL_METRIC_EXPORT_INTERVAL` is in milliseconds, by
+/// default 60000. `OTEL_SERVICE_NAME` sets `service.name`, by default `pogo`. `service.instance.id` is the member's
+/// name.
+///
+/// The export's headers come from `POGO_OTLP_HEADERS`, `OTEL_EXPORTER_OTLP_METRICS_HEADERS` or
+/// `OTEL_EXPORTER_OTLP_HEADERS`, in this order of precedence. Write them as `name=value,name=value`, with
+/// percent-encoded values. If the URL or a header is invalid, the agent logs a warning and exports nothing. Programs
+/// inherit the `OTEL_*` variables for their own telemetry, so put a credential that is only for the agent in
+/// `POGO_OTLP_HEADERS`.
 #[derive(Debug, Clone, Args)]
 pub struct AgentArgs {
     /// Member name; keep it stable across restarts [default: from the backend URL, or the host

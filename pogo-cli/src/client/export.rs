@@ -25,6 +25,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// full-access token.
 ///
 /// The entities keep running, so each state is read at its own moment. For a backup, use `pogo snapshot save`.
+///
+/// An export has exact numbers, but no keys, alarms or outboxes. The agent does not have to run the kind.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Kind of entity, such as `account`

@@ -11,6 +11,16 @@ use crate::text::{printable, printable_name};
 ///
 /// Rates and times cover the last 30 s on all members, and the latest seconds count most. An error is any outcome other
 /// than a success or a rejection by the handler. Times are those in the handler, without the wait for the store.
+///
+/// A rate shows half of a change after about 5 s. `P50` and `P99` can be off by an eighth. `BUSY` is the share of the
+/// time in handlers. --json and `GET /v1/kinds` add five minutes of history in steps of 10 s.
+///
+/// The list has the five entities with the highest rates, and the five with the highest `BUSY`. Each member keeps
+/// only its top eight of both for every 5 s, so the figures of an entity that does not stand out can be too low.
+///
+/// A member keeps its figures in memory until it exits. The command names a member whose figures are missing. That
+/// happens if it does not respond within 2 s or serves no HTTP API. On etcd and Redis, members need `calls` in their
+/// URLs to reach each other.
 #[derive(Debug, Args)]
 pub(crate) struct KindsArgs {
     /// Show only this kind, with its handlers and its busiest entities

@@ -26,6 +26,12 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Lists the children in the cluster
+    ///
+    /// The limit counts the children that match all filters. If it cuts the list, stderr gives the `--after ID` with
+    /// which to continue.
+    ///
+    /// An unhealthy child has the status `running` in JSON. `--status running` therefore includes it, and
+    /// `--status unhealthy` lists only such children.
     Children {
         /// List only children that run on the queried agent
         #[arg(long)]
@@ -66,6 +72,29 @@ pub enum ClientCommand {
     ///
     /// Each file contains one or more specs. Directories are read recursively. Applying the same
     /// files again changes nothing. `pogo children --specs` exports the current specs.
+    ///
+    /// An invalid or redacted file changes nothing, with exit code 2. A file or directory without specs causes a
+    /// warning; with --prune, it counts as invalid. If the agent refuses a spec, the others are applied, nothing is
+    /// pruned, and the exit code is 1. A spec that no live member can run is applied with a warning. Nothing is
+    /// pruned then either, and the exit code is 1 if there was a child to stop.
+    ///
+    /// --rolling changes nothing and exits with code 1 if a spec is refused, no live member can run a spec, or a
+    /// group changes its `spread-by`.
+    ///
+    /// The check of members covers the kind, required labels, program, directory, user and environment files.
+    /// Cordoned and draining members do not count, unless the child is paused or only its labels change. If a member
+    /// does not respond within 5 s, only its kinds, labels and allow-list are checked.
+    ///
+    /// A deploy does not repeat a finished job. If the job failed, `--wait` and `--rolling` keep reporting that.
+    ///
+    /// --dry-run prints no `env` values, and shows the next three due times of each schedule. With --rolling or
+    /// --wait, it makes the same checks as the deploy, and exits with code 1 if the deploy would be refused. It
+    /// cannot predict whether a child will be healthy.
+    ///
+    /// With `--json`, the result lists `created`, `changed`, `stopped`, `unchanged`, `refused`, `unknown`,
+    /// `warnings`, `not_pruned` and `rolled_back`. It also has `failed` after a failure, `superseded` after a
+    /// concurrent change, `not_rolled_back` with the reason for each child, and `diffs` and `due_times` in a dry run.
+    /// `pogo rollback` lists its changes under `created`, `changed` and `stopped`. Progress goes to stderr.
     #[command(name = "apply")]
     Deploy(super::DeployArgs),
     /// `pogo apply` with only its basic options. The command line is parsed as [`Self::Deploy`].
@@ -121,6 +150,19 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Prints the output of a `command` child (up to the last 1,000 lines) from any member
+    ///
+    /// The agent merges the lines from all live members by time, and names any member that it cannot reach. `-f`
+    /// prints the lines from earlier members first, and then follows the program across moves. It reports the lines
+    /// that it skips to keep up.
+    ///
+    /// An unfinished line appears after 1 s, and its rest follows as a new line. A carriage return ends a line, and a
+    /// line over 16 KiB is split. Colours, cursor movements and terminal titles are removed. Other control characters
+    /// are displayed escaped.
+    ///
+    /// An agent that drains or shuts down copies up to 8 MiB of its most recent output to another agent, for at most
+    /// 2 s. On etcd and Redis, this needs `calls`. If the output was not copied, for example after a crash, it
+    /// remains only in that agent's log. `pogo logs` then names the member, provided that the agent you ask saw the
+    /// child there.
     Logs {
         /// Child id, or name of a replica group
         id: String,
@@ -135,6 +177,10 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Shows a live view of kinds, members and children; press q to quit
+    ///
+    /// Type any text to search the children, and press Esc to clear it. During a search, only Ctrl-C quits. Up, Down,
+    /// Page Up, Page Down and Home scroll. Tab gives the whole screen to the kinds, or goes back. If the overview is
+    /// too small, it omits the handlers with the least traffic.
     Top {
         /// Connection and output options
         #[command(flatten)]
@@ -158,6 +204,10 @@ pub enum ClientCommand {
     ///
     /// An entity accepts a request such as '{"name": "deposit", "args": 5, "key": "order-17"}'. The exit code is 1 if
     /// the request has an unknown field, if the entity has not applied it, or if its outcome is unknown.
+    ///
+    /// That request may have only the fields `name`, `args`, `key`, `stale` and `trace`, so that a misspelt `key`
+    /// cannot let a retry be applied twice. Over HTTP, the response has `"succeeded": true` if the entity's reply is
+    /// `ok` or `"reply_lost"`.
     Call {
         /// Child id
         id: String,

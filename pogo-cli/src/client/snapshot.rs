@@ -41,6 +41,16 @@ pub(crate) enum SnapshotCommand {
     ///
     /// If the cluster has no children or checkpoints are missing, an existing backup is kept as
     /// FILE.previous.
+    ///
+    /// The file has a format version and a checksum, and names its scope. A save that is not exact fails if the
+    /// fencing epoch rises while it runs, or if a child ends and its retention expires. Save again in that case.
+    ///
+    /// The command verifies a private temporary copy in the directory of FILE, or in `TMPDIR` (by default `/tmp`) for
+    /// a pipe. The member holds the specs and up to 16 MiB of states in memory. On etcd and Redis, it keeps further
+    /// states in its own `TMPDIR`.
+    ///
+    /// A transfer times out only if it makes no progress: after 30 s if a client stops reading, and otherwise after
+    /// at least 10 minutes.
     Save {
         /// File to create or replace; - writes to standard output
         file: PathBuf,
@@ -53,6 +63,17 @@ pub(crate) enum SnapshotCommand {
     /// Newer changes are left alone, so restoring twice is safe. A running child restarts only if
     /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged or the
     /// cluster cannot run one of its children.
+    ///
+    /// A restore that changes no child says why, and exits with code 0. With --id, it omits the revisions of sets,
+    /// and an id that is not in the file is an error. A revived scheduled job begins at its next due time, without
+    /// its run history.
+    ///
+    /// A restore writes into the scope of the member that receives it, and prints a notice if the snapshot has
+    /// another one. It is refused if the snapshot has entities and no member of the target scope runs any of their
+    /// kinds. That usually means that the agent lacks `--scope`. If the move is intended, add `--other-scope`.
+    ///
+    /// The member verifies a private temporary copy in its `TMPDIR`, and so does this command for a pipe or --id. The
+    /// member holds the specs and 16 states at a time in memory.
     Restore {
         /// File written by `pogo snapshot save`; - reads standard input
         file: PathBuf,

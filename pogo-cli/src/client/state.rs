@@ -32,6 +32,25 @@ const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 ///
 /// If a child ran twice or a store lost data, the history with more checkpoints wins and the other
 /// is retained as a fork. This command needs the full-access token. Use --json to see whole states.
+///
+/// Choosing a fork or `empty` wins against any longer history that appears later; `current` does not. --bare exits
+/// with code 1 if there is no state.
+///
+/// A new state is refused if it is too large, if the child's type cannot decode it, or if an entity's type would drop
+/// one of its fields. Only a member that runs the kind can check the type, so for an entity, give --http such a
+/// member. The state of a temporary child cannot be replaced.
+///
+/// If an entity's keys or messages cannot be decoded, save the output of --json. Then delete the entity with
+/// `pogo stop`, and use `pogo snapshot restore --revive` or create it again.
+///
+/// On gossip and libp2p, a replacement is refused while a failed member may still run the child. Restart that member,
+/// or use `pogo forget` if its process has ended. A quorum child needs only its quorum, if you query a voter.
+///
+/// If the child does not stop within 30 s, pause it, wait until it is listed as paused, and repeat the command. A
+/// child that you have paused stays paused. Also repeat the command if another replacement does not end within 30 s.
+///
+/// If the queried member crashes or loses its backend midway, the child has the old or the new state. Check it with
+/// `pogo state`. The pause expires after 45 s, and `pogo resume` ends it earlier.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct StateArgs {
     /// Child id

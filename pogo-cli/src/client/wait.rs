@@ -31,6 +31,11 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// child is starting or moving, and no replica group depends on one member because its other replicas are failing or
 /// have yet to move. It also waits for entities that are changing their mode.
 /// Routine wakes and idle stops do not count. Neither do other failing children; `pogo status` lists them.
+///
+/// The queried member must be able to use its backend, and no member may be joining, draining, failed or on
+/// probation. Each replica group must be ready on two members, unless all its replicas are ready and need not move.
+/// On-demand children count only while they move or wait for a takeover. After the timeout, the command prints what
+/// it is waiting for.
 #[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Exit with code 1 after this long

@@ -21,6 +21,23 @@ use crate::text::{backend, duration};
 ///
 /// Ctrl-C stops the demo and prints a summary. The exit code is 1 if a child was lost or ran twice.
 /// With --wallets, it is 1 if a total was wrong or the last one could not be read.
+///
+/// The demo runs up to 100 members, and a single one needs `--kill-every 0`. A killed member restarts after 3 s or a
+/// third of the interval. The JSON event `fallen` means that an agent was ended externally. `memory://demo` also
+/// shows the results of probes.
+///
+/// Each wallet opens with $1,000, has a grace period of 1 s, and becomes idle after 3 s. The demo starts 50 calls a
+/// second, most of them to a few wallets, and retries none. Every error counts as a failed call, except the rejection
+/// of an overdraft. Without kills, it adds up the balances every 10 s. The last total may take 60 s. A failover lasts
+/// until each wallet of the killed member has answered a read, which includes the takeover wait on gossip and libp2p.
+///
+/// Wallets need at least three members for kills, and do not support `memory://`. On gossip and libp2p, their quorum
+/// is a majority of --nodes. Each run uses a new cluster name in etcd or Redis, or a new subdirectory of `data=DIR`,
+/// and leaves its data behind.
+///
+/// With --wallets, the JSON events `ready`, `audit` and `summary` have `total_cents`, `expected_cents`, `calls` and
+/// `calls_failed`. They count acknowledged transfers in `transfers`, and those that the receivers have stored in
+/// `transfers_received`.
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
     /// Number of cluster members

@@ -1,4 +1,4 @@
-//! The example of `docs/library/scanning.md`.
+//! The example of a scan in `docs/library/entities.md`.
 
 use pogo::{entity::Scan, prelude::*};
 use serde::{Deserialize, Serialize};

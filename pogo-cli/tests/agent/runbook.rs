@@ -1,4 +1,4 @@
-//! Follows `docs/production/entity-runbook.md` in a cluster with many entities, and tests `pogo kinds`.
+//! Follows `docs/production/troubleshooting.md` in a cluster with many entities, and tests `pogo kinds`.
 
 use std::{future::pending, time::Duration};
 
@@ -17,7 +17,7 @@ use super::{
     process::WITHIN,
 };
 
-const PAGE: &str = include_str!("../../../docs/production/entity-runbook.md");
+const PAGE: &str = include_str!("../../../docs/production/troubleshooting.md");
 
 #[derive(Default, Serialize, Deserialize)]
 struct Account(String);

@@ -106,7 +106,7 @@ fn documented_job_is_triggered_and_shows_its_history() {
 #[test]
 fn documented_commands_work_with_an_encrypted_agent() {
     let dir = tempfile::tempdir().expect("failed to create directory");
-    let blocks = blocks("docs/production/operating.md", "## Access control");
+    let blocks = blocks("docs/production/security.md", "## Access control");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let stop = "pogo stop hello --wait 10s --http https://127.0.0.1:7900 --http-ca cert.pem";
     let shell_output = shell_output(dir.path(), &format!("{block}{stop}\nkill %1\n"));

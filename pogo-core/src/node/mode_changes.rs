@@ -1,5 +1,7 @@
 //! Finds the entities whose mode differs from that of their kind, and decides when they may change it (R39).
 //!
+//! The rules are in `design/algorithm/entities.md`.
+//!
 //! `runtime::operations::mode_changes` performs the change.
 
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};

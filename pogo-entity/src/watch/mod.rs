@@ -32,6 +32,10 @@ use crate::{EntityError, Json, Never, Response, call::decode, error::Failure, re
 /// * If the request itself is invalid, that error is the only item.
 /// * The read is repeated when the stored state or alarm changes, and not when time passes.
 /// * A watched entity stays in memory, and delays no drain.
+///
+/// If the entity is paused, the stream returns one error with the cause `Paused`, and the current result after the
+/// resume. Results are compared as JSON, so a `HashSet` can repeat. A member makes two calls for each change, however
+/// many of its streams watch the same read with the same arguments.
 #[must_use = "nothing is read until this is polled"]
 pub struct Watch<R, X = Never> {
     responses: BoxStream<'static, Response>,

@@ -46,8 +46,8 @@ fn manual_shows_the_tested_recipes() {
         (entities, include_str!("receipt.rs")),
         (outbox, include_str!("payment.rs")),
         (outbox, include_str!("transfer.rs")),
-        (include_str!("../../../../docs/library/alarms.md"), include_str!("trial.rs")),
-        (include_str!("../../../../docs/library/calls.md"), include_str!("counter.rs")),
+        (entities, include_str!("trial.rs")),
+        (include_str!("../../../../docs/library/by-hand.md"), include_str!("counter.rs")),
         (include_str!("../../../../docs/library/state.md"), include_str!("import.rs")),
     ] {
         let parts: Vec<_> = source.split("// The recipe begins.").skip(1).collect();

@@ -1,5 +1,7 @@
 //! The load bound, groups and preferences (R21).
 //!
+//! The rules are in `design/algorithm/ownership.md`.
+//!
 //! A child is *balanced* if the cluster has a load bound or its spec has a soft placement rule.
 //! Exactly one member decides where such a child goes:
 //!

@@ -1,5 +1,7 @@
 //! The rule for voluntary stops, and the limits that the children of a member share (R30). `child::stop` applies them.
 //!
+//! The rules are in `design/algorithm/ownership.md`.
+//!
 //! | Module | Responsibility |
 //! |---|---|
 //! | `rule` | The pure function that decides whether a healthy child may be stopped |

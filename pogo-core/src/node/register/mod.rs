@@ -1,5 +1,7 @@
 //! The spec register: what each change writes to a child's spec record, and which record results from two (R2).
 //!
+//! The rules are in `design/algorithm/records.md`.
+//!
 //! Backends keep the record with the highest stamp and know nothing else. Every other ordering rule is therefore
 //! encoded in the stamp of a write, or applied by a *repair*: a record above the one that would otherwise win.
 //! Nothing here has access to the node.

@@ -1,5 +1,7 @@
 //! Declared sets: lists of specs that the cluster's children are made equal to (R33, R34).
 //!
+//! The rules are in `design/algorithm/sets.md`.
+//!
 //! `runtime::operations::apply` sequences the steps of a list, and `requests::declared` writes its children. This module
 //! only compares lists with the cluster state that it is given.
 

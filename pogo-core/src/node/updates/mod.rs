@@ -1,4 +1,6 @@
 //! Applies what the backend delivers to the local copy of the cluster state, and reacts to the changes.
+//!
+//! The rules are in `design/algorithm/members.md`.
 
 mod crash_suspects;
 mod member_events;

@@ -12,6 +12,33 @@ use crate::{
 ///
 /// Use [`may_have_run`](Self::may_have_run) to decide whether a retry is safe. Pogo itself never
 /// delivers a request twice.
+///
+/// # Overload
+///
+/// A child that gets more requests than it can serve keeps working at its capacity, and refuses the rest with
+/// `CallError::Busy`. They have not run, so retry them after a pause, or pass the error on to your client.
+///
+/// | Phase | Behaviour |
+/// |---|---|
+/// | Overload begins | The oldest queued call is about to time out, and at the child's current pace the newest would too |
+/// | During overload | Each time the child reads a request, the calls that would wait for more than two thirds of their remaining time are refused. Casts stay queued, and so do calls with a much longer timeout than those that were about to time out |
+/// | Overload ends | The child finds its mailbox empty |
+///
+/// A burst is therefore queued in full, and refusals begin only in the last tenth of a call's timeout. Nothing is
+/// refused while the child starts or moves, or during a wait for a commit. One such wait does not count towards the
+/// pace, but repeated slow commits do. A child that spawns a task for every request never has a backlog, so it must
+/// limit those tasks itself.
+///
+/// A child is unhealthy if at least 5 % of its requests are refused or time out, in two consecutive periods of 5 s.
+/// It is healthy again after one period with fewer. Cancelled calls do not count. A child that holds calls until
+/// something happens should reply before `ReplyTo::time_left` runs out.
+///
+/// # Children that do not exist
+///
+/// `NotFound` means that the child does not exist. On etcd and Redis, the member confirms that with one read of the
+/// store. On gossip and libp2p, it reads from a quorum if children use one, and otherwise waits 200 ms for a start
+/// through another member. A member that cannot know returns `Waiting` instead: it has lost its store, is joining, or
+/// lacks a quorum that children use. Without quorum children, each side of a gossip partition answers for itself.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {

@@ -1,5 +1,7 @@
 //! Request-response calls to children on any member.
 //!
+//! The rules are in `design/algorithm/calls.md`.
+//!
 //! Each run has a [mailbox](super::child::mailbox) that the child reads at its own pace. A local caller queues a typed
 //! value. A remote caller sends JSON over a connection that is separate from membership traffic.
 //! The router finds the child in the local copy of the cluster state, so no lookup request is

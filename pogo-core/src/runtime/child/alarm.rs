@@ -123,6 +123,12 @@ impl<S> ChildContext<S> {
     /// Each change writes the child's stored state again. To change both, use
     /// [`checkpoint_with_alarm`](Self::checkpoint_with_alarm), which needs one write and is atomic.
     ///
+    /// A waiting alarm causes no traffic. Each change also writes a small record in the background. To extend a
+    /// deadline on every request, store it in the state, and set the next alarm when the current one is due.
+    ///
+    /// The alarm stays if the child gets other arguments, and ends if it gets another kind. A woken child stays
+    /// active until it has handled the alarm.
+    ///
     /// # Errors
     /// Returns [`AlarmError`] if the backend rejects the write, if this instance has been superseded, or while any
     /// member runs a release before 0.3.0.

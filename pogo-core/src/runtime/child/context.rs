@@ -204,6 +204,17 @@ impl<S> ChildContext<S> {
     ///
     /// A run ends only the state that it has seen. If another instance has stored a checkpoint or an alarm, for example
     /// during a partition, the child continues from that.
+    ///
+    /// | Backend and mode | If another instance has stored state or an alarm |
+    /// |---|---|
+    /// | etcd, Redis, or quorum mode | The completion is refused like a checkpoint, and the child continues |
+    /// | Available mode on gossip or libp2p | The child ends on this side of the partition. When the members reconnect, it continues with the other instance's state, unless that has finished too |
+    ///
+    /// If the isolated member has created the child again meanwhile, the two histories are a fork. The other state
+    /// must arrive before the finished child is collected. A temporary child always ends.
+    ///
+    /// If a store is restored from a backup, a new member can complete a child from its older state before the holder
+    /// has reconnected. The holder then reports the loss of its newer state.
     pub fn finished(&self) {
         self.run.control().finished = true;
     }
@@ -291,6 +302,9 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// this run is stopped with [`StopReason::Superseded`] and the child continues from that checkpoint.
     /// Two kinds of children keep running instead, and their next checkpoint replaces it: start-first children,
     /// and children that call [`absorbed`](Self::absorbed) in available mode on gossip or libp2p.
+    ///
+    /// With more than 50 voters, only the peers that are linked to this member acknowledge a quorum child's
+    /// checkpoint.
     ///
     /// # Errors
     /// Returns [`CheckpointError::Unknown`] if the checkpoint may have been stored. After any other error, the previous
@@ -493,6 +507,13 @@ impl<S> ChildContext<S> {
     /// * The next request would probably extend into the last quarter of the grace period, which is
     ///   reserved for the handover.
     /// * The reason is [`StopReason::OwnershipLost`] or [`StopReason::Superseded`].
+    ///
+    /// A request that makes the child fail costs one restart. If the run has served a request before, the restart has
+    /// the shortest delay and the failure does not lead towards quarantine.
+    ///
+    /// A child is unhealthy if a caller gives up while the child has not looked for its next request for 4 s. This
+    /// reveals a handler that hangs, and two children that wait for each other. The child is not restarted, and is
+    /// healthy again once it reads its mailbox. Move long work to a task, together with the reply handle.
     ///
     /// # Cancel safety
     /// This method is cancel safe.

@@ -1,5 +1,7 @@
 //! Self-fencing: prevents a strict or quorum run from executing once another member may have started it (R16, R17).
 //!
+//! The rules are in `design/algorithm/exclusivity.md`.
+//!
 //! Every poll of such a child or of its tasks checks the deadline first. After the deadline
 //! the future is dropped instead, even if the process was paused and the child was never asked to
 //! stop. Only the lease of the session in which a strict run started counts.

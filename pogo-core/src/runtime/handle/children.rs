@@ -147,6 +147,13 @@ impl<B> Supervisor<B> {
     /// Terminating one of the [`failed_children`](Self::failed_children) removes it from that list.
     /// A finished job from [`apply`](Self::apply) is forgotten, so the next list runs it again.
     ///
+    /// **This deletes the child's spec and state.** To keep them, use `pause_child`. A new child with this id never
+    /// inherits the old state, even if its deletion is still in progress.
+    ///
+    /// The method also waits until the holder has closed the run's mailbox, so a later call fails or reaches a new
+    /// child. It waits at most `view_settle` for a holder that does not respond. Such a holder can still serve calls
+    /// until it learns of the stop.
+    ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///

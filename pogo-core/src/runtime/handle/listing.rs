@@ -95,6 +95,8 @@ impl<B> Supervisor<B> {
     ///
     /// Each call compares all ids on the driver thread, so a scan of many children should use large pages.
     ///
+    /// Pass the last id of a page as `after` to get the next one, until a page has fewer than `limit` children.
+    ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.
     ///
@@ -224,6 +226,9 @@ impl<B> Supervisor<B> {
     ///
     /// Returns `None` if the child does not exist, or is listed by now. On etcd and Redis this reads the store, and waits
     /// up to 2 s.
+    ///
+    /// `lookup`, `spec` and the listings show only this member's view. `wait_running`, `wait_gone`, `child_state` and
+    /// the HTTP routes for a child's status, spec and explanation make this check themselves.
     ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.

@@ -37,6 +37,18 @@ use crate::{
 /// Restores the previous specs in batches, creates pruned children again without their state, and stops the
 /// children that the deploy created. Jobs are not repeated. Running the command again continues the same rollback;
 /// to go back further, apply the earlier files.
+///
+/// A rollback cannot undo `pogo replace` or `pogo stop`. If either was used after the latest deploy, and the rollback
+/// would stop children, it only prints its plan and exits with code 1. To confirm, add `--stop-created` or name a
+/// child. `--dry-run` needs no confirmation.
+///
+/// The cluster keeps the latest change of each child, for up to 64 deploys and 16 MiB of specs. A deploy is not
+/// recorded if it changes more than 10,000 children, if its record exceeds 1 MiB after compression, or if a member
+/// needs an upgrade. It then prints a warning, and --rolling can still roll back its own changes.
+///
+/// The records are not part of a snapshot. Reading them, also with `GET /v1/deploys`, needs the full-access token.
+/// They include `env` values, which stay until the next deploy of that child. After `pogo stop`, any later deploy
+/// deletes them.
 #[derive(Debug, Args)]
 pub(crate) struct RollbackArgs {
     /// Undo only the latest deploy of this child or replica group

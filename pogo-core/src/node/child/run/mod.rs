@@ -1,5 +1,7 @@
 //! The *run* machine: the life cycle of the local instance. No other module can write its [`Phase`].
 //!
+//! The rules are in `design/algorithm/life-cycle.md`.
+//!
 //! ```text
 //! Preparing ──► Starting ──► Running ──► Stopping ──► Ended ──► Exporting ──► Unclaiming ──► Released
 //!     ▲                                               │   │

@@ -1,5 +1,7 @@
 //! The *state* machine: every read and write of a child's shared records on behalf of its runs (R9).
 //!
+//! The rules are in `design/algorithm/state.md`.
+//!
 //! `machines` holds what changes: one type each for loading, writing, merging forks and undoing a stop. The other
 //! modules gather facts from the view, call those types and record the resulting effects. The pure module `history`
 //! orders the entries of `state/<id>`.

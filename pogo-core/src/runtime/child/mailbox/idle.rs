@@ -38,6 +38,15 @@ impl<S> ChildContext<S> {
     /// and holds no [`ReplyTo`](crate::runtime::ReplyTo) or [busy guard](Self::busy).
     /// It keeps running if it is temporary, while its state cannot be stored, or while any
     /// member runs release 0.1.0.
+    ///
+    /// # Costs
+    ///
+    /// An idle child has a spec record and a state record in the backend, and a table entry on every member. It has
+    /// no task, timer, report or traffic, and the load bound ignores it. The member that last ran it keeps a copy of
+    /// the state, within `Builder::idle_state_budget`. With gossip and libp2p, every member holds another.
+    ///
+    /// Going idle takes two writes: the state, then the spec. Waking takes one write of the spec and an ordinary
+    /// start, and only the owner reads the state. A wake never undoes a concurrent stop, pause or replacement.
     #[doc(alias("passivate", "deactivate", "idle_timeout"))]
     pub fn stop_when_idle(&self, timeout: Duration) {
         if self.spec().restart != Restart::Temporary && self.supervisor().is_ok() {

@@ -14,6 +14,13 @@ use crate::{
 };
 
 /// Options of [`Supervisor::apply`]. By default, it only creates and replaces children.
+///
+/// Without revisions, the latest write to each child wins. Pruning with an empty list needs a `set`. It stops all
+/// children of that set, but the set's revision is remembered for ever.
+///
+/// The HTTP route `POST /v1/apply` takes the same options. The body is `{"specs": [...], "keep": [...]}`, and the
+/// other options are query parameters. The status is 200 even if some changes failed, so check `failed`. If the call
+/// names no set, the field `sets` says which set each listed child belongs to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ApplyOptions {

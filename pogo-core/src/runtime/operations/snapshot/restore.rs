@@ -112,6 +112,49 @@ impl<B> Supervisor<B> {
     /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
     /// On etcd and Redis, all members then rejoin, which restarts strict and quorum children.
     ///
+    /// # What is restored
+    ///
+    /// | Content | After a restore |
+    /// |---|---|
+    /// | Specs | The children start, unless they were paused or idle |
+    /// | Declared sets | Children stay in their sets. Each set has the saved revision, unless the cluster has a higher one |
+    /// | Checkpoints and handed-over state | Each child inherits its state. A missing checkpoint is still missing |
+    /// | Alarms | Each restored child has its alarm. One that has become due is delivered immediately |
+    /// | Outboxes | Pending messages are delivered, and pending effects run |
+    /// | Stopped and finished children | They do not run again. Neither does a temporary child that had started |
+    /// | Cordons | Members with those names are cordoned, unless they were uncordoned in that cluster after the save |
+    /// | Forgotten members | They stay forgotten. A save counts them as cordoned |
+    /// | Fencing epoch | New tokens exceed all tokens of that epoch, even if gossip or libp2p was used in between |
+    ///
+    /// A restored entity gets the mode that the target gives new entities of its kind. For example, it loses the
+    /// quorum of gossip on Redis. An entity that exists in the target keeps its mode. If no member runs the kind yet,
+    /// this member's URL decides, except that strict and available mode stay as saved. The members then apply a mode
+    /// that `configure` names for the whole kind.
+    ///
+    /// # Order and conflicts
+    ///
+    /// A restore checks the whole file first. It changes nothing if the file is damaged or a child cannot run: its
+    /// arguments are invalid, the backend lacks its exclusivity mode, or no member matches its kind, labels and
+    /// program. It then writes, in this order:
+    ///
+    /// 1. The epoch, the cordons and the sets.
+    /// 2. The states of all children that the cluster lacks. A message that creates its receiver early therefore finds the saved state.
+    /// 3. The specs of paused, stopped and finished children, so that no message starts them.
+    /// 4. The entities that have neither an outbox nor an alarm.
+    /// 5. All other children.
+    ///
+    /// Step 2 does not protect a child that is revived or already exists. Children that are not in the snapshot are
+    /// left alone.
+    ///
+    /// | The cluster has | Result |
+    /// |---|---|
+    /// | No record of the child, or an older one without an instance | `restored` |
+    /// | The same version, with the same or newer state | `unchanged` |
+    /// | The child, but its checkpoint is missing, older, or on a shorter history | `restored`. A running child restarts with the saved state, and what it loses is retained as a fork |
+    /// | The child, with a longer history that has forked from the saved one, or an operator's choice | `skipped`. The saved state is retained as a fork |
+    /// | Another version that is running, finished or newer | `skipped`. After a later start, the saved state replaces only its own ancestor or a missing checkpoint |
+    /// | A later stop | `skipped`, or `restored` with `revive` |
+    ///
     /// # Errors
     /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
     /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope). After other errors, repeat the call to finish the restore.
