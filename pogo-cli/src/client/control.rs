@@ -85,7 +85,7 @@ impl Action {
     /// Returns the command's name and the description of its result.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stop => ("stop", "has stopped"),
+            Self::Stop => ("stop", "has stopped, and is deleted with its state"),
             Self::Restart => ("restart", "has restarted"),
             Self::Pause => ("pause", "is paused"),
             Self::Resume => ("resume", "has resumed"),
@@ -212,7 +212,9 @@ async fn send_all(
         let outcome = send(client, action, id).await?;
         scheduled_runs::warn(&before, false);
         if !will_wait {
-            client.show(&outcome, |_| format!("{} will {}\n", printable(id), action.words().0))?;
+            let (verb, _) = action.words();
+            let effect = if action == Action::Stop { " and be deleted with its state" } else { "" };
+            client.show(&outcome, |_| format!("{} will {verb}{effect}\n", printable(id)))?;
         }
         accepted.push((id.to_owned(), outcome));
         Ok(Answered::Done)
