@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Runs stages, overlaps those that compute with those that wait, and prints a summary. Sourced by scripts/test.sh.
 
-# The process group of the stages that run in the background.
-background_group=
+# The process groups of the stages that run in the background.
+background_groups=()
 
 print_heading() {
     printf '%-11s %-7s %6s %6s\n' stage result wall CPU
@@ -54,31 +54,38 @@ start_in_background() {
         run_in_sequence 0 "$@"
     ) </dev/null &
     set +m
-    background_group=$!
-    trap 'if [[ -n $background_group ]]; then kill -- "-$background_group"; fi' EXIT
+    background_groups+=($!)
+    trap stop_background EXIT
 }
 
-# Runs the stages $@. Those in WAITING_STAGES run beside those in COMPUTING_STAGES, and all others run alone.
+stop_background() {
+    local group
+    for group in $(jobs -pr); do kill -- "-$group"; done
+}
+
+# Runs the stages $@. Those in WAITING_STAGES run beside COMPUTING_STAGES and COMPILING_STAGES. All others run alone.
 run_overlapped() {
-    local stage waiting=() computing=()
+    local stage waiting=() computing=() compiling=()
     for stage in "$@"; do
         if [[ " ${WAITING_STAGES[*]} " == *" $stage "* ]]; then
             waiting+=("$stage")
         elif [[ " ${COMPUTING_STAGES[*]} " == *" $stage "* ]]; then
             computing+=("$stage")
+        elif [[ " ${COMPILING_STAGES[*]} " == *" $stage "* ]]; then
+            compiling+=("$stage")
         else
             run_stage "$stage" 0
         fi
     done
     if [[ ${#waiting[@]} -eq 0 ]]; then
-        run_in_sequence 0 "${computing[@]}"
+        run_in_sequence 0 "${computing[@]}" "${compiling[@]}"
         return
     fi
     start_in_background "${computing[@]}"
+    start_in_background "${compiling[@]}"
     run_in_sequence 0 "${waiting[@]}"
     # The summary counts a stage without a result as failed.
-    wait "$background_group" || true
-    background_group=
+    wait "${background_groups[@]}" || true
 }
 
 # Prints the results of the stages $@, and their total CPU time.
