@@ -94,6 +94,13 @@ fn entity_that_was_created_anew_is_named_but_newer_state_is_not() {
     }
 }
 
+fn stop_all(bank: &mut Bank) {
+    let member = bank.member();
+    let ids = (0..COUNT).flat_map(|at| [id(&format!("a{at}")), id(&format!("z{at}"))]);
+    bank.sim.block_on(async move { member.terminate_children(ids).await }).unwrap();
+    bank.run_for(SECOND * 10);
+}
+
 #[test]
 fn revived_sender_finds_its_revived_receiver() {
     let mut bank = Bank::new();
@@ -116,13 +123,62 @@ fn revived_sender_finds_its_revived_receiver() {
     assert!(bank.stored("a0")["outbox"].is_array());
     let snapshot = save(&mut bank.sim);
     bank.run_for(MINUTE);
-    let member = bank.member();
-    let ids = (0..COUNT).flat_map(|at| [id(&format!("a{at}")), id(&format!("z{at}"))]);
-    bank.sim.block_on(async move { member.terminate_children(ids).await }).unwrap();
-    bank.run_for(SECOND * 10);
+    stop_all(&mut bank);
     assert_eq!(restore(&mut bank.sim, &snapshot, |it| it.revive = true).recreated, []);
     bank.run_for(MINUTE);
     assert!((0..COUNT).all(|at| bank.balance(&format!("z{at}")) == 107));
+}
+
+/// Returns a snapshot in which every purse has a pending transfer of 7 to one in another batch. It also returns an earlier one.
+fn with_mutual_transfers(bank: &mut Bank) -> [ClusterSnapshot; 2] {
+    let names = (0..COUNT).map(|at| [format!("a{at}"), format!("z{at}")]);
+    for name in names.clone().flatten() {
+        bank.act(&name, Act::Add(50)).unwrap();
+    }
+    let earlier = save(&mut bank.sim);
+    for [a, z] in names {
+        for (sender, receiver) in [(&a, &z), (&z, &a)] {
+            // The first message keeps the receiver busy, so the transfer is still pending in the snapshot.
+            let delay = Act::Notify(receiver.clone(), Act::Wait(SECOND * 2).into());
+            let acts = vec![Act::Wait(SECOND), Act::Add(50), delay, transfer(receiver, 7)];
+            drop(bank.sim.spawn(bank.acting(sender, Act::All(acts))));
+        }
+    }
+    bank.run_for(SECOND * 2);
+    assert!(["a0", "z0"].iter().all(|it| bank.stored(it)["outbox"].is_array()));
+    [save(&mut bank.sim), earlier]
+}
+
+fn assert_settled(bank: &mut Bank) {
+    // This is less than the time after which a hold expires.
+    bank.run_for(SECOND * 15);
+    for name in (0..COUNT).flat_map(|at| [format!("a{at}"), format!("z{at}")]) {
+        assert_eq!(bank.stored(&name)["state"]["balance"], 100, "{name}");
+    }
+}
+
+#[test]
+fn revived_entities_with_messages_for_each_other_keep_their_states() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut bank = Bank::over(backend);
+        let [snapshot, _] = with_mutual_transfers(&mut bank);
+        assert_settled(&mut bank);
+        stop_all(&mut bank);
+        assert_eq!(restore(&mut bank.sim, &snapshot, |it| it.revive = true).recreated, []);
+        assert_settled(&mut bank);
+    }
+}
+
+#[test]
+fn outdated_entities_with_messages_for_each_other_get_their_saved_states() {
+    let [snapshot, earlier] = with_mutual_transfers(&mut Bank::new());
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut bank = Bank::over(backend);
+        restore(&mut bank.sim, &earlier, |_| ());
+        bank.run_for(SECOND * 5);
+        assert_eq!(restore(&mut bank.sim, &snapshot, |_| ()).restored, 2 * COUNT);
+        assert_settled(&mut bank);
+    }
 }
 
 #[test]

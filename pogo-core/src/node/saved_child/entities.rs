@@ -3,7 +3,7 @@
 //! An observer that moves a cluster runs no kind, so the checkpoint itself identifies an entity. The tests of `pogo-entity`
 //! check that this module reads its format correctly.
 
-use std::sync::Arc;
+use std::{num::NonZeroU32, sync::Arc};
 
 use serde::{Deserialize, de::IgnoredAny};
 
@@ -13,6 +13,7 @@ use crate::{
     node::{
         Consistency, EntityMode, Inspect,
         history::Entry,
+        register::Transition,
         wire::{Encoding, SpecRecord, Suspension},
     },
     record::Record,
@@ -24,6 +25,8 @@ pub(in crate::node) const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
 const PLAIN_PREFIX: &[u8] = br#"{"entity_format":1,"#;
 /// The name under which an outbox has the results whose handlers have failed.
 const PARKED: &str = "(parked result)";
+/// The owner of a restore's holds. All restores share it, so that they write the same records.
+const RESTORE: NonZeroU32 = NonZeroU32::MAX;
 
 #[derive(Default, Deserialize)]
 struct Checkpoint {
@@ -68,23 +71,40 @@ pub(crate) fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
     value.activation.is_on_demand.then_some(value.spec)
 }
 
-/// Returns the spec record with another `mode`, and paused if `pause` is set. The result is a successor, so it loses to
-/// every later change by a client, and concurrent restores write the same record.
+/// Returns the spec record with another `mode`, and paused if `pause` is set.
 pub(crate) fn adapted_spec(
     record: &Record,
     mode: Option<Exclusivity>,
     pause: bool,
 ) -> Option<Record> {
-    let saved = SpecRecord::read(record.value.as_ref()?).ok()?;
-    let mut adapted = saved.clone();
-    Arc::make_mut(&mut adapted.spec).exclusivity = mode;
-    if pause {
-        adapted.activation = adapted.activation.with_suspension(Some(Suspension::Paused));
-    }
-    if adapted == saved {
+    changed_spec(record, |value| {
+        Arc::make_mut(&mut value.spec).exclusivity = mode;
+        if pause {
+            value.activation = Transition::Pause.apply(value.activation);
+        }
+    })
+}
+
+/// Returns the spec record with a restore's hold (R41), unless the child is paused already.
+pub(crate) fn held_spec(record: &Record) -> Option<Record> {
+    changed_spec(record, |it| it.activation = Transition::Hold(RESTORE).apply(it.activation))
+}
+
+/// Returns the spec record without a restore's hold, if it has one.
+pub(crate) fn released_spec(record: &Record) -> Option<Record> {
+    changed_spec(record, |it| it.activation = Transition::Release(RESTORE).apply(it.activation))
+}
+
+/// Returns `None` if the child has ended or `change` has no effect. The result is a successor, so it loses to every later
+/// change by a client, and concurrent restores write the same record.
+fn changed_spec(record: &Record, change: impl FnOnce(&mut SpecRecord)) -> Option<Record> {
+    let current = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?;
+    let mut changed = current.clone();
+    change(&mut changed);
+    if changed == current {
         return None;
     }
-    let value = adapted.write(Encoding::Short).ok()?;
+    let value = changed.write(Encoding::Short).ok()?;
     let mut stamp = record.stamp;
     stamp.version = stamp.version.successor(&value)?;
     Some(Record { stamp, value: Some(value) })

@@ -14,7 +14,9 @@ pub use self::state_choice::{ChildState, StateChoice, StateVersion};
 pub(crate) use super::saved_child::{
     RestorePlan, SavedChild, Stored,
     dump_plan::{DumpPlan, SavedKey, is_cordon},
-    entities::{SavedEntity, adapted_spec, is_entity_state, on_demand_spec},
+    entities::{
+        SavedEntity, adapted_spec, held_spec, is_entity_state, on_demand_spec, released_spec,
+    },
     is_runnable, state_json,
 };
 

@@ -22,8 +22,12 @@ use crate::{
     membership::{Expect, Put},
     node::{
         alarm_key,
-        snapshot::{ClusterSnapshot, RestorePlan, SavedChild, Stored, is_runnable},
+        sets::plan::spec_key,
+        snapshot::{
+            ClusterSnapshot, RestorePlan, SavedChild, Stored, held_spec, is_runnable, released_spec,
+        },
     },
+    record::Record,
     store::lock,
 };
 
@@ -48,7 +52,19 @@ enum Phase {
     Inactive,
     /// Entities that send nothing until they are called. The first pass cannot protect one that is revived or already exists.
     Passive,
+    /// Revived and existing entities with an outbox or an alarm. They may send to each other, so each is held (R41) until all
+    /// have their states. If the restore is interrupted, the holds expire.
+    Held,
     Active,
+}
+
+/// The result of the first pass.
+#[derive(Default)]
+pub(super) struct FirstPass {
+    /// The children whose state it has written.
+    prepared: BTreeSet<ChildId>,
+    /// The children that need a write, but which it has omitted because the cluster has a spec record for them.
+    omitted: BTreeSet<ChildId>,
 }
 
 /// A child with its state.
@@ -72,8 +88,7 @@ pub(super) struct Merge<'a> {
     pub(super) source: Source<'a>,
     pub(super) options: RestoreOptions,
     pub(super) report: RestoreReport,
-    /// The children whose state the first pass has written.
-    pub(super) prepared: BTreeSet<ChildId>,
+    pub(super) first_pass: FirstPass,
 }
 
 impl<'a> Merge<'a> {
@@ -87,10 +102,19 @@ impl<'a> Merge<'a> {
                 progress(&self.report);
             }
         }
-        for phase in [Phase::Inactive, Phase::Passive, Phase::Active] {
-            for batch in self.batches_of(|it| self.phase(it) == phase) {
-                self.restore_batch(&batch).await?;
+        for phase in [Phase::Inactive, Phase::Passive, Phase::Held, Phase::Active] {
+            let batches = self.batches_of(|it| self.phase(it) == phase);
+            for batch in &batches {
+                if phase == Phase::Held {
+                    self.change_specs(batch, held_spec).await?;
+                }
+                self.restore_batch(batch).await?;
                 progress(&self.report);
+            }
+            if phase == Phase::Held {
+                for batch in &batches {
+                    self.change_specs(batch, released_spec).await?;
+                }
             }
         }
         let RestoreReport { skipped, would_restore, recreated, paused, .. } = &mut self.report;
@@ -112,6 +136,8 @@ impl<'a> Merge<'a> {
             Phase::Inactive
         } else if child.entity.as_ref().is_some_and(|it| !it.has_outbox && !it.has_alarm) {
             Phase::Passive
+        } else if child.entity.is_some() && self.first_pass.omitted.contains(&child.stateless.id) {
+            Phase::Held
         } else {
             Phase::Active
         }
@@ -165,13 +191,41 @@ impl<'a> Merge<'a> {
     async fn prepare(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
         let member = &self.target.member;
         let planned = self.plan(self.load(batch).await?).await?;
-        let absent = planned.into_iter().filter(|it| it.stored.spec.is_none());
+        let (absent, known): (Vec<_>, Vec<_>) =
+            planned.into_iter().partition(|it| it.stored.spec.is_none());
+        let omitted = known.into_iter().filter(Planned::has_writes);
+        self.first_pass.omitted.extend(omitted.map(|it| it.child.saved.id));
         let (ids, states): (Vec<_>, Vec<_>) =
-            absent.filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
+            absent.into_iter().filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
         let stale = member.retrying(|| member.put_records(&states)).await?;
         let written = ids.into_iter().zip(&states).filter(|(_, put)| !stale.contains(&put.key));
-        self.prepared.extend(written.map(|(id, _)| id));
+        self.first_pass.prepared.extend(written.map(|(id, _)| id));
         Ok(())
+    }
+
+    /// Applies `change` to the spec records that the cluster has. It returns `None` for a record that needs no write.
+    async fn change_specs(
+        &self,
+        batch: &[usize],
+        change: fn(&Record) -> Option<Record>,
+    ) -> Result<(), SnapshotError> {
+        let member = &self.target.member;
+        let children = batch.iter().filter_map(|at| self.children.get(*at));
+        let mut keys: Vec<_> = children.map(|it| spec_key(&it.stateless.id)).collect();
+        for _ in 0..ATTEMPTS {
+            let stored = member.retrying(|| member.get_records(keys.clone())).await?;
+            let mut puts = Vec::new();
+            for (key, current) in keys.into_iter().zip(stored) {
+                let Some(current) = current else { continue };
+                let Some(record) = change(&current) else { continue };
+                puts.push(Put { key, record, expect: Expect::Exactly(current.stamp) });
+            }
+            keys = member.retrying(|| member.put_records(&puts)).await?;
+            if keys.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(unavailable("the entities keep changing during the restore").into())
     }
 
     async fn restore_batch(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
@@ -211,7 +265,7 @@ impl<'a> Merge<'a> {
                 record,
                 expect: Expect::Newer,
             }));
-            if planned.plan.state.is_some() || planned.plan.spec.is_some() {
+            if planned.has_writes() {
                 changed.push(planned);
             } else if planned.plan.is_skipped && planned.stored.spec.is_none() {
                 // An instance has appeared since the read. Only its records show whether it has the saved state.
@@ -253,6 +307,9 @@ impl<'a> Merge<'a> {
             if let Some(spec) = child.saved.runnable_spec() {
                 self.target.adapt(&mut put.record, &spec, stored, self.pauses(child.indexed));
             }
+            if self.phase(child.indexed) == Phase::Held {
+                put.record = held_spec(&put.record).unwrap_or(put.record);
+            }
             specs.push(put);
         }
         stale.extend(member.retrying(|| member.put_records(&specs)).await?);
@@ -273,7 +330,7 @@ impl<'a> Merge<'a> {
     /// Counts a child that needs no write.
     fn count_unwritten(&mut self, planned: &Planned<'_>) {
         let Planned { child: Loaded { indexed, saved }, stored, plan } = planned;
-        if self.prepared.contains(&saved.id) && saved.is_continued(stored) {
+        if self.first_pass.prepared.contains(&saved.id) && saved.is_continued(stored) {
             // A message or a client has created it from the state of the first pass.
             self.count_restored(indexed);
         } else if plan.is_skipped {
@@ -288,6 +345,10 @@ impl<'a> Merge<'a> {
 }
 
 impl Planned<'_> {
+    const fn has_writes(&self) -> bool {
+        self.plan.state.is_some() || self.plan.spec.is_some()
+    }
+
     fn exists(&self) -> bool {
         self.stored.spec.as_ref().is_some_and(is_runnable)
     }

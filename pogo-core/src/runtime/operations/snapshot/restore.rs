@@ -1,7 +1,6 @@
 //! Checks a snapshot against the cluster, then writes its epoch, cordons, sets and children.
 
 use std::{
-    collections::BTreeSet,
     io::{Read, Seek},
     sync::{Arc, Mutex},
 };
@@ -11,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     SnapshotError,
     file::{IndexedChild, SnapshotFile},
-    merge::{Merge, Source},
+    merge::{FirstPass, Merge, Source},
     target::Target,
     unavailable,
 };
@@ -104,7 +103,8 @@ impl<B> Supervisor<B> {
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
     /// The states of absent children are written before the first spec, so a message that creates its receiver finds the saved
-    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
+    /// state. Revived and existing entities wait for each other before they send, for at most 45 s.
+    /// An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
     /// the mode that this cluster gives new ones.
     ///
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
@@ -221,8 +221,8 @@ impl<B> Supervisor<B> {
             }
         }
         let options = RestoreOptions { revive: options.revive || options.overwrite, ..options };
-        let prepared = BTreeSet::new();
-        Merge { target, outline, children, source, options, report, prepared }.run(progress).await
+        let first_pass = FirstPass::default();
+        Merge { target, outline, children, source, options, report, first_pass }.run(progress).await
     }
 
     /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
