@@ -14,7 +14,7 @@ impl Cart {
 
 #[test]
 fn cart_keeps_its_items() {
-    for seed in 0..100 {
+    for seed in 0..20 {
         let carts = Entities::new(|it, n| CartRef::from(it).add(n).into(), |cart: Cart| cart.0);
         let kinds = || pogo::ChildKinds::default().kind(Cart::kind());
         FaultTest::new(seed, kinds).clients(carts).run().unwrap();

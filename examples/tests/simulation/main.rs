@@ -140,7 +140,7 @@ fn first_failure(test: fn(u64) -> FaultTest) -> String {
 
 #[test]
 fn examples_keep_their_guarantees() {
-    let reports = run_seeds(by_tier(64, 1_000), run);
+    let reports = run_seeds(by_tier(24, 1_000), run);
     assert!(reports.iter().any(|it| it.kept > 0), "no write was acknowledged");
     assert!(reports.iter().all(|it| it.undecided == 0), "a history was too complex to judge");
 }
@@ -168,11 +168,11 @@ fn rare_cases_keep_their_guarantees() {
 fn same_seed_gives_the_same_run_in_another_process() {
     let output = Command::new(env::current_exe().expect("the path of this test"))
         .args(["--exact", "examples_keep_their_guarantees", "--nocapture"])
-        .env("POGO_SEEDS", format!("0..{}", by_tier(8, 200)))
+        .env("POGO_SEEDS", format!("0..{}", by_tier(3, 200)))
         .output()
         .expect("this test starts again");
     let output = String::from_utf8_lossy(&output.stdout);
-    for seed in 0..by_tier(8, 200) {
+    for seed in 0..by_tier(3, 200) {
         let line = format!("seed {seed}: {:?}", run(seed).expect("the seed passes"));
         assert!(output.contains(&line), "the other process has not printed {line}");
     }

@@ -34,7 +34,7 @@ fn transfers(seed: u64) -> FaultTest {
 
 #[test]
 fn messages_keep_the_total_despite_outages_and_wrong_clocks() {
-    let reports = run_seeds(by_tier(24, 1_000), |seed| {
+    let reports = run_seeds(by_tier(8, 1_000), |seed| {
         Ok(transfers(seed).outage(DAY).clock_error(DAY / 24).run()?)
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));

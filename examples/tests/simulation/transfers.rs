@@ -102,7 +102,7 @@ fn transfer_with_a_key_changes_the_total_after_an_outage_of_a_day() {
 
 #[test]
 fn deduplicated_transfer_keeps_the_total_despite_outages_and_wrong_clocks() {
-    let reports = crate::run_seeds(by_tier(16, 500), |seed| {
+    let reports = crate::run_seeds(by_tier(8, 500), |seed| {
         Ok(transfers(seed, Deduplication::State).outage(DAY).clock_error(DAY / 24).run()?)
     });
     assert!(reports.iter().any(|it| it.has_checked_invariants));

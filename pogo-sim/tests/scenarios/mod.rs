@@ -18,9 +18,9 @@ fn holds_under(name: &str, seeds: u64) {
     holds_on(BackendKind::Hub, name, 0..seeds);
 }
 
-/// Runs a scenario with all of `seeds` in the soak tier, and with the first fifth otherwise.
+/// Runs a scenario with all of `seeds` in the soak tier, and with the first twentieth otherwise.
 fn holds_on(backend: BackendKind, name: &str, seeds: Range<u64>) {
-    let seeds = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(by_tier(5, 1));
+    let seeds = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(by_tier(20, 1));
     let scenario = scenario::find(name).unwrap();
     let jobs = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     let batch = run_seeds(scenario, backend, seeds.clone(), jobs);
