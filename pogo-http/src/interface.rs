@@ -21,29 +21,30 @@ use pogo_core::{
 };
 use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
-use super::{
-    auth::{self, Guard},
-    calls,
-    child_output::Output,
-    children,
-    concurrency::{self, Limiter},
-    dashboard, dashboard_stream,
-    departed::DepartedMembers,
+use crate::{
+    auth::{self, Guard, token::Tokens},
+    dashboard::{self, live},
     deploys::{
         self,
         heartbeat::{self, Heartbeats},
     },
     error::ApiError,
-    events,
-    history::{self, History},
-    jobs, kinds,
+    kinds,
     limits::{self, Limits},
-    logs, member_logs, members,
-    metrics::{self, Missed},
-    mixed_groups, output_handover, preflight,
-    server::{Server, closed},
-    services, snapshot, specs, state,
-    token::Tokens,
+    output::{buffers::Output, handover, logs, member_logs},
+    routes::{
+        calls, children,
+        departed::DepartedMembers,
+        events,
+        history::{self, History},
+        jobs, members,
+        metrics::{self, Missed},
+        mixed_groups, preflight, services, snapshot, specs, state,
+    },
+    server::{
+        Server, closed,
+        concurrency::{self, Limiter},
+    },
 };
 
 /// The default address for both the server and its clients.
@@ -77,7 +78,7 @@ pub struct Settings {
     pub metrics: Option<Figures>,
     /// TLS certificates. If `None`, the server uses plain HTTP.
     #[cfg(feature = "tls")]
-    pub certificates: Option<super::Certificates>,
+    pub certificates: Option<crate::Certificates>,
 }
 
 impl std::fmt::Debug for Settings {
@@ -216,7 +217,7 @@ impl Interface {
         let leaving = supervisor.leave_signal();
         let closing = self.inner.closing.subscribe();
         let handover =
-            output_handover::on_leave(supervisor.clone(), self.output().clone(), leaving, closing);
+            handover::on_leave(supervisor.clone(), self.output().clone(), leaving, closing);
         if self.inner.supervisor.set(supervisor).is_ok() {
             tokio::spawn(handover);
             tokio::spawn(member_logs::serve(self.clone(), streams, self.inner.closing.subscribe()));
@@ -289,16 +290,16 @@ impl Interface {
             .route("/v1/boot", get(boot))
             .route("/metrics", get(metrics::show).layer(metrics_limit.clone()))
             .route("/v1/openapi.json", get(dashboard::openapi))
-            .route("/v1/failures", get(super::status::failures).layer(metrics_limit.clone()))
-            .route("/v1/status", get(super::status::show).layer(metrics_limit.clone()))
+            .route("/v1/failures", get(crate::status::failures).layer(metrics_limit.clone()))
+            .route("/v1/status", get(crate::status::show).layer(metrics_limit.clone()))
             .route("/v1/kinds", get(kinds::show).layer(lists.clone()))
             .merge(member_routes())
-            .merge(super::export::routes())
+            .merge(crate::routes::export::routes())
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))
             .route("/v1/children", get(children::list).layer(lists.clone()))
             .route("/v1/children", post(children::start).layer(starts.clone()))
             .route("/v1/check", post(preflight::check).layer(starts.clone()))
-            .route("/v1/apply", post(crate::apply::apply).layer(starts.clone()))
+            .route("/v1/apply", post(crate::routes::apply::apply).layer(starts.clone()))
             .route("/v1/deploys", get(deploys::list).post(deploys::store).layer(starts.clone()))
             .route("/v1/deploys/heartbeat", post(heartbeat::receive))
             .route("/v1/stop", post(children::terminate_many).layer(starts))
@@ -326,7 +327,7 @@ impl Interface {
             .route("/v1/specs", get(specs::list).layer(lists))
             .route("/v1/count", get(children::count).layer(metrics_limit))
             .route("/v1/events", get(events::stream))
-            .route("/v1/live", get(dashboard_stream::stream))
+            .route("/v1/live", get(live::stream))
             .fallback(|| async { ApiError::not_found("unknown path: GET / lists the routes") })
             .method_not_allowed_fallback(|| async { ApiError::method() })
             .layer(from_fn_with_state(self.clone(), auth::authorize))

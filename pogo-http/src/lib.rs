@@ -25,60 +25,24 @@ pub mod words {
     pub use crate::display::*;
 }
 
-mod admission;
-mod apply;
 mod auth;
-mod batch;
-mod calls;
-mod child_output;
-mod children;
-mod cluster_logs;
-mod concurrency;
-mod connection;
 mod dashboard;
-mod dashboard_stream;
-mod departed;
 mod deploys;
 mod error;
-mod events;
-mod export;
-mod extract;
-mod filter;
-mod history;
-mod idle_entities;
 mod interface;
-mod jobs;
 mod limits;
-mod logs;
-mod member_logs;
 mod member_stream;
-mod members;
-mod metrics;
-mod mixed_groups;
-mod nested;
-mod output_handover;
-mod paging;
-mod preflight;
-mod proxy;
-mod revocation;
+mod output;
+mod routes;
 mod server;
-mod services;
-mod snapshot;
-mod specs;
-mod state;
-mod stream;
-#[cfg(feature = "tls")]
-mod tls;
-mod token;
 
 #[cfg(feature = "tls")]
-pub use self::tls::{Certificates, TlsError, client_settings};
+pub use self::server::tls::{Certificates, TlsError, client_settings};
 pub use self::{
-    child_output::{Line, Output, Pen},
+    auth::token::{Token, TokenError, Tokens},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
-    nested::router,
-    server::Server,
-    token::{Token, TokenError, Tokens},
+    output::buffers::{Line, Output, Pen},
+    server::{Server, nested::router},
 };
 
 /// The `tracing` target for all log messages from this crate.

@@ -11,13 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// The service that the opener of a stream requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Service {
-    /// See [`preflight`](super::preflight).
+    /// See [`preflight`](crate::routes::preflight).
     Preflight,
-    /// See [`output_handover`](super::output_handover).
+    /// See [`handover`](crate::output::handover).
     OutputHandover,
-    /// See [`kinds`](super::kinds).
+    /// See [`kinds`](crate::kinds).
     Kinds,
-    /// See [`member_logs`](super::member_logs). A request of `length` bytes follows.
+    /// See [`member_logs`](crate::output::member_logs). A request of `length` bytes follows.
     Logs { length: u16 },
 }
 

@@ -12,7 +12,7 @@ use pogo_core::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Interface, auth::Access, display, error::ApiError, services::Services};
+use crate::{Interface, auth::Access, display, error::ApiError, routes::services::Services};
 
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";

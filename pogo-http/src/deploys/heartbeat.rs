@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::mpsc, time::timeout};
 
-use crate::{Interface, error::ApiError, extract::QueryParams};
+use crate::{Interface, error::ApiError, routes::extract::QueryParams};
 
 /// The recipient of the signals. It is not a real child.
 const RECIPIENT: &str = "pogo.deploy-heartbeat";

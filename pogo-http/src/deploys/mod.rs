@@ -25,7 +25,7 @@ use self::{
     format::Deploy,
     retention::{SLOTS, Slot},
 };
-use super::{Interface, auth::Access, error::ApiError, extract::read_body, limits};
+use crate::{Interface, auth::Access, error::ApiError, limits, routes::extract::read_body};
 
 /// A deploy in the response of `GET /v1/deploys`.
 #[derive(Debug, Serialize)]

@@ -10,7 +10,7 @@ use pogo_core::{
 use serde::Serialize;
 
 use super::{all, format::Deploy, heartbeat};
-use crate::{error::ApiError, services::REPLICA_OF};
+use crate::{error::ApiError, routes::services::REPLICA_OF};
 
 /// How a child's spec relates to its latest deploy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

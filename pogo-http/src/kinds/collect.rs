@@ -1,6 +1,6 @@
 //! Handler for `/v1/kinds`, which queries the members that run entities.
 //!
-//! Queries share the streams of [`member_logs`](crate::member_logs):
+//! Queries share the streams of [`member_logs`](crate::output::member_logs):
 //!
 //! ```text
 //! request    2 (u16)   length (u32)   null
@@ -39,7 +39,7 @@ use crate::{
     Interface,
     error::ApiError,
     member_stream::Service,
-    preflight::{receive, send},
+    routes::preflight::{receive, send},
 };
 
 /// Maximum number of members queried at once.

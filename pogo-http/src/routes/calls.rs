@@ -1,0 +1,137 @@
+//! `/v1/children/{id}/call`: sends a request to a child on any member.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::State,
+    http::{HeaderMap, StatusCode},
+};
+use pogo_core::{id::FencingToken, runtime::CallError, spec::limits::CALL_BYTES};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+
+use super::extract::{ChildPath, QueryParams, read_body};
+use crate::{Interface, error::ApiError, text};
+
+/// The default and maximum timeouts for a call.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// The fields of a request to an entity that a client may set. The entity itself ignores unknown fields, because a
+/// member of a later release may send more.
+const ENTITY_FIELDS: [&str; 5] = ["name", "args", "key", "stale", "trace"];
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CallQuery {
+    /// The call timeout, such as `2s`.
+    within: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct CallResponse {
+    reply: Box<RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<u64>,
+    /// Whether the request has succeeded, if the child is an entity.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    succeeded: Option<bool>,
+}
+
+pub(crate) async fn call(
+    State(api): State<Interface>,
+    ChildPath(id): ChildPath,
+    QueryParams(query): QueryParams<CallQuery>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Json<CallResponse>, ApiError> {
+    let supervisor = api.supervisor()?;
+    let within = query.within.as_deref().map(text::duration).transpose();
+    let within = within.map_err(|error| ApiError::bad_request("bad_query", error))?;
+    let within = within.unwrap_or(DEFAULT_TIMEOUT);
+    if within > MAX_TIMEOUT {
+        let error =
+            format!("invalid `within` {within:?}: the maximum call timeout is {MAX_TIMEOUT:?}");
+        return Err(ApiError::bad_request("bad_query", error));
+    }
+    let body = read_body(&headers, body, CALL_BYTES).await?;
+    let request: Box<RawValue> = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad_request("bad_json", error.to_string()))?;
+    let is_entity = supervisor.is_entity(&id).await?;
+    if is_entity {
+        check_entity_request(&request)?;
+    }
+    let replied = supervisor.call_json(&id, &request, within).await?;
+    let succeeded = is_entity.then(|| is_success(&replied.reply));
+    let token = replied.token.map(FencingToken::get);
+    Ok(Json(CallResponse { reply: replied.reply, token, succeeded }))
+}
+
+/// Refuses a field that the entity would ignore. A misspelt `key` would let a retry be applied twice.
+fn check_entity_request(request: &RawValue) -> Result<(), ApiError> {
+    let unknown = field_names(request).find(|it| !ENTITY_FIELDS.contains(&it.as_str()));
+    let Some(field) = unknown else { return Ok(()) };
+    let expected = ENTITY_FIELDS.join("`, `");
+    let error =
+        format!("unknown field {field:?}, expected one of `{expected}`: the request was not sent");
+    Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "refused", error))
+}
+
+/// Returns whether an entity's reply says that the handler has succeeded.
+fn is_success(reply: &RawValue) -> bool {
+    reply.get() == r#""reply_lost""# || field_names(reply).eq(["ok"])
+}
+
+#[expect(clippy::zero_sized_map_values, reason = "serde reads an object only into a map")]
+fn field_names(json: &RawValue) -> impl Iterator<Item = String> {
+    serde_json::from_str::<BTreeMap<String, IgnoredAny>>(json.get()).unwrap_or_default().into_keys()
+}
+
+impl From<CallError> for ApiError {
+    fn from(error: CallError) -> Self {
+        let (status, code) = match &error {
+            CallError::NotFound { .. } => (StatusCode::NOT_FOUND, "not_found"),
+            CallError::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
+            CallError::Illegible { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
+            CallError::Paused { .. } => (StatusCode::CONFLICT, "paused"),
+            CallError::NotStarted { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            CallError::Busy { .. } => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+            CallError::NoWay { .. } | CallError::Misconfigured { .. } => {
+                (StatusCode::BAD_GATEWAY, "member_unreachable")
+            }
+            CallError::Timeout { may_have_run: false, .. }
+            | CallError::Failing { .. }
+            | CallError::Waiting { .. } => (StatusCode::GATEWAY_TIMEOUT, "not_read"),
+            // The child may have processed the request.
+            CallError::Timeout { .. }
+            | CallError::Lost { .. }
+            | CallError::Panicked { .. }
+            | CallError::Reply { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
+            CallError::Stopped(stopped) => return (*stopped).into(),
+            CallError::OtherKind { .. } | _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+        };
+        Self::new(status, code, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_handler_that_has_succeeded_is_a_success() {
+        let judge = |reply| is_success(serde_json::from_str(reply).unwrap());
+        assert!(
+            [r#"{"ok":null}"#, r#"{"ok":{"rejected":1}}"#, r#""reply_lost""#]
+                .into_iter()
+                .all(judge)
+        );
+        for reply in
+            [r#"{"rejected":{"ok":1}}"#, r#"{"unknown":""}"#, r#""missing""#, r#""key_used""#]
+        {
+            assert!(!judge(reply), "{reply}");
+        }
+    }
+}
