@@ -3,25 +3,25 @@
 pub use pogo_http::clock;
 
 pub mod agent;
-pub mod bench;
 pub mod client;
 pub mod completions;
-pub mod demo;
 pub mod demo_services;
 pub mod epoch;
 mod help;
 mod interrupts;
 pub mod keygen;
 pub mod kinds;
-pub mod local_cluster;
+mod lab;
 mod log_backlog;
 pub mod program;
 pub mod run_log;
 pub mod run_tracker;
-#[cfg(feature = "sim")]
-pub mod sim;
 pub mod text;
 pub mod verdict;
+
+#[cfg(feature = "sim")]
+pub use self::lab::sim;
+pub use self::lab::{bench, demo, local_cluster};
 
 // Module paths from 0.1.0.
 

@@ -13,17 +13,19 @@ use std::{
 };
 
 #[cfg(feature = "sim")]
-use crate::sim::{self, SimArgs};
+use crate::lab::sim::{self, SimArgs};
 use crate::{
     agent::{self, AgentCommand, AgentError, Departure},
-    bench::{self, BenchCommand},
     client::{self, Answered, ClientCommand, ClientError, Paging, WaitOptions},
     completions::{self, CompletionsArgs},
-    demo::{self, DemoCommand},
     epoch::{self, EpochArgs},
     help,
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
+    lab::{
+        bench::{self, BenchCommand},
+        demo::{self, DemoCommand},
+    },
     text::{is_unset, printable_lines, without_passwords},
     verdict::Verdict,
 };

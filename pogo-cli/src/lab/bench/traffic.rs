@@ -3,7 +3,7 @@
 use pogo::BackendError;
 
 use super::BenchError;
-use crate::{client::Connection, local_cluster::Member};
+use crate::{client::Connection, lab::local_cluster::Member};
 
 /// The source of the traffic counters.
 #[derive(Debug, Clone, PartialEq, Eq)]

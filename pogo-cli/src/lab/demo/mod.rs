@@ -44,12 +44,12 @@ use self::{
     wallets::{Scoreboard, Wallets},
     workload::Workload,
 };
+use super::local_cluster::{Fleet, FleetError, Template, TemplateError};
 use crate::{
     client::ClientError,
     demo_services::{self, LocalServices, ServicesError},
     interrupts::Interrupts,
     kinds::service_monitor::{Service, ServiceMonitor},
-    local_cluster::{Fleet, FleetError, Template, TemplateError},
     run_tracker::Ledger,
     text::without_login,
     verdict::Verdict,

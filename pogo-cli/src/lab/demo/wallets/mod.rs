@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     kinds::wallet::{Wallet, WalletRef, audit::audit},
-    local_cluster::Fleet,
+    lab::local_cluster::Fleet,
     run_tracker::Ledger,
 };
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::event::{Audit, Calls, dollars};
-use crate::demo::{
+use crate::lab::demo::{
     styled_line::{Line, Style},
     view::clock,
 };

@@ -12,7 +12,7 @@ use super::{
     names::{KIND, name},
     table::{Row, WalletsFrame},
 };
-use crate::demo::{event::Millis, view::Frame};
+use crate::lab::demo::{event::Millis, view::Frame};
 
 /// The number of wallets in the table.
 const ROWS: usize = 5;
@@ -150,7 +150,7 @@ impl Scores {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::view::View;
+    use crate::lab::demo::view::View;
 
     #[test]
     fn table_shows_the_measured_calls_and_a_wrong_total() {

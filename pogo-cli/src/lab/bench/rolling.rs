@@ -13,7 +13,7 @@ use super::{
     report::{Measurements, ms},
     trial::{QUIET, Trial, in_time},
 };
-use crate::{kinds::counter::Tally, local_cluster::Client};
+use crate::{kinds::counter::Tally, lab::local_cluster::Client};
 
 /// The number of concurrent callers.
 const CALLERS: usize = 8;

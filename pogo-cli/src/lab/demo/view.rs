@@ -243,7 +243,7 @@ pub(crate) fn clock(at: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::event::{Failover, Killed, Ready, Up};
+    use crate::lab::demo::event::{Failover, Killed, Ready, Up};
 
     fn frame(by_member: &[(&str, usize)]) -> Frame {
         let ids = |n: usize, at: usize| (0..n).map(|i| format!("{at}/{i}")).collect();

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     kinds::entity_load::{CALLERS, EntityLoad, Phase, Progress, Workload},
-    local_cluster::{Fleet, Member, Usage},
+    lab::local_cluster::{Fleet, Member, Usage},
 };
 
 /// The size of a state by default, and in the comparison with the store's own write rate.

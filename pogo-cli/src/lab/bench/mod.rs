@@ -26,12 +26,8 @@ use self::{
     traffic::Meter,
     trial::Plan,
 };
-use crate::{
-    client::ClientError,
-    interrupts::Interrupts,
-    local_cluster::{FleetError, Template, TemplateError, with_calls},
-    verdict::Verdict,
-};
+use super::local_cluster::{FleetError, Template, TemplateError, with_calls};
+use crate::{client::ClientError, interrupts::Interrupts, verdict::Verdict};
 
 /// An error that aborted a benchmark.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use serde::Serialize;
 
-use crate::demo::event::{Millis, count};
+use crate::lab::demo::event::{Millis, count};
 
 /// An event about the wallets. A field that the default demo also has means the same here.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -20,7 +20,7 @@ use super::{
     traffic::Meter,
 };
 use crate::{
-    local_cluster::{Fleet, Member, Template, Usage},
+    lab::local_cluster::{Fleet, Member, Template, Usage},
     run_tracker::{Ledger, Totals},
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo::ChildSpec;
 
 use super::{DemoError, cluster::DemoCluster, event::ProcessInfo};
-use crate::local_cluster::Fleet;
+use crate::lab::local_cluster::Fleet;
 
 impl DemoCluster for Fleet {
     async fn start_all(&mut self, names: &[String]) -> Result<(), DemoError> {

@@ -29,7 +29,7 @@ use crate::{
             audit::{audit, settled},
         },
     },
-    local_cluster::{Fleet, WALLETS_FLAG},
+    lab::local_cluster::{Fleet, WALLETS_FLAG},
 };
 
 /// Enough for one transfer of a cent in every call of a phase.
