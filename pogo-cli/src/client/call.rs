@@ -7,7 +7,11 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Answered, Client, ClientError, children::path_of, print};
+use super::{
+    api::{Client, path_of},
+    outcome::{Answered, ClientError},
+    printing::print,
+};
 use crate::text::printable_json;
 
 /// Added to the call timeout, so that the agent can report a timeout before the client gives up.

@@ -17,13 +17,16 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Answered, ChildFilter, Client, ClientError, Paging, ReplaceArgs, SpecArgs, StartArgs,
-    WaitOptions, app_status,
-    apply::Verifier,
-    display, groups, is_unknown_outcome,
-    members::POLL_INTERVAL,
-    scheduled_runs, specs,
+    api::{Client, POLL_INTERVAL, path_of},
+    app_status, display, groups,
+    options::{ChildFilter, ReplaceArgs, SpecArgs, StartArgs},
+    outcome::{Answered, ClientError, is_absent, is_unknown_outcome},
+    paging::Paging,
+    queries::{ending, find, read_spec},
+    rollout::verifier::Verifier,
+    scheduled_runs,
     table::{printable, table, table_with_limits},
+    wait_options::WaitOptions,
 };
 use crate::text::{self, segment};
 
@@ -100,17 +103,6 @@ fn describe_ending(id: &str, ending: &Ending) -> Option<String> {
          To repeat it, use `pogo restart` if it came from `pogo apply`, or `pogo start` otherwise.\n\
          To dismiss the failure, use `pogo stop`. The next `pogo apply` that lists the job then runs it again."
     ))
-}
-
-pub(super) async fn find(client: &Client, id: &str) -> Result<ChildInfo, ClientError> {
-    client.agent.request(Method::GET, &path_of(id)?, None).await
-}
-
-/// Returns the URL path of a child. Validates the id first, because an empty id would address a
-/// different route.
-pub(super) fn path_of(id: &str) -> Result<String, ClientError> {
-    let id = ChildId::new(id)?;
-    Ok(format!("/v1/children/{}", segment(id.as_str())))
 }
 
 /// The result of a request to change one child.
@@ -236,7 +228,7 @@ pub(super) async fn replace(
     change: &ReplaceArgs,
     options: WaitOptions,
 ) -> Result<Answered, ClientError> {
-    let (spec, restarts) = specs::changed(client, id, change).await?;
+    let (spec, restarts) = changed_spec(client, id, change).await?;
     let body = to_json(&spec)?;
     let path = format!("{}?replace=existing", path_of(id)?);
     let mut ids = vec![id.to_owned()];
@@ -334,27 +326,36 @@ async fn wait_until_running(
     }
 }
 
-/// Fetches the final outcome of a child that is no longer listed, if the agent knows it.
-pub(super) async fn ending(client: &Client, id: &str) -> Result<Option<Ending>, ClientError> {
-    let path = format!("{}/ending", path_of(id)?);
-    match client.agent.request(Method::GET, &path, None).await {
-        Ok(ending) => Ok(Some(ending)),
-        Err(error) if is_absent(&error) => Ok(None),
-        Err(error) => Err(error),
+/// Fetches the child's current spec and returns it with `change` applied, and whether more than labels differ.
+async fn changed_spec(
+    client: &Client,
+    id: &str,
+    change: &ReplaceArgs,
+) -> Result<(ChildSpec, bool), ClientError> {
+    change.placement.warn_of_repeated_labels(&change.labels, &change.require);
+    let mut spec = read_spec(client, id).await?;
+    spec.id = ChildId::new(text::exact_name(id))?;
+    let mut old = spec.clone();
+    if let Some(kind) = &change.kind {
+        spec.kind = Kind::new(kind.as_str())?;
     }
-}
-
-/// Returns whether the child exists in the cluster.
-pub(super) async fn is_present(client: &Client, id: &str) -> Result<bool, ClientError> {
-    match find(client, id).await {
-        Ok(_) => Ok(true),
-        Err(error) if is_absent(&error) => Ok(false),
-        Err(error) => Err(error),
+    if let Some(args) = &change.args {
+        let value: Value = serde_json::from_str(args).map_err(ClientError::Args)?;
+        spec.args = Args::from_value(&value);
     }
-}
-
-pub(super) fn is_absent(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { code, .. } if code == "not_found")
+    if let Some(restart) = change.restart {
+        spec.restart = restart.into();
+    }
+    if let Some(grace) = change.grace {
+        spec.shutdown = if grace.is_zero() { Shutdown::Immediate } else { Shutdown::Grace(grace) };
+    }
+    spec.labels.extend(change.labels.iter().cloned());
+    spec.placement.require.extend(change.require.iter().cloned());
+    spec = change.placement.apply(spec);
+    spec.validate()?;
+    old.labels.clone_from(&spec.labels);
+    let restarts = old != spec;
+    Ok((spec, restarts))
 }
 
 #[cfg(test)]

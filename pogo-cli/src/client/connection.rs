@@ -20,7 +20,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::ClientError;
+use super::outcome::ClientError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for a newly started agent to accept connections.

@@ -1,77 +1,24 @@
-//! `pogo stop`, `restart`, `pause` and `resume`, and the options that wait for a change.
+//! `pogo stop`, `restart`, `pause` and `resume`.
 
-use std::{collections::BTreeSet, num::NonZeroUsize, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use clap::{ArgGroup, ArgMatches, Command, arg};
 use hyper::Method;
 use pogo::Status;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Answered, Client, ClientError, Target,
-    apply::{DEFAULT_TIMEOUT, Verifier, batch_size, note},
-    children::{find, is_absent, path_of},
-    display, each, groups,
-    members::POLL_INTERVAL,
+    api::{Client, POLL_INTERVAL, path_of},
+    display, groups,
+    options::Target,
+    outcome::{Answered, ClientError, each, is_absent, is_unknown_route},
+    printing::note,
+    queries::find,
+    rollout::verifier::Verifier,
     scheduled_runs,
     table::printable,
+    wait_options::WaitOptions,
 };
-use crate::text::duration;
-
-/// How a command waits for its change. The variants of the public `ClientCommand` cannot gain fields.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct WaitOptions {
-    pub(super) wait: Option<Duration>,
-    pub(super) rolling: Option<NonZeroUsize>,
-    pub(super) healthy_for: Option<Duration>,
-}
-
-impl WaitOptions {
-    /// Adds the options to the subcommands of `pogo`.
-    pub(crate) fn augment(pogo: Command) -> Command {
-        let wait = |state: &str| {
-            arg!(--wait[DURATION])
-                .help(format!("Wait up to this long for the children to {state} [default: 5m]"))
-                .value_parser(wait_time)
-                .default_missing_value("5m")
-        };
-        let until_healthy = |command: Command, default: &str| {
-            let healthy_for = arg!(--"healthy-for" <DURATION>)
-                .help(format!("How long the children must stay healthy [default: {default}]"))
-                .value_parser(duration)
-                .requires("waiting");
-            let waiting = ArgGroup::new("waiting").multiple(true);
-            command.group(waiting).arg(wait("become healthy").group("waiting")).arg(healthy_for)
-        };
-        let rolling = arg!(--rolling <N>)
-            .help("Restart up to N children at a time, as far as their groups allow, and stop if one does not become healthy")
-            .value_parser(batch_size)
-            .group("waiting");
-        pogo.mut_subcommand("pause", |it| it.arg(wait("stop")))
-            .mut_subcommand("resume", |it| until_healthy(it, "2s"))
-            .mut_subcommand("replace", |it| until_healthy(it, "2s"))
-            .mut_subcommand("restart", |it| {
-                until_healthy(it, "2s, or at least 10s with --rolling").arg(rolling)
-            })
-    }
-
-    /// Reads the options that [`Self::augment`] has added.
-    pub(crate) fn of(pogo: &ArgMatches) -> Self {
-        let Some(("pause" | "resume" | "replace" | "restart", given)) = pogo.subcommand() else {
-            return Self::default();
-        };
-        let time = |name| given.try_get_one::<Duration>(name).ok().flatten().copied();
-        let rolling = given.try_get_one::<NonZeroUsize>("rolling").ok().flatten().copied();
-        let wait = time("wait").or_else(|| rolling.map(|_| DEFAULT_TIMEOUT));
-        Self { wait, rolling, healthy_for: time("healthy-for") }
-    }
-}
-
-/// Parses the optional value of `--wait`.
-pub(super) fn wait_time(text: &str) -> Result<Duration, String> {
-    duration(text).map_err(|error| format!("{error}; without a duration, put --wait last"))
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Action {
@@ -219,11 +166,6 @@ async fn send_all(
     })
     .await?;
     Ok((answered, accepted))
-}
-
-/// Returns whether `error` is how an agent of any release refuses a route that it does not have.
-pub(super) fn is_unknown_route(error: &str) -> bool {
-    error.starts_with("unknown path") || error.starts_with("there is no such path")
 }
 
 async fn send(client: &Client, action: Action, id: &str) -> Result<Value, ClientError> {

@@ -8,7 +8,11 @@ use pogo_core::id::BootId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{Answered, Client, ClientError, members::POLL_INTERVAL, table::printable};
+use super::{
+    api::{Client, POLL_INTERVAL},
+    outcome::{Answered, ClientError},
+    table::printable,
+};
 use crate::text::segment;
 
 /// The response to a drain request.

@@ -3,7 +3,12 @@
 use http_body_util::BodyExt;
 use serde_json::Value;
 
-use super::{Answered, Client, ClientError, print_to_reader, table::printable};
+use super::{
+    api::Client,
+    outcome::{Answered, ClientError},
+    printing::print_to_reader,
+    table::printable,
+};
 use crate::text::printable_json;
 
 /// Prints events as they arrive. If `children` is not empty, prints only events about them.

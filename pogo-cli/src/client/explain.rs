@@ -11,10 +11,10 @@ use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Answered, Client, ClientError, app_status,
-    apply::note,
-    children::path_of,
-    display, groups,
+    api::{Client, path_of},
+    app_status, display, groups,
+    outcome::{Answered, ClientError},
+    printing::note,
     table::{printable, table},
 };
 use crate::kinds::command::Command;

@@ -11,7 +11,12 @@ use hyper::body::Incoming;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 
-use super::{Answered, Client, ClientError, Target, print_to_reader};
+use super::{
+    api::Client,
+    options::Target,
+    outcome::{Answered, ClientError},
+    printing::print_to_reader,
+};
 use crate::text::{exact_name, option_name, printable, printable_json, segment};
 
 /// How long the agent may send nothing. It is silent while it skips deleted entities.

@@ -10,8 +10,9 @@ use pogo::{ChildId, ChildInfo, Ending};
 use serde::Deserialize;
 
 use super::{
-    Client, ClientError,
-    children::{ending, is_present},
+    api::Client,
+    outcome::ClientError,
+    queries::{ending, is_present},
 };
 use crate::text::{REPLICA_INDEX, REPLICA_OF, printable, segment};
 

@@ -10,7 +10,12 @@ use hyper::Method;
 use pogo::schedule::{Failure, History, Outcome, RunRecord};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Answered, Client, ClientError, Target, children::path_of, table::table};
+use super::{
+    api::{Client, path_of},
+    options::Target,
+    outcome::{Answered, ClientError},
+    table::table,
+};
 use crate::text::{duration, printable};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -4,7 +4,12 @@ use clap::Args;
 use hyper::Method;
 use pogo_http::kinds::{BusyEntity, HandlerSummary, KindSummary, Kinds};
 
-use super::{Answered, Client, ClientError, Target, table::table};
+use super::{
+    api::Client,
+    options::Target,
+    outcome::{Answered, ClientError},
+    table::table,
+};
 use crate::text::{printable, printable_name};
 
 /// Counts the children of each kind, and shows the load of entities

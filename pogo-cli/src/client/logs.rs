@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 use super::{
-    Answered, Client, ClientError,
-    apply::note,
-    children::{self, path_of},
+    api::{Client, path_of},
     colour::faint,
     events::Lines,
-    groups, print, print_to_reader,
+    groups,
+    outcome::{Answered, ClientError, is_absent},
+    printing::{note, print, print_to_reader},
+    queries::is_present,
 };
 use crate::text::{printable, printable_json};
 
@@ -173,12 +174,12 @@ async fn follow_source(client: &Client, source: &Source<'_>) -> Result<End, Clie
             }
             Err(ClientError::Refused { code, .. })
                 if TRANSIENT_CODES.contains(&code.as_str()) && may_retry => {}
-            Err(error) if may_retry && children::is_absent(&error) => return Ok(End::ChildGone),
+            Err(error) if may_retry && is_absent(&error) => return Ok(End::ChildGone),
             Err(error) => return Err(error),
         }
         may_retry = true;
         sleep(RECONNECT_DELAY).await;
-        if !children::is_present(client, source.id).await? {
+        if !is_present(client, source.id).await? {
             return Ok(End::ChildGone);
         }
     }

@@ -1,19 +1,16 @@
 //! Commands that list, cordon and forget members, and preview a drain.
 
-use std::time::Duration;
-
 use hyper::Method;
 use pogo::{DownReason, LeavePlan, MemberView};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answered, Client, ClientError, display,
+    api::Client,
+    display,
+    outcome::{Answered, ClientError},
     table::{printable, table},
 };
 use crate::text::segment;
-
-/// Polling interval for commands that wait.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A current or recently departed member.
 #[derive(Debug, Serialize, Deserialize)]

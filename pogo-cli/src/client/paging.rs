@@ -9,7 +9,7 @@ use clap::{Arg, ArgMatches, Command};
 use hyper::Method;
 use pogo::{ChildId, ChildInfo};
 
-use super::{Client, ClientError};
+use super::{api::Client, outcome::ClientError};
 use crate::text::{exact_name, printable_name, segment};
 
 /// The part of a listing to print. The variants of the public `ClientCommand` cannot gain fields.

@@ -2,7 +2,10 @@
 
 use pogo::{ChildInfo, Status};
 
-use super::apply::{names, note, reports};
+use super::{
+    printing::{names, note},
+    readiness::reports,
+};
 
 pub(super) fn is_in_progress(child: &ChildInfo) -> bool {
     child.status == Status::Running && reports(child, "running_since")

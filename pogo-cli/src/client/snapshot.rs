@@ -19,7 +19,13 @@ use pogo_http::spool::Spool;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{Answered, Client, ClientError, Target, connection::Upload, table::printable};
+use super::{
+    api::Client,
+    connection::Upload,
+    options::Target,
+    outcome::{Answered, ClientError},
+    table::printable,
+};
 use crate::text::{REPLICA_OF, exact_name, printable_name};
 
 /// How long a transfer may make no progress.

@@ -1,11 +1,15 @@
-//! Fetches, prints and updates child specs.
+//! Prints child specs.
 
 use hyper::Method;
-use pogo::{Args, ChildId, ChildSpec, Kind, Shutdown};
-use serde_json::Value;
+use pogo::ChildSpec;
 
 use super::{
-    Answered, Client, ClientError, Paging, children::path_of, groups, options::ReplaceArgs, print,
+    api::Client,
+    groups,
+    outcome::{Answered, ClientError},
+    paging::Paging,
+    printing::print,
+    queries::read_spec,
 };
 use crate::text::printable_json;
 
@@ -13,12 +17,12 @@ use crate::text::printable_json;
 pub(super) async fn lookup(client: &Client, id: &str, spec: bool) -> Result<Answered, ClientError> {
     let replicas = groups::replicas(client, id).await?;
     match (replicas.is_empty(), spec) {
-        (true, true) => print_json(client, &read(client, id).await?),
+        (true, true) => print_json(client, &read_spec(client, id).await?),
         (true, false) => super::children::lookup(client, id).await,
         (false, true) => {
             let mut specs = Vec::new();
             for replica in &replicas {
-                specs.push(read(client, replica.id.as_str()).await?);
+                specs.push(read_spec(client, replica.id.as_str()).await?);
             }
             print_json(client, &specs)
         }
@@ -50,41 +54,4 @@ fn print_json<T: serde::Serialize>(client: &Client, value: &T) -> Result<Answere
     };
     print(&(printable_json(&text.map_err(std::io::Error::from)?) + "\n"))?;
     Ok(Answered::Done)
-}
-
-pub(super) async fn read(client: &Client, id: &str) -> Result<ChildSpec, ClientError> {
-    let path = format!("{}/spec", path_of(id)?);
-    client.agent.request(Method::GET, &path, None).await
-}
-
-/// Fetches the child's current spec and returns it with `change` applied, and whether more than labels differ.
-pub(super) async fn changed(
-    client: &Client,
-    id: &str,
-    change: &ReplaceArgs,
-) -> Result<(ChildSpec, bool), ClientError> {
-    change.placement.warn_of_repeated_labels(&change.labels, &change.require);
-    let mut spec = read(client, id).await?;
-    spec.id = ChildId::new(crate::text::exact_name(id))?;
-    let mut old = spec.clone();
-    if let Some(kind) = &change.kind {
-        spec.kind = Kind::new(kind.as_str())?;
-    }
-    if let Some(args) = &change.args {
-        let value: Value = serde_json::from_str(args).map_err(ClientError::Args)?;
-        spec.args = Args::from_value(&value);
-    }
-    if let Some(restart) = change.restart {
-        spec.restart = restart.into();
-    }
-    if let Some(grace) = change.grace {
-        spec.shutdown = if grace.is_zero() { Shutdown::Immediate } else { Shutdown::Grace(grace) };
-    }
-    spec.labels.extend(change.labels.iter().cloned());
-    spec.placement.require.extend(change.require.iter().cloned());
-    spec = change.placement.apply(spec);
-    spec.validate()?;
-    old.labels.clone_from(&spec.labels);
-    let restarts = old != spec;
-    Ok((spec, restarts))
 }

@@ -16,7 +16,10 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::{
-    Answered, Client, ClientError, Target, children::path_of, control::is_unknown_route, print,
+    api::{Client, path_of},
+    options::Target,
+    outcome::{Answered, ClientError, is_unknown_route},
+    printing::print,
     table::table,
 };
 use crate::text::{self, printable, printable_json, printable_name};

@@ -5,7 +5,12 @@ use std::collections::BTreeMap;
 use hyper::Method;
 use pogo_http::status::{ClusterStatus, Problem};
 
-use super::{Answered, Client, ClientError, Target, table::table};
+use super::{
+    api::Client,
+    options::Target,
+    outcome::{Answered, ClientError},
+    table::table,
+};
 use crate::text::{printable, printable_name};
 
 pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {

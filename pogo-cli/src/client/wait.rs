@@ -13,10 +13,12 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Answered, Client, ClientError, Target,
-    apply::{is_disrupted, is_ready, is_suspended, note, pause_after},
-    children::path_of,
+    api::{Client, path_of, pause_after},
     display,
+    options::Target,
+    outcome::{Answered, ClientError, is_absent},
+    printing::note,
+    readiness::{is_disrupted, is_ready, is_suspended},
 };
 use crate::text::{REPLICA_OF, duration, printable};
 
@@ -101,7 +103,7 @@ async fn obstacle(client: &Client) -> Result<Option<String>, ClientError> {
     for child in exposed {
         let path = format!("{}/explain", path_of(child.id.as_str())?);
         let explanation: Explanation = match client.agent.request(Method::GET, &path, None).await {
-            Err(error) if super::children::is_absent(&error) => continue,
+            Err(error) if is_absent(&error) => continue,
             result => result?,
         };
         if let Some(owner) = explanation.owner.filter(|it| Some(it) != child.member.as_ref()) {

@@ -12,7 +12,7 @@ use hyper::Method;
 use serde::de::IgnoredAny;
 use tokio::time::{sleep, timeout};
 
-use crate::client::Client;
+use crate::client::api::Client;
 
 /// The agent waits 30 s for the next heartbeat.
 const INTERVAL: Duration = Duration::from_secs(8);

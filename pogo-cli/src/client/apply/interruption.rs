@@ -1,6 +1,6 @@
 //! Ends a wait at Ctrl-C or SIGTERM, so that the command can say what it has left.
 
-use crate::{client::ClientError, interrupts::Interrupts};
+use crate::{client::outcome::ClientError, interrupts::Interrupts};
 
 /// Runs `work` until it ends or a signal arrives.
 pub(super) async fn until_signal(

@@ -11,11 +11,8 @@ use pogo::{ChildId, ChildSpec, MemberView};
 use pogo_core::id::Generation;
 use serde::Deserialize;
 
-use super::{
-    Children,
-    record::{Change, Changes, Specs},
-    watch::Role,
-};
+use super::record::{Change, Changes, Specs};
+use crate::client::rollout::{cluster::Children, watch::Role};
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Journal {

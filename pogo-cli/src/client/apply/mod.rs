@@ -1,60 +1,41 @@
 //! `pogo apply`: creates, updates and prunes children to match spec files. `pogo rollback` undoes that.
 
-mod budget;
-mod conflicts;
 mod diff;
-mod failed_moves;
 mod heartbeat;
 mod interruption;
 mod journal;
-mod legacy;
 mod options;
-mod pacer;
 mod plan;
 mod preflight;
 mod prune;
 mod record;
-mod requests;
 pub(crate) mod rollback;
 mod rolling;
-mod verifier;
-mod watch;
 
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    io::{self, Write as _},
-    time::Duration,
-};
-
-use pogo::{ChildId, ChildInfo, Restart, Status};
+use pogo::{ChildId, Restart, Status};
 
 pub use self::options::{ApplyArgs, DeployArgs};
-pub(super) use self::{
-    budget::{is_disrupted, is_ready},
-    options::{DEFAULT_TIMEOUT, batch_size},
-    verifier::Verifier,
-    watch::{is_suspended, pause_after, reports},
-};
 use self::{
-    conflicts::Conflicts,
     interruption::until_signal,
     plan::Plan,
     record::{Record, Specs},
-    requests::{Cluster, Report},
-    watch::{Role, Times, Watch},
 };
-use super::{Answered, Client, ClientError, scheduled_runs};
-use crate::text::{SpecFiles, printable};
-
-/// Default of `--healthy-for` without `--rolling`. It catches a program that exits at start-up.
-const WAIT_HEALTHY_FOR: Duration = Duration::from_secs(2);
+use super::{
+    api::Client,
+    outcome::{Answered, ClientError},
+    printing::{names, note},
+    rollout::{
+        cluster::{Children, Cluster, Report},
+        conflicts::Conflicts,
+        watch::{Role, Times, Watch},
+    },
+    scheduled_runs,
+    wait_options::WAIT_HEALTHY_FOR,
+};
+use crate::text::SpecFiles;
 
 const WAIT_INTERRUPTED: &str = "the wait was interrupted: all specs are applied, but they are not verified and \
                                 nothing is pruned; run the same command again to continue";
-
-/// The listed children, by id.
-type Children = BTreeMap<ChildId, ChildInfo>;
 
 pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     let client = &Client::of(&args.target)?.wait_for_startup();
@@ -199,16 +180,4 @@ fn read(args: &DeployArgs) -> Result<SpecFiles, ClientError> {
         }
     }
     Ok(files)
-}
-
-/// Prints progress or a warning to stderr, which leaves stdout to the result.
-pub(super) fn note(message: impl Display) {
-    drop(writeln!(io::stderr(), "pogo: {}", printable(&message.to_string())));
-}
-
-/// Lists the first few ids.
-pub(super) fn names(ids: &[ChildId]) -> String {
-    const SHOWN: usize = 5;
-    let shown = ids.iter().take(SHOWN).map(ChildId::as_str).collect::<Vec<_>>().join(", ");
-    if ids.len() > SHOWN { format!("{shown} and {} more", ids.len() - SHOWN) } else { shown }
 }

@@ -9,12 +9,12 @@ use std::{
 use clap::{ArgGroup, Args};
 
 use crate::{
-    client::Target,
+    client::{
+        options::Target,
+        wait_options::{DEFAULT_TIMEOUT, batch_size},
+    },
     text::{duration, option_name},
 };
-
-/// Default of `--wait`.
-pub(in crate::client) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The basic options of `pogo apply`.
 #[derive(Debug, Clone, Args)]
@@ -87,8 +87,4 @@ fn wait(text: &str) -> Result<Wait, String> {
         Err(_) if text == "-" || Path::new(text).exists() => Ok(Wait::Path(text.into())),
         Err(error) => Err(format!("there is no such file, and {error}")),
     }
-}
-
-pub(in crate::client) fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
-    text.trim().parse().map_err(|_error| "expected the number of children per batch, at least 1")
 }

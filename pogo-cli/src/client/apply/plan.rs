@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use pogo::{ChildId, ChildSpec};
 use serde::Serialize;
 
-use super::{
-    diff::{self, Change},
-    names,
-    requests::{Failure, Report, Unrunnable},
-    watch::{FailedChild, Outcome},
-};
+use super::diff::{self, Change};
 use crate::{
-    client::is_unknown_outcome,
+    client::{
+        outcome::is_unknown_outcome,
+        printing::names,
+        rollout::{
+            cluster::{Failure, Report, Unrunnable},
+            watch::{FailedChild, Outcome},
+        },
+    },
     kinds::command::next_due_times,
     text::{SpecFiles, printable},
 };

@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use pogo::{ChildId, ChildSpec, Ending};
 
-use super::{
-    plan::Plan,
-    requests::{Cluster, Failure},
-    watch::FailedChild,
+use super::plan::Plan;
+use crate::client::{
+    outcome::ClientError,
+    queries::ending,
+    rollout::{
+        cluster::{Cluster, Failure},
+        watch::FailedChild,
+    },
 };
-use crate::client::{ClientError, children::ending};
 
 /// Returns a child that the plan creates or changes, although no member can run it.
 pub(super) fn unrunnable(plan: &Plan) -> Option<FailedChild> {

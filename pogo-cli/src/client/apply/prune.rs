@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use pogo::{ChildId, ChildInfo, ChildSpec};
 
 use super::{
-    Children, names, note,
     plan::Plan,
     record::{Change, Changes, Record},
-    requests::Cluster,
-    watch::is_suspended,
 };
 use crate::{
-    client::{ClientError, scheduled_runs},
+    client::{
+        outcome::ClientError,
+        printing::{names, note},
+        readiness::is_suspended,
+        rollout::cluster::{Children, Cluster},
+        scheduled_runs,
+    },
     text::{REPLICA_OF, SpecFiles},
 };
 

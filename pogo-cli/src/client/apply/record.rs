@@ -6,15 +6,16 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec, MemberName};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Children, DeployArgs,
-    failed_moves::home_of,
-    heartbeat::Heartbeat,
-    note,
-    requests::{Cluster, Report},
-};
+use super::{heartbeat::Heartbeat, options::DeployArgs};
 use crate::{
-    client::{ClientError, control::is_unknown_route},
+    client::{
+        outcome::{ClientError, is_unknown_route},
+        printing::note,
+        rollout::{
+            cluster::{Children, Cluster, Report},
+            failed_moves::home_of,
+        },
+    },
     text::BODY_BYTES,
 };
 

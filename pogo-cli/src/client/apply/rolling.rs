@@ -4,35 +4,37 @@
 //! holds across an interruption. The unchanged children in the files must stay healthy too, because
 //! a change can break a child that depends on it.
 
-use std::{collections::BTreeSet, mem, num::NonZeroUsize, time::Duration};
+use std::{collections::BTreeSet, mem, num::NonZeroUsize};
 
-use pogo::{ChildId, ChildSpec};
+use pogo::ChildId;
 use pogo_core::id::Generation;
+use pogo_http::status::is_healthy;
 
 use super::{
-    Children,
-    budget::Groups,
-    conflicts::Conflicts,
     interruption::until_signal,
     journal::Journal,
-    names, note,
-    pacer::{Pacer, Turn},
+    options::DeployArgs,
     plan::Plan,
     preflight,
     record::{Record, Specs},
-    requests::{Cluster, Report},
     rollback::Rollback,
-    watch::{FailedChild, Outcome, Role, Times, Watch, health_period, is_healthy, is_suspended},
 };
 use crate::{
-    client::{ClientError, DeployArgs, scheduled_runs},
+    client::{
+        outcome::ClientError,
+        printing::{names, note},
+        readiness::is_suspended,
+        rollout::{
+            budget::Groups,
+            cluster::{Children, Cluster, Report},
+            conflicts::Conflicts,
+            pacer::{Pacer, Turn},
+            watch::{FailedChild, Outcome, Role, Times, Watch, default_healthy_for},
+        },
+        scheduled_runs,
+    },
     text::SpecFiles,
 };
-
-/// Default of `--healthy-for`.
-const HEALTHY_FOR: Duration = Duration::from_secs(10);
-/// The time allowed for the result of a health check to reach the connected agent.
-const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// Applies the changes that the dry run `preview` found, and records the result in `plan`. If the plan is a dry run, it
 /// ends after the checks that precede the first change.
@@ -81,15 +83,6 @@ pub(super) async fn deploy(
         deploy.explain_interruption(&pending, is_rolling_back);
     }
     result
-}
-
-/// Extends the default to cover a second health check. Otherwise a program that hangs after its
-/// first check would pass.
-pub(super) fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>) -> Duration {
-    specs
-        .filter_map(health_period)
-        .map(|period| period + REPORT_DELAY)
-        .fold(HEALTHY_FOR, Duration::max)
 }
 
 struct Deploy<'a> {
@@ -396,26 +389,6 @@ impl Deploy<'_> {
             note(format_args!(
                 "to continue, run the same command again, through any agent; to go back, {undo}"
             ));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn default_observation_time_covers_a_second_health_check() {
-        for (health, seconds) in [
-            (json!(null), 10),
-            (json!({"tcp": "a:1", "interval": "1s"}), 10),
-            (json!({"tcp": "a:1"}), 13),
-        ] {
-            let args = json!({"program": "/a", "health": health});
-            let spec = crate::text::spec(json!({"id": "w", "kind": "command", "args": args}));
-            assert_eq!(default_healthy_for([spec.unwrap()].iter()), Duration::from_secs(seconds));
         }
     }
 }

@@ -24,7 +24,11 @@ use tokio::{
 };
 
 use self::view::View;
-use super::{Answered, Client, ClientError, events::Lines};
+use super::{
+    api::Client,
+    events::Lines,
+    outcome::{Answered, ClientError},
+};
 
 /// Minimum interval between redraws for changes in the cluster.
 const FRAME: Duration = Duration::from_millis(100);

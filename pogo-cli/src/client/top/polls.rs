@@ -11,7 +11,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::client::{Client, ClientError, control::is_unknown_route, groups};
+use crate::client::{
+    api::Client,
+    groups,
+    outcome::{ClientError, is_unknown_route},
+};
 
 const KINDS_INTERVAL: Duration = Duration::from_secs(2);
 const NOTES_INTERVAL: Duration = Duration::from_secs(3);

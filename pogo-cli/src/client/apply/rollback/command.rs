@@ -14,20 +14,24 @@ use super::{
 };
 use crate::{
     client::{
-        Answered, Client, ClientError, Target,
+        api::Client,
         apply::{
-            DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size,
-            conflicts::Conflicts,
             interruption::until_signal,
-            names, note,
             plan::Plan,
             preflight,
             record::{Change, Record},
-            requests::Cluster,
-            watch::{Role, Times, is_suspended},
         },
-        control::wait_time,
+        options::Target,
+        outcome::{Answered, ClientError},
+        printing::{names, note},
+        readiness::is_suspended,
+        rollout::{
+            cluster::Cluster,
+            conflicts::Conflicts,
+            watch::{Role, Times},
+        },
         scheduled_runs,
+        wait_options::{DEFAULT_TIMEOUT, WAIT_HEALTHY_FOR, batch_size, wait_time},
     },
     text::{REPLICA_OF, duration},
 };

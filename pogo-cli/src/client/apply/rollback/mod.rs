@@ -3,7 +3,7 @@
 //! A child that fails does not end the rollback, because it may depend on one that is restored later. Only the ready
 //! replicas of its own group wait for it, and only if it was ready until its spec was restored.
 
-mod command;
+pub(crate) mod command;
 mod survey;
 
 use std::{
@@ -14,20 +14,20 @@ use std::{
 use pogo::{ChildId, ChildSpec};
 use tokio::time::Instant;
 
-pub(crate) use self::command::{RollbackArgs, run};
 use self::survey::{Step, Survey};
-use super::{
-    Children,
-    budget::is_ready,
-    conflicts::Conflicts,
-    names, note,
-    pacer::{Pacer, Turn},
-    plan::Plan,
-    record::Changes,
-    requests::{Cluster, Report},
-    watch::{Outcome, Role, Times, Watch},
+use super::{plan::Plan, record::Changes};
+use crate::client::{
+    outcome::ClientError,
+    printing::{names, note},
+    readiness::is_ready,
+    rollout::{
+        cluster::{Children, Cluster, Report},
+        conflicts::Conflicts,
+        pacer::{Pacer, Turn},
+        watch::{Outcome, Role, Times, Watch},
+    },
+    scheduled_runs,
 };
-use crate::client::{ClientError, scheduled_runs};
 
 /// One rollback. Its plan lists the children that it has created, changed and stopped.
 pub(super) struct Rollback<'a> {

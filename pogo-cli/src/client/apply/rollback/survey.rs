@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use pogo::{ChildId, ChildInfo, ChildSpec, Ending, Restart, Status};
 
 use crate::client::{
-    ClientError,
-    apply::{
-        Children,
+    apply::record::{Change, Changes},
+    outcome::ClientError,
+    queries::ending,
+    readiness::is_suspended,
+    rollout::{
         budget::Groups,
-        record::{Change, Changes},
-        requests::Cluster,
-        watch::{Role, is_suspended},
+        cluster::{Children, Cluster},
+        watch::Role,
     },
-    children::ending,
 };
 
 /// What a rollback does with one child.

@@ -7,9 +7,12 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec, Kind};
 use serde::de::IgnoredAny;
 
-use super::requests::{Cluster, Failure, Report, Unrunnable};
 use crate::{
-    client::{ClientError, children::path_of},
+    client::{
+        api::path_of,
+        outcome::ClientError,
+        rollout::cluster::{Cluster, Failure, Report, Unrunnable},
+    },
     text,
 };
 

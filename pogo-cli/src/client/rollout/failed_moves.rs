@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use pogo::{ChildInfo, Explanation, MemberName, Status};
 
-use super::{budget::is_ready, requests::Cluster};
-use crate::client::children::path_of;
+use super::cluster::Cluster;
+use crate::client::{api::path_of, readiness::is_ready};
 
 /// The cluster has undone a move by the time that the child has failed more often than this.
 const ATTEMPTS: u32 = 3;
@@ -18,12 +18,12 @@ const MOVE_BACK_TIMEOUT: Duration = Duration::from_secs(15);
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the child's member, if it is known to run there.
-pub(super) fn home_of(child: &ChildInfo) -> Option<MemberName> {
+pub(crate) fn home_of(child: &ChildInfo) -> Option<MemberName> {
     child.member.clone().filter(|_| is_ready(child) && !child.failed_recently)
 }
 
 /// Returns how long a change of the child should wait for the outcome of a move, if it [may move back](may_move_back).
-pub(super) fn change_delay(child: &ChildInfo, home: Option<&MemberName>) -> Duration {
+pub(crate) fn change_delay(child: &ChildInfo, home: Option<&MemberName>) -> Duration {
     let has_failed = child.failed_recently || matches!(child.status, Status::Backoff { .. });
     let has_moved = home.is_some() && child.member.as_ref() != home;
     match (is_ready(child), home) {
@@ -41,7 +41,7 @@ const fn is_moving(child: &ChildInfo) -> bool {
 }
 
 /// Returns whether the cluster may still take a child off its member, or has just done so. It ran on `home` before, if that is known.
-pub(super) async fn may_move_back(
+pub(crate) async fn may_move_back(
     cluster: &Cluster<'_>,
     child: &ChildInfo,
     home: Option<&MemberName>,

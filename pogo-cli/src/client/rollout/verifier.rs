@@ -3,18 +3,21 @@
 use pogo::{ChildId, ChildSpec, Restart};
 
 use super::{
-    Children, WAIT_HEALTHY_FOR,
+    cluster::{Children, Cluster},
     conflicts::Conflicts,
     failed_moves::home_of,
     pacer::{Pacer, Turn},
-    requests::Cluster,
-    rolling::default_healthy_for,
-    watch::{FailedChild, Outcome, Role, Times, Watch},
+    watch::{FailedChild, Outcome, Role, Times, Watch, default_healthy_for},
 };
-use crate::client::{Client, ClientError, WaitOptions, children::is_absent, specs};
+use crate::client::{
+    api::Client,
+    outcome::{ClientError, is_absent},
+    queries::read_spec,
+    wait_options::{WAIT_HEALTHY_FOR, WaitOptions},
+};
 
 /// Waits until changed children are healthy. Those of earlier batches must stay healthy.
-pub(in crate::client) struct Verifier<'a> {
+pub(crate) struct Verifier<'a> {
     cluster: Cluster<'a>,
     options: WaitOptions,
     watch: Watch,
@@ -25,7 +28,7 @@ pub(in crate::client) struct Verifier<'a> {
 
 impl<'a> Verifier<'a> {
     /// Prepares to change `ids`. Returns `None` if the command does not wait.
-    pub(in crate::client) async fn new(
+    pub(crate) async fn new(
         client: &'a Client,
         options: WaitOptions,
         ids: &[String],
@@ -68,7 +71,7 @@ impl<'a> Verifier<'a> {
 
     /// Removes the next batch from `remaining`, beginning with the children that are down. A paused
     /// child is not expected to run, unless the command `resumes` it.
-    pub(in crate::client) async fn next_batch(
+    pub(crate) async fn next_batch(
         &mut self,
         remaining: &mut Vec<String>,
         resumes: bool,
@@ -99,7 +102,7 @@ impl<'a> Verifier<'a> {
     }
 
     /// Waits until `ids` have stayed healthy. The error for a failed child includes its last output.
-    pub(in crate::client) async fn until_healthy(
+    pub(crate) async fn until_healthy(
         &mut self,
         ids: impl IntoIterator<Item = &str>,
     ) -> Result<(), ClientError> {
@@ -124,7 +127,7 @@ impl<'a> Verifier<'a> {
 
 /// Returns `None` for a child that is unknown or has ended.
 async fn spec_of(client: &Client, id: &str) -> Result<Option<ChildSpec>, ClientError> {
-    match specs::read(client, id).await {
+    match read_spec(client, id).await {
         Err(error) if is_absent(&error) => Ok(None),
         result => result.map(Some),
     }

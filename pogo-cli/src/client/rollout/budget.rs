@@ -8,13 +8,16 @@ use std::{
     fmt,
 };
 
-use pogo::{ChildId, ChildInfo, ChildSpec, Status, placement::disruption_budget};
+use pogo::{ChildId, ChildSpec, placement::disruption_budget};
 
-use super::{
-    Children,
-    watch::{is_healthy, is_suspended},
+use super::cluster::Children;
+use crate::{
+    client::{
+        readiness::{is_disrupted, is_ready, is_suspended},
+        scheduled_runs::is_in_progress,
+    },
+    text::REPLICA_OF,
 };
-use crate::{client::scheduled_runs::is_in_progress, text::REPLICA_OF};
 
 /// Replicas are a group too, because they may be colocated or share their `spread` group with other children.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +28,7 @@ enum Group {
 
 /// The groups of each child.
 #[derive(Debug, Default)]
-pub(super) struct Groups(BTreeMap<ChildId, Vec<Group>>);
+pub(crate) struct Groups(BTreeMap<ChildId, Vec<Group>>);
 
 /// The children of one group, except paused and idle ones.
 #[derive(Debug, Default)]
@@ -37,16 +40,16 @@ struct Tally {
 
 /// The limits of one batch.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
-    pub(super) size: usize,
+pub(crate) struct Limits {
+    pub(crate) size: usize,
     /// Whether the children that are down may exceed `size`.
-    pub(super) takes_all_down: bool,
-    pub(super) interrupts_runs: bool,
+    pub(crate) takes_all_down: bool,
+    pub(crate) interrupts_runs: bool,
 }
 
 /// The reason why a ready child may not stop now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     ScheduledRun,
     Budget,
     LastReady,
@@ -66,7 +69,7 @@ impl fmt::Display for Obstacle {
 }
 
 impl Groups {
-    pub(super) fn new(specs: &[ChildSpec]) -> Self {
+    pub(crate) fn new(specs: &[ChildSpec]) -> Self {
         let groups = |spec: &ChildSpec| {
             let spread = spec.placement.spread().map(|name| Group::Spread(name.to_owned()));
             let replicas = spec.labels.get(REPLICA_OF).cloned().map(Group::Replicas);
@@ -80,7 +83,7 @@ impl Groups {
     }
 
     /// Returns the children that are in a group with one of `ids`.
-    pub(super) fn siblings<'i>(
+    pub(crate) fn siblings<'i>(
         &self,
         ids: impl IntoIterator<Item = &'i ChildId>,
     ) -> BTreeSet<&ChildId> {
@@ -109,7 +112,7 @@ impl Groups {
 
     /// Returns the next batch among `candidates`, and the obstacle of each candidate that has to wait. The ready
     /// siblings of the children in `broken` wait.
-    pub(super) fn next_batch(
+    pub(crate) fn next_batch(
         &self,
         mut candidates: Vec<ChildId>,
         children: &Children,
@@ -154,7 +157,7 @@ impl Groups {
     }
 
     /// Returns those of `ids` that a group needs, because none of its remaining children is ready.
-    pub(super) fn needed(&self, ids: &[ChildId], children: &Children) -> BTreeSet<ChildId> {
+    pub(crate) fn needed(&self, ids: &[ChildId], children: &Children) -> BTreeSet<ChildId> {
         let leaving: BTreeSet<_> = ids.iter().collect();
         let remaining = self.tally(children, |id| !leaving.contains(id));
         let is_needed = |id: &&ChildId| {
@@ -177,21 +180,9 @@ impl Tally {
     }
 }
 
-pub(in crate::client) fn is_ready(child: &ChildInfo) -> bool {
-    is_healthy(child) && !child.outdated
-}
-
-/// Returns whether a child is down and expected to be ready soon. One that restarts after a crash is broken instead.
-pub(in crate::client) fn is_disrupted(child: &ChildInfo) -> bool {
-    let is_changing = matches!(
-        child.status,
-        Status::Pending { .. } | Status::Starting | Status::Stopping | Status::Moving { .. }
-    );
-    !is_suspended(child) && (child.outdated || (is_changing && !child.failed_recently))
-}
-
 #[cfg(test)]
 mod tests {
+    use pogo::Status;
     use serde_json::json;
 
     use super::*;

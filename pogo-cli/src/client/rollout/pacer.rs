@@ -9,18 +9,21 @@ use pogo::{ChildId, MemberName};
 use tokio::time::Instant;
 
 use super::{
-    Children,
-    budget::{Groups, Limits, Obstacle, is_disrupted, is_ready},
+    budget::{Groups, Limits, Obstacle},
+    cluster::{Children, Cluster},
     conflicts::Conflicts,
     failed_moves::{change_delay, may_move_back},
-    note,
-    requests::Cluster,
-    watch::{Times, is_suspended, pause_after},
+    watch::Times,
 };
-use crate::client::ClientError;
+use crate::client::{
+    api::pause_after,
+    outcome::ClientError,
+    printing::note,
+    readiness::{is_disrupted, is_ready, is_suspended},
+};
 
 /// The result of waiting for a batch.
-pub(super) enum Turn {
+pub(crate) enum Turn {
     /// The batch, and the children before it is changed.
     Batch(Vec<ChildId>, Children),
     /// The time limit has passed, and none of these children may stop.
@@ -30,11 +33,11 @@ pub(super) enum Turn {
 }
 
 /// Divides the children of one operation into batches.
-pub(super) struct Pacer {
+pub(crate) struct Pacer {
     limits: Limits,
     times: Times,
     /// The member on which each child ran before the deploy or restart.
-    pub(super) homes: BTreeMap<ChildId, MemberName>,
+    pub(crate) homes: BTreeMap<ChildId, MemberName>,
     /// Since when each child has been suspected of a failing move.
     unsettled: BTreeMap<ChildId, Instant>,
     /// Children that count as down, even between two crashes, and since when each has been ready again.
@@ -46,7 +49,7 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    pub(super) fn new(size: NonZeroUsize, times: Times) -> Self {
+    pub(crate) fn new(size: NonZeroUsize, times: Times) -> Self {
         Self {
             limits: Limits { size: size.get(), takes_all_down: false, interrupts_runs: false },
             times,
@@ -59,20 +62,20 @@ impl Pacer {
     }
 
     /// Returns a pacer whose first batch has all children that are down.
-    pub(super) fn for_rollback(size: NonZeroUsize, times: Times) -> Self {
+    pub(crate) fn for_rollback(size: NonZeroUsize, times: Times) -> Self {
         let mut pacer = Self::new(size, times);
         pacer.limits.takes_all_down = true;
         pacer
     }
 
     /// Counts a child as down until it has stayed healthy. If this operation broke it, its group waits for that.
-    pub(super) fn mark_failing(&mut self, id: &ChildId, is_broken_by_change: bool) {
+    pub(crate) fn mark_failing(&mut self, id: &ChildId, is_broken_by_change: bool) {
         self.failing.insert(id.clone(), None);
         self.broken.extend(is_broken_by_change.then(|| id.clone()));
     }
 
     /// Removes the next batch from `remaining`, which must not be empty.
-    pub(super) async fn next(
+    pub(crate) async fn next(
         &mut self,
         cluster: &Cluster<'_>,
         conflicts: &mut Conflicts<'_>,

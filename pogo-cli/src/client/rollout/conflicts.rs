@@ -8,15 +8,12 @@ use std::collections::BTreeMap;
 use pogo::{ChildId, ChildSpec, Ending};
 use pogo_core::id::Generation;
 
-use super::{
-    Children,
-    requests::{Cluster, Report},
-};
-use crate::client::{ClientError, children::ending};
+use super::cluster::{Children, Cluster, Report};
+use crate::client::{outcome::ClientError, queries::ending};
 
 /// The specs that the children of a deploy are expected to have.
 #[derive(Debug, Default)]
-pub(super) struct Conflicts<'a> {
+pub(crate) struct Conflicts<'a> {
     specs: BTreeMap<&'a ChildId, &'a ChildSpec>,
     /// What a child may have instead, before its turn. `None` means no spec.
     alternatives: BTreeMap<ChildId, Option<ChildSpec>>,
@@ -25,33 +22,33 @@ pub(super) struct Conflicts<'a> {
 }
 
 impl<'a> Conflicts<'a> {
-    pub(super) fn new(specs: impl IntoIterator<Item = &'a ChildSpec>) -> Self {
+    pub(crate) fn new(specs: impl IntoIterator<Item = &'a ChildSpec>) -> Self {
         Self { specs: specs.into_iter().map(|spec| (&spec.id, spec)).collect(), ..Self::default() }
     }
 
     /// Accepts the state that the dry run `preview` has found, for the children that differ.
-    pub(super) fn before(mut self, preview: &Report) -> Self {
+    pub(crate) fn before(mut self, preview: &Report) -> Self {
         let created = preview.created.iter().map(|id| (id.clone(), None));
         let changed = preview.previous.iter().map(|spec| (spec.id.clone(), Some(spec.clone())));
         self.alternatives = created.chain(changed).collect();
         self
     }
 
-    pub(super) fn mark_applied(&mut self, id: &ChildId) {
+    pub(crate) fn mark_applied(&mut self, id: &ChildId) {
         self.alternatives.remove(id);
     }
 
     /// Accepts `spec`, or the absence of the child, until it is marked as applied.
-    pub(super) fn allow(&mut self, id: &ChildId, spec: Option<ChildSpec>) {
+    pub(crate) fn allow(&mut self, id: &ChildId, spec: Option<ChildSpec>) {
         self.alternatives.insert(id.clone(), spec);
     }
 
-    pub(super) fn ignore(&mut self, id: &ChildId) {
+    pub(crate) fn ignore(&mut self, id: &ChildId) {
         self.specs.remove(id);
     }
 
     /// Returns the conflicts among the children whose generation has changed since the last call.
-    pub(super) async fn find_new(
+    pub(crate) async fn find_new(
         &mut self,
         cluster: &Cluster<'_>,
         listed: &Children,
@@ -67,7 +64,7 @@ impl<'a> Conflicts<'a> {
     }
 
     /// Returns all conflicts. A child that was stopped and created again may have its old generation.
-    pub(super) async fn find_all(
+    pub(crate) async fn find_all(
         &self,
         cluster: &Cluster<'_>,
     ) -> Result<Vec<ChildId>, ClientError> {

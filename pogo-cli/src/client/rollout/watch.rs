@@ -4,17 +4,25 @@ use std::{collections::BTreeMap, time::Duration};
 
 use humantime::format_duration;
 use pogo::{Child, ChildId, ChildInfo, ChildSpec, Ending, MemberName, Restart, Status};
-pub(super) use pogo_http::status::is_healthy;
+use pogo_http::status::is_healthy;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{
-    Children, budget::Obstacle, conflicts::Conflicts, failed_moves::may_move_back, note,
-    requests::Cluster,
+    budget::Obstacle,
+    cluster::{Children, Cluster},
+    conflicts::Conflicts,
+    failed_moves::may_move_back,
 };
 use crate::{
-    client::{ClientError, children, display, members::POLL_INTERVAL},
+    client::{
+        api::{path_of, pause_after},
+        display,
+        outcome::ClientError,
+        printing::note,
+        queries::ending,
+        readiness::is_suspended,
+    },
     kinds::command::{Command, Program},
 };
 
@@ -24,25 +32,25 @@ const OUTPUT_LINES: usize = 20;
 
 /// A child that failed, or did not become healthy in time.
 #[derive(Debug, Serialize)]
-pub(super) struct FailedChild {
-    pub(super) id: ChildId,
-    pub(super) reason: String,
-    pub(super) output: Vec<String>,
+pub(crate) struct FailedChild {
+    pub(crate) id: ChildId,
+    pub(crate) reason: String,
+    pub(crate) output: Vec<String>,
 }
 
 impl FailedChild {
-    pub(super) fn new(id: &ChildId, reason: impl Into<String>) -> Self {
+    pub(crate) fn new(id: &ChildId, reason: impl Into<String>) -> Self {
         Self { id: id.clone(), reason: reason.into(), output: Vec::new() }
     }
 
     /// Returns the first of the children that a rolling operation may not stop.
-    pub(super) fn blocked(waiting: &[(ChildId, Obstacle)]) -> Option<Self> {
+    pub(crate) fn blocked(waiting: &[(ChildId, Obstacle)]) -> Option<Self> {
         let (id, obstacle) = waiting.first()?;
         Some(Self::new(id, format!("it was not stopped, because {obstacle}")))
     }
 
     /// Returns the reason, followed by the output.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let reason = format!("{} failed: {}", self.id, self.reason.trim_start_matches("failed: "));
         let output = self.output.iter().map(|line| format!("  | {line}"));
         std::iter::once(reason).chain(output).collect()
@@ -57,7 +65,7 @@ impl FailedChild {
         struct Line {
             text: String,
         }
-        let path = format!("{}/logs?lines={OUTPUT_LINES}", children::path_of(id.as_str())?);
+        let path = format!("{}/logs?lines={OUTPUT_LINES}", path_of(id.as_str())?);
         // Only programs have output, and its absence must not prevent a rollback.
         let lines: Vec<Line> = cluster.get(&path).await.unwrap_or_default();
         Ok(Self { id: id.clone(), reason, output: lines.into_iter().map(|it| it.text).collect() })
@@ -66,7 +74,7 @@ impl FailedChild {
 
 /// The result of a wait.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Healthy,
     Failed(FailedChild),
     /// Another command has changed or stopped these children.
@@ -75,7 +83,7 @@ pub(super) enum Outcome {
 
 /// Decides what it means if a child completes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     /// The child passes if it stays healthy or completes.
     #[default]
     Either,
@@ -87,67 +95,67 @@ pub(super) enum Role {
 
 impl Role {
     /// A program with a health check is a service, unless it may run only once.
-    pub(super) fn of(spec: &ChildSpec) -> Self {
+    pub(crate) fn of(spec: &ChildSpec) -> Self {
         let is_service = spec.restart != Restart::Temporary && health_period(spec).is_some();
         if is_service { Self::Service } else { Self::Either }
     }
 }
 
 /// Returns the longest time between two health checks, if `spec` is a program that has one.
-pub(super) fn health_period(spec: &ChildSpec) -> Option<Duration> {
+pub(crate) fn health_period(spec: &ChildSpec) -> Option<Duration> {
     let program = (spec.kind.as_str() == Command::KIND).then(|| spec.args.decode::<Program>());
     program?.ok()?.health_period()
 }
 
 /// The values of `--wait` and `--healthy-for`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Times {
+pub(crate) struct Times {
     /// How long a child may take to become healthy.
-    pub(super) timeout: Duration,
-    pub(super) healthy_for: Duration,
+    pub(crate) timeout: Duration,
+    pub(crate) healthy_for: Duration,
 }
 
 /// The children that must be healthy.
-pub(super) struct Watch {
+pub(crate) struct Watch {
     timeout: Duration,
     healthy_for: Duration,
     children: BTreeMap<ChildId, Tracker>,
 }
 
 impl Watch {
-    pub(super) const fn new(Times { timeout, healthy_for }: Times) -> Self {
+    pub(crate) const fn new(Times { timeout, healthy_for }: Times) -> Self {
         Self { timeout, healthy_for, children: BTreeMap::new() }
     }
 
     /// Adds a child that has just been changed. `before` lists the children before that change.
-    pub(super) fn add(&mut self, id: &ChildId, role: Role, before: &Children) {
+    pub(crate) fn add(&mut self, id: &ChildId, role: Role, before: &Children) {
         let may_pause = before.get(id).is_some_and(|child| child.status == Status::Paused);
         let home = before.get(id).and_then(|child| child.member.clone());
         self.children.insert(id.clone(), Tracker { home, role, may_pause, ..Tracker::default() });
     }
 
     /// Adds a child that is not changed, and must stay as healthy as it is now.
-    pub(super) fn add_healthy(&mut self, child: &ChildInfo, role: Role) {
+    pub(crate) fn add_healthy(&mut self, child: &ChildInfo, role: Role) {
         let mut tracker = Tracker { role, may_pause: true, ..Tracker::default() };
         tracker.observe(child, Instant::now());
         self.children.insert(child.id.clone(), tracker);
     }
 
     /// Adds a child that was failing before the deploy. It may crash again until the timeout.
-    pub(super) fn add_failing(&mut self, id: &ChildId, role: Role) {
+    pub(crate) fn add_failing(&mut self, id: &ChildId, role: Role) {
         self.children.insert(id.clone(), Tracker { role, may_crash: true, ..Tracker::default() });
     }
 
-    pub(super) fn contains(&self, id: &ChildId) -> bool {
+    pub(crate) fn contains(&self, id: &ChildId) -> bool {
         self.children.contains_key(id)
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(&ChildId) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&ChildId) -> bool) {
         self.children.retain(|id, _| keep(id));
     }
 
     /// Waits until every child has stayed healthy, one fails, or another command takes over.
-    pub(super) async fn until_healthy(
+    pub(crate) async fn until_healthy(
         &mut self,
         cluster: &Cluster<'_>,
         conflicts: &mut Conflicts<'_>,
@@ -156,7 +164,7 @@ impl Watch {
     }
 
     /// Like [`Self::until_healthy`], for a time limit that has begun earlier.
-    pub(super) async fn until_healthy_since(
+    pub(crate) async fn until_healthy_since(
         &mut self,
         began: Instant,
         cluster: &Cluster<'_>,
@@ -221,9 +229,7 @@ impl Watch {
             let mut condition = match listed.get(id) {
                 Some(child) => tracker.observe(child, now),
                 None if tracker.has_completed => Condition::Exempt,
-                None => {
-                    tracker.observe_ending(children::ending(cluster.client, id.as_str()).await?)
-                }
+                None => tracker.observe_ending(ending(cluster.client, id.as_str()).await?),
             };
             if let (Condition::Failed(reason), Some(child)) = (&condition, listed.get(id))
                 && may_move_back(cluster, child, tracker.home.as_ref()).await
@@ -238,11 +244,6 @@ impl Watch {
         }
         Ok(conditions)
     }
-}
-
-/// Waits between polls. In a large cluster, polling then takes at most a third of the time.
-pub(in crate::client) async fn pause_after(polled: Instant) {
-    sleep(2 * polled.elapsed().max(POLL_INTERVAL)).await;
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -331,19 +332,24 @@ impl Tracker {
     }
 }
 
-pub(in crate::client) const fn is_suspended(child: &ChildInfo) -> bool {
-    matches!(child.status, Status::Idle | Status::Paused)
-}
+/// Default of `--healthy-for`.
+const HEALTHY_FOR: Duration = Duration::from_secs(10);
 
-/// Returns whether the child's application-defined status has `field`.
-pub(in crate::client) fn reports(child: &ChildInfo, field: &str) -> bool {
-    let status = child.finding.as_ref().and_then(|finding| finding.decode::<Value>().ok());
-    status.is_some_and(|status| status.get(field).is_some_and(|value| !value.is_null()))
+/// The time allowed for the result of a health check to reach the connected agent.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
+/// Extends the default to cover a second health check. Otherwise a program that hangs after its
+/// first check would pass.
+pub(crate) fn default_healthy_for<'a>(specs: impl Iterator<Item = &'a ChildSpec>) -> Duration {
+    specs
+        .filter_map(health_period)
+        .map(|period| period + REPORT_DELAY)
+        .fold(HEALTHY_FOR, Duration::max)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -420,5 +426,18 @@ mod tests {
         assert_eq!(observed_by(failing(), &recovery), Condition::Healthy(Duration::from_secs(1)));
         assert!(matches!(observed_by(failing(), &json!([backoff])), Condition::Waiting(_)));
         assert!(matches!(observed_by(failing(), &json!([quarantined])), Condition::Failed(_)));
+    }
+
+    #[test]
+    fn default_observation_time_covers_a_second_health_check() {
+        for (health, seconds) in [
+            (json!(null), 10),
+            (json!({"tcp": "a:1", "interval": "1s"}), 10),
+            (json!({"tcp": "a:1"}), 13),
+        ] {
+            let args = json!({"program": "/a", "health": health});
+            let spec = crate::text::spec(json!({"id": "w", "kind": "command", "args": args}));
+            assert_eq!(default_healthy_for([spec.unwrap()].iter()), Duration::from_secs(seconds));
+        }
     }
 }

@@ -1,0 +1,262 @@
+//! The client subcommands and their help.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+
+use super::{
+    apply::{ApplyArgs, DeployArgs},
+    jobs::TriggerArgs,
+    options::{ChildFilter, ReplaceArgs, StartArgs, Target},
+    wait_options::wait_time,
+};
+use crate::text::duration;
+
+/// Commands that use an agent's HTTP API.
+#[derive(Debug, Subcommand)]
+pub enum ClientCommand {
+    /// Lists cluster members, including those that failed or left in the last hour
+    Members {
+        /// Include departed members in --json output (the table always includes them)
+        #[arg(long)]
+        gone: bool,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Lists the children in the cluster
+    Children {
+        /// List only children that run on the queried agent
+        #[arg(long)]
+        local: bool,
+        /// Print the children's specs as JSON, in the format that `pogo apply` reads
+        #[arg(long)]
+        specs: bool,
+        /// Filters for the list
+        #[command(flatten)]
+        filter: ChildFilter,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Starts children; each runs on one member of the cluster
+    Start {
+        /// The children to start
+        #[command(flatten)]
+        start: Box<StartArgs>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Updates the spec of an existing child and restarts it, unless only labels change
+    ///
+    /// Only the given options change. Use `pogo lookup ID --spec` to see the full spec.
+    Replace {
+        /// Child id
+        id: String,
+        /// The spec fields to change
+        #[command(flatten)]
+        change: Box<ReplaceArgs>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Creates or updates children from JSON, YAML or TOML spec files
+    ///
+    /// Each file contains one or more specs. Directories are read recursively. Applying the same
+    /// files again changes nothing. `pogo children --specs` exports the current specs.
+    #[command(name = "apply")]
+    Deploy(DeployArgs),
+    /// `pogo apply` with only its basic options. The command line is parsed as [`Self::Deploy`].
+    #[command(skip)]
+    Apply {
+        /// The spec files and how to apply them
+        apply: ApplyArgs,
+        /// Connection and output options
+        target: Target,
+    },
+    /// Stops children and deletes their specs and state
+    ///
+    /// To keep the spec and state, use `pogo pause`. Stopping a finished or failed job deletes its
+    /// outcome, so the next `pogo apply` that lists the job runs it again.
+    Stop {
+        /// Child ids, or names of replica groups
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Wait up to this long for each child to stop [default: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
+        wait: Option<Duration>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Restarts children on their current members, clearing any backoff or quarantine
+    ///
+    /// A finished or failed job from `pogo apply` runs again.
+    Restart {
+        /// Child ids, or names of replica groups
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Stops children until `pogo resume`, keeping their specs and state
+    Pause {
+        /// Child ids, or names of replica groups
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Starts paused children again with their stored state
+    Resume {
+        /// Child ids, or names of replica groups
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Prints the output of a `command` child (up to the last 1,000 lines) from any member
+    Logs {
+        /// Child id, or name of a replica group
+        id: String,
+        /// Keep printing new output until Ctrl-C
+        #[arg(short, long)]
+        follow: bool,
+        /// Number of most recent lines to print
+        #[arg(short = 'n', long, value_name = "N", default_value_t = 1000)]
+        lines: usize,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Shows a live view of kinds, members and children; press q to quit
+    Top {
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Shows the status and member of the given children
+    ///
+    /// If a job has ended, prints its outcome to stderr and exits with code 1.
+    Lookup {
+        /// Child ids, or names of replica groups
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        /// Print the child's spec as JSON
+        #[arg(long)]
+        spec: bool,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Sends a request to a child on any member and prints the reply
+    ///
+    /// An entity accepts a request such as '{"name": "deposit", "args": 5, "key": "order-17"}'. The exit code is 1 if
+    /// the request has an unknown field, if the entity has not applied it, or if its outcome is unknown.
+    Call {
+        /// Child id
+        id: String,
+        /// Request as JSON. The format depends on the kind; `service_monitor` accepts '"status"'
+        #[arg(value_name = "JSON")]
+        request: String,
+        /// Timeout for the reply, at most 50s
+        #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
+        within: Duration,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Shows the last 20 outcomes of a scheduled job, and the output of its latest failure
+    History {
+        /// Child id
+        id: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Runs a scheduled job now, under its overlap policy
+    Trigger(TriggerArgs),
+    /// Explains a child's placement and shows its recent history
+    Explain {
+        /// Child id or replica group
+        id: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Stops placing new children on a member; its current children keep running
+    Cordon {
+        /// Member name
+        member: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Allows new children on a cordoned member again
+    ///
+    /// Also ends a member's probation, and readmits a forgotten member that has returned.
+    Uncordon {
+        /// Member name
+        member: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Stops counting a failed member towards quorums, so that another machine can replace it
+    ///
+    /// A live member is refused. If the member returns, it receives no children and is part of no
+    /// quorum until `pogo uncordon` readmits it.
+    ///
+    /// If the unreachable members are enough for a quorum, first make sure that they are shut down.
+    /// Behind a network partition they would keep running their quorum children.
+    Forget {
+        /// Member name
+        member: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Moves a member's children to other members, then makes it leave the cluster
+    ///
+    /// The command prints the result, and exits with code 3 unless the children are ready on other
+    /// members. If the member is not the queried agent, that needs --wait; without it, the command only
+    /// requests the drain.
+    Drain {
+        /// Member name
+        member: String,
+        /// Timeout for moving the children, including the wait for busy ones such as scheduled runs
+        /// [default: the agent's --drain setting]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        within: Option<Duration>,
+        /// When draining another member, wait up to this long for it to leave [default: 5m]
+        #[arg(long, value_name = "DURATION", value_parser = wait_time, num_args = 0..=1, default_missing_value = "5m")]
+        wait: Option<Duration>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Shows where a member's children would move if it left
+    Plan {
+        /// Member name
+        member: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Prints cluster events until Ctrl-C
+    Events {
+        /// Has no effect: events are always followed
+        #[arg(short, long)]
+        follow: bool,
+        /// Print only events about this child; may be repeated
+        #[arg(long = "child", value_name = "ID")]
+        children: Vec<String>,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+}
