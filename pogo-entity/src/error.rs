@@ -107,6 +107,8 @@ pub enum Cause {
     CheckpointFull,
     /// The handler has exceeded its [time limit](crate::Entity::HANDLER_TIMEOUT), and has been cancelled.
     TimedOut,
+    /// An operator has [cancelled](crate::pending::drop_item) the message.
+    Cancelled,
 }
 
 /// The result of a [message](crate::Context::send) whose handler returns `Reply<T, E>`.
@@ -120,7 +122,8 @@ pub enum DeliveryError<E = Never> {
     /// The receiver's handler returned this error.
     #[error("the receiver rejected the message: {0:?}")]
     Rejected(E),
-    /// The receiver's handler has timed out, or has failed in several attempts, for example with a panic.
+    /// The receiver's handler has timed out, or has failed in several attempts, for example with a panic. A message
+    /// that an operator has [cancelled](Cause::Cancelled) fails too.
     #[error("the message was not applied: {reason}")]
     #[non_exhaustive]
     Failed {

@@ -55,6 +55,7 @@
 //! | Follow its changes | [`Watch`] |
 //! | Read all entities of a kind without waking them | [`Scan`] |
 //! | Use its name, its alarm or its outbox in a method | [`Context`] |
+//! | List, drop or cancel the items in its outbox | [`pending`] |
 //! | Test a method without a cluster | [`testing`] |
 //! | Change timeouts and limits | The constants of [`Entity`] |
 //!
@@ -94,6 +95,7 @@ mod kind;
 mod meter;
 mod outbox;
 mod outgoing;
+pub mod pending;
 mod protocol;
 mod reference;
 mod relay;

@@ -1,6 +1,6 @@
 //! The messages and effects that an entity has stored, and whose delivery is not complete.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, fmt, ops::Not, sync::Arc};
 
 use pogo_core::{id::ChildId, spec::ChildSpec};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use crate::{
 const ROUTE_BYTES: usize = 136;
 const ITEM_BYTES: usize = 56;
 const SINCE_BYTES: usize = 24;
+pub(crate) const MARK_BYTES: usize = 20;
 /// The name of the effect as which a parked result is stored. Release 0.5.0 keeps an unknown effect, and never runs it.
 const PARKED: &str = "(parked result)";
 
@@ -52,6 +53,9 @@ pub(crate) struct Item {
     /// When a handler started this effect. Release 0.5.0 drops this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<Time>,
+    /// Whether an operator has cancelled this message. Release 0.5.0 drops this field.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_cancelled: bool,
 }
 
 /// The sender's handler for the result of an item.
@@ -130,11 +134,19 @@ impl Outbox {
         self.0.retain(|it| it.channel.id() != id);
     }
 
+    /// Marks a message. It keeps its arguments, because a receiver of release 0.5.0 still applies it.
+    pub(crate) fn cancel(&mut self, id: UniqueId, position: u64) {
+        let route = self.0.iter_mut().find(|it| it.channel.id() == id);
+        if let Some(item) = route.and_then(|it| it.channel.item_mut(position)) {
+            item.is_cancelled = true;
+        }
+    }
+
     /// Returns a copy in which every effect has a start time, or `None` if none lacks that. Missing times become `now`.
     pub(crate) fn with_start_times(&self, now: Time) -> Option<Self> {
         let mut copy = self.clone();
         let effects = copy.0.iter_mut().filter(|it| it.to.runs_effect());
-        let items = effects.filter_map(|it| it.channel.oldest_mut());
+        let items = effects.filter_map(|it| it.channel.item_mut(0));
         let mut has_changed = false;
         for item in items.filter(|it| it.since.is_none()) {
             item.since = Some(now);
@@ -193,16 +205,25 @@ impl Outbox {
 }
 
 impl Route {
+    pub(crate) fn cancellations(&self) -> usize {
+        self.channel.items().iter().filter(|it| it.is_cancelled).count()
+    }
+
     fn bytes(&self) -> usize {
         self.to.route_bytes() + self.channel.items().iter().map(Item::bytes).sum::<usize>()
     }
 }
 
 impl Item {
+    pub(crate) const fn new(name: Cow<'static, str>, args: Raw) -> Self {
+        Self { name, args, then: None, since: None, is_cancelled: false }
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         let then = self.then.as_ref().map_or(0, ResultHandler::bytes);
         let since = self.since.map_or(0, |_| SINCE_BYTES);
-        ITEM_BYTES + self.name.len() + self.args.get().len() + then + since
+        let mark = if self.is_cancelled { MARK_BYTES } else { 0 };
+        ITEM_BYTES + self.name.len() + self.args.get().len() + then + since + mark
     }
 }
 

@@ -73,7 +73,7 @@ impl<E: Entity> Context<E> {
     {
         let item = self.definition.handlers.table.name_of(Function::of::<F>()).and_then(|name| {
             let (args, _) = round_trip(&args, "the effect's argument", space::TARGET_BYTES)?;
-            let item = Item { name: name.into(), args, then: None, since: Some(self.now().into()) };
+            let item = Item { since: Some(self.now().into()), ..Item::new(name.into(), args) };
             Ok((Target::Effect(name.into()), item))
         });
         self.add(item)

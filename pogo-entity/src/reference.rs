@@ -116,15 +116,7 @@ impl RawCall {
         };
         let settings = to_raw_value(&settings).map_err(|it| Failure::misuse(it.to_string()))?;
         let to = Target::Entity { id: self.entity.id().clone(), settings: settings.into() };
-        Ok((
-            to,
-            Item {
-                name: request.name().to_owned().into(),
-                args: request.args,
-                then: None,
-                since: None,
-            },
-        ))
+        Ok((to, Item::new(request.name().to_owned().into(), request.args)))
     }
 
     /// Returns the response that concludes the call.

@@ -2,6 +2,8 @@
 //!
 //! Keys, rejections, tickets, the outbox and the inbox describe what callers and other entities have already seen. They
 //! stay as they are, so that a replacement repeats no write and no message, and loses none.
+//!
+//! A paused entity takes no requests, so its items are dropped through a replacement too.
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -9,12 +11,33 @@ use serde_json::value::RawValue;
 use crate::{
     Entity, Stored,
     json::{self, dropped_fields, round_trip},
+    pending::Place,
     space,
     stored::{Contents, FORMAT_WITH_MESSAGES, PREFIX},
 };
 
+/// Precedes the place of an item that is given instead of a state. No JSON begins like this.
+const DROP_PREFIX: &[u8] = b"drop ";
+
+/// Returns the input with which [`set`] keeps the state, and drops an item instead.
+pub(crate) fn dropping(place: Place) -> serde_json::Result<Vec<u8>> {
+    Ok([DROP_PREFIX, &serde_json::to_vec(&place)?].concat())
+}
+
+fn drop_item(current: Option<&[u8]>, place: &[u8]) -> Result<Vec<u8>, String> {
+    let place = serde_json::from_slice(place).map_err(|it| it.to_string())?;
+    let mut contents = records_of(current)?;
+    if !contents.drop_item(place, None).map_err(|it| it.reason)? {
+        return Err("it has just been delivered or dropped".to_owned());
+    }
+    encode::<()>(contents)
+}
+
 /// Returns the checkpoint `current` with the application's state `given`. The alarm stays.
 pub(crate) fn set<E: Entity>(current: Option<&[u8]>, given: &[u8]) -> Result<Vec<u8>, String> {
+    if let Some(place) = given.strip_prefix(DROP_PREFIX) {
+        return drop_item(current, place);
+    }
     let given: &RawValue = serde_json::from_slice(given).map_err(|it| undecodable::<E>(&it))?;
     if format_of(given.get().as_bytes()).is_some() {
         return Err("the new state is a whole checkpoint: give only its field `state`".to_owned());

@@ -29,6 +29,10 @@ impl Time {
         Self(self.0.saturating_add(millis).min(Self::LATEST))
     }
 
+    pub(crate) const fn as_millis(self) -> u64 {
+        self.0
+    }
+
     pub(crate) const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }

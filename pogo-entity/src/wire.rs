@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, ops::Not, sync::Arc};
 
-use pogo_core::spec::limits;
+use pogo_core::{id::ChildId, spec::limits};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::value::RawValue;
 
@@ -10,6 +10,7 @@ use crate::{
     Cause,
     error::Failure,
     json::{Raw, null},
+    pending::Place,
     protocol::{
         channel::{Generation, Header},
         tickets::Ticket,
@@ -112,13 +113,15 @@ impl<'de> Deserialize<'de> for Request {
     }
 }
 
-/// A request from the relay of another entity. Its response is a [`Receipt`].
+/// A request that concerns the inbox or the outbox. The relay of another entity gets a [`Receipt`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Relayed {
     /// Asks only for the receiver's generation.
     Probe,
     Batch(Batch),
+    /// An operator drops or cancels an item. Release 0.5.0 cannot decode this request.
+    Drop(Place),
 }
 
 /// One attempt of a channel. Without messages, it only confirms results.
@@ -128,6 +131,8 @@ pub(crate) struct Batch {
     pub(crate) messages: Vec<Message>,
     /// Whether another failure of the first message's handler becomes its result.
     pub(crate) is_last_attempt: bool,
+    /// `None` from release 0.5.0.
+    pub(crate) sender: Option<ChildId>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -136,6 +141,9 @@ pub(crate) struct Message {
     pub(crate) args: Raw,
     /// Whether the sender has a result handler. Otherwise the reply is not stored.
     pub(crate) wants_result: bool,
+    /// Asks the receiver to store a failure, unless it has a result. Release 0.5.0 ignores this.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_cancelled: bool,
 }
 
 /// The response to a request from a relay.

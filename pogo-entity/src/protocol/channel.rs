@@ -59,8 +59,9 @@ impl<T> Channel<T> {
         &self.items
     }
 
-    pub(crate) fn oldest_mut(&mut self) -> Option<&mut T> {
-        self.items.front_mut()
+    /// Returns the item at `position`, counted from the channel's creation.
+    pub(crate) fn item_mut(&mut self, position: u64) -> Option<&mut T> {
+        self.items.get_mut(position.checked_sub(self.settled)?.try_into().ok()?)
     }
 
     pub(crate) fn push(&mut self, item: T) {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use pogo_core::id::ChildId;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -13,6 +14,11 @@ use super::{
 
 /// An upper bound on the stored size of a row without results.
 pub(crate) const ROW_BYTES: usize = 84;
+
+/// Returns an upper bound on the stored size of a row's sender. Escapes can double the size of an id.
+pub(crate) fn sender_bytes(sender: &ChildId) -> usize {
+    12 + 2 * sender.as_str().len()
+}
 
 /// The generations that one run of a receiver accepts. They need no storage, because the next run accepts none of them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -44,9 +50,12 @@ impl Generations {
 
 /// The results of the messages that follow the first `confirmed` ones of a channel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-struct Row<R> {
+pub(crate) struct Row<R> {
     confirmed: u64,
-    results: Vec<R>,
+    pub(crate) results: Vec<R>,
+    /// Only operators need this. Release 0.5.0 neither sends nor keeps it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sender: Option<ChildId>,
 }
 
 /// What a header has caused.
@@ -104,13 +113,34 @@ impl<R> Inbox<R> {
 
     /// Records the result of the first new message. The same commit must store the changes of its handler.
     pub(crate) fn record(&mut self, header: &Header, result: R) {
-        let empty = || Row { confirmed: header.confirmed, results: Vec::new() };
+        let empty = || Row { confirmed: header.confirmed, results: Vec::new(), sender: None };
         self.0.entry(header.channel).or_insert_with(empty).results.push(result);
+    }
+
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (UniqueId, &Row<R>)> {
+        self.0.iter().map(|(channel, row)| (*channel, row))
+    }
+
+    pub(crate) fn lacks_sender(&self, channel: UniqueId) -> bool {
+        self.0.get(&channel).is_some_and(|it| it.sender.is_none())
+    }
+
+    pub(crate) fn set_sender(&mut self, channel: UniqueId, sender: ChildId) {
+        self.0.entry(channel).and_modify(|it| it.sender = Some(sender));
+    }
+
+    /// Forgets the results of a sender that will never confirm them, and outdates its delayed attempts.
+    pub(crate) fn drop_row(&mut self, channel: UniqueId, generations: Option<&mut Generations>) {
+        self.0.remove(&channel);
+        if let Some(generations) = generations {
+            generations.advance(channel);
+        }
     }
 
     /// Returns an upper bound on the stored size of the rows.
     pub(crate) fn bytes(&self, result_bytes: impl Fn(&R) -> usize) -> usize {
         let results = self.0.values().flat_map(|it| &it.results);
-        self.0.len() * ROW_BYTES + results.map(result_bytes).sum::<usize>()
+        let senders = self.0.values().filter_map(|it| it.sender.as_ref()).map(sender_bytes);
+        self.0.len() * ROW_BYTES + results.map(result_bytes).chain(senders).sum::<usize>()
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{fmt::Display, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use futures_util::FutureExt;
+use futures_util::{
+    FutureExt,
+    future::{AbortRegistration, Abortable, Aborted},
+};
 use pogo_core::invisible::Escaped;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
@@ -39,7 +42,16 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) async fn run(self) -> Report {
+    /// Returns a report even if the attempt is interrupted, so that the next one never overlaps it.
+    pub(super) async fn run(self, interruption: AbortRegistration) -> Report {
+        Abortable::new(self.complete(), interruption).await.unwrap_or_else(|Aborted| {
+            let failure =
+                Failure::temporary(Cause::Interrupted, "an operator has cancelled an item");
+            Report { failure: Some(failure), ..Report::of(&self.route) }
+        })
+    }
+
+    async fn complete(&self) -> Report {
         if let Some(delay) = self.delay() {
             sleep(delay).await;
         }
@@ -86,11 +98,13 @@ impl Attempt {
             name: it.name.clone(),
             args: Raw::clone(&it.args),
             wants_result: it.then.is_some(),
+            is_cancelled: it.is_cancelled,
         });
         let batch = Batch {
             header: channel.header(generation),
             messages: messages.collect(),
             is_last_attempt: self.is_last,
+            sender: Some(self.child.id().clone()),
         };
         self.call(&to, Relayed::Batch(batch)).await
     }

@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::AbortHandle;
 use pogo_core::runtime::{BusyGuard, entity_metrics::HandlerIndex};
 use tokio::{sync::Notify, time::Instant};
 
@@ -105,7 +106,10 @@ struct Progress {
     since: Instant,
     attempts: u32,
     handler_failures: u32,
-    is_in_flight: bool,
+    /// The attempt whose report the loop has not handled yet.
+    in_flight: Option<AbortHandle>,
+    /// The number of cancelled messages in the stored channel.
+    cancellations: usize,
     generation: Option<Generation>,
     problem: Option<String>,
 }
@@ -131,9 +135,18 @@ impl Progress {
             since: Instant::now(),
             attempts: 0,
             handler_failures: 0,
-            is_in_flight: false,
+            in_flight: None,
+            cancellations: 0,
             generation,
             problem: None,
+        }
+    }
+
+    /// Ends the attempt in flight, which has an outdated copy of the channel. The next one begins without a delay.
+    fn interrupt(&mut self) {
+        self.attempts = 0;
+        if let Some(attempt) = &self.in_flight {
+            attempt.abort();
         }
     }
 }
@@ -166,14 +179,33 @@ impl Relay {
             let id = route.channel.id();
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {
-                Some(it) if it.is_in_flight || it.step == step => it,
+                Some(it) if it.in_flight.is_some() || it.step == step => it,
                 other => Progress::new(step, other.and_then(|it| it.generation)),
             };
-            if !progress.is_in_flight && drafted.get(&id) == Some(&step) {
+            let cancellations = route.cancellations();
+            if cancellations > progress.cancellations {
+                progress.interrupt();
+            }
+            progress.cancellations = cancellations;
+            if progress.in_flight.is_none() && drafted.get(&id) == Some(&step) {
                 self.start(route, &mut progress);
             }
             self.channels.insert(id, progress);
         }
+        // An operator has dropped these channels. Each stays until its report arrives, because that may hold a busy guard.
+        for (id, mut progress) in earlier.into_iter().filter(|(_, it)| it.in_flight.is_some()) {
+            progress.interrupt();
+            self.channels.insert(id, progress);
+        }
+    }
+
+    pub(crate) fn has_channels(&self) -> bool {
+        !self.channels.is_empty()
+    }
+
+    /// Ends an attempt whose channel an operator has dropped. If the store refuses that change, the channel starts afresh.
+    pub(crate) fn discard(&mut self, report: &Report) {
+        self.channels.remove(&report.channel);
     }
 
     fn start(&self, route: &Route, progress: &mut Progress) {
@@ -186,16 +218,17 @@ impl Relay {
             is_last: progress.handler_failures >= HANDLER_ATTEMPTS - 1,
         };
         progress.attempts = progress.attempts.saturating_add(1);
-        progress.is_in_flight = true;
+        let (handle, interruption) = AbortHandle::new_pair();
+        progress.in_flight = Some(handle);
         let reports = Arc::clone(&self.reports);
-        self.child.spawn(async move { reports.push(attempt.run().await) });
+        self.child.spawn(async move { reports.push(attempt.run(interruption).await) });
     }
 
     /// Ends an attempt whose results the loop has handled. Returns its problem if the channel has failed for some time.
     pub(crate) fn finish(&mut self, report: &Report, to: impl std::fmt::Display) -> Option<&str> {
         let progress = self.channels.get_mut(&report.channel)?;
         let failure = report.failure.as_ref().filter(|_| report.results.is_empty());
-        progress.is_in_flight = false;
+        progress.in_flight = None;
         progress.generation = report.generation;
         progress.handler_failures += u32::from(failure.is_some_and(|it| !it.is_retryable));
         let lasting = failure.filter(|_| progress.since.elapsed() >= UNHEALTHY_AFTER);

@@ -151,6 +151,7 @@ const fn explain(cause: Cause) -> Option<&'static str> {
         | Cause::Unavailable
         | Cause::Interrupted
         | Cause::Paused
+        | Cause::Cancelled
         | Cause::UnknownHandler
         | Cause::InvalidRequest => return None,
     })

@@ -17,7 +17,7 @@ use crate::{
     meter::Stopwatch,
     protocol::{
         channel::Header,
-        inbox::{Generations, ROW_BYTES},
+        inbox::{Generations, ROW_BYTES, sender_bytes},
     },
     relay::CALL_TIMEOUT,
     space,
@@ -31,6 +31,10 @@ const REASON_CHARS: usize = 500;
 
 impl Runner<'_> {
     pub(super) async fn on_relayed(&mut self, relayed: &Relayed, to: ReplyTo<Response>) -> Exit {
+        if let Relayed::Drop(place) = relayed {
+            self.on_drop(*place, to);
+            return Ok(());
+        }
         let create =
             || Box::new(Generations::new(self.ids.issue(self.child), RECENT_CONFIRMATIONS));
         let generations = self.generations.get_or_insert_with(create);
@@ -59,7 +63,7 @@ impl Runner<'_> {
 
     /// Handles the new messages of a current attempt in order, until one cannot get a result yet.
     async fn receive(&mut self, batch: &Batch, receipt: &mut Receipt) -> Result<(), ChildError> {
-        let Batch { header, messages, is_last_attempt } = batch;
+        let Batch { header, messages, is_last_attempt, .. } = batch;
         let began = Instant::now();
         let known = self.commits.draft.inbox.results(header).len();
         for (index, message) in messages.iter().enumerate().skip(known) {
@@ -73,6 +77,9 @@ impl Runner<'_> {
             }
             let attempt = if limit == 0 {
                 Err(inbox_full())
+            } else if message.is_cancelled {
+                let reason = "an operator has cancelled it".to_owned();
+                self.refuse(DeliveryError::Failed { reason, cause: Cause::Cancelled })
             } else {
                 self.take_message_turn(message).await?
             };
@@ -86,11 +93,23 @@ impl Runner<'_> {
                     break;
                 }
             }
+            self.record_sender(batch);
             self.commits.mark_dirty(Origin::Client);
         }
         let results = self.commits.draft.inbox.results(header);
         receipt.results = results.iter().take(messages.len()).cloned().collect();
         Ok(())
+    }
+
+    /// Names the sender in its row, if there is room.
+    fn record_sender(&mut self, Batch { header, sender, .. }: &Batch) {
+        let draft = &mut self.commits.draft;
+        if let Some(sender) = sender
+            && draft.inbox.lacks_sender(header.channel)
+            && draft.reserve(sender_bytes(sender)).is_ok()
+        {
+            draft.inbox.set_sender(header.channel, sender.clone());
+        }
     }
 
     /// Returns the size of the largest result that the inbox admits now.

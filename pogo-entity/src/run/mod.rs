@@ -5,6 +5,7 @@ mod condition;
 mod containment;
 mod events;
 mod messages;
+mod operator;
 mod requests;
 mod results;
 mod turn;
@@ -197,8 +198,9 @@ impl<'a> Runner<'a> {
                 self.publish_condition();
             }
             events.recheck_at(self.condition.next_expiry());
-            let is_sending =
-                !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
+            let is_sending = !self.commits.draft.outbox.is_empty()
+                || !self.commits.stored.outbox.is_empty()
+                || self.commits.relay.has_channels();
             let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
             // The rarer futures are boxed, because every active entity would pay for their size.
             match next {

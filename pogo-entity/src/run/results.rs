@@ -28,9 +28,11 @@ impl Runner<'_> {
         if let Some(effect) = report.effect {
             self.commits.meter.count_effect(effect, report.failure.as_ref());
         }
-        // Only the report of its single attempt removes a channel.
-        let route =
-            self.commits.draft.outbox.route(report.channel).ok_or("a channel has vanished")?;
+        let Some(route) = self.commits.draft.outbox.route(report.channel) else {
+            self.commits.relay.discard(&report);
+            self.commits.dispatch_if_stored();
+            return Ok(());
+        };
         let to = route.to.clone();
         if report.failure.is_none() && route.channel.is_finished(report.position) {
             self.commits.draft.outbox.remove(report.channel);
@@ -89,7 +91,8 @@ impl Runner<'_> {
     /// Stores the result of `item` in the outbox, so that its channel can continue. Returns whether there was room.
     fn park(&mut self, item: &Item, result: &Raw) -> bool {
         let draft = &mut self.commits.draft;
-        let parked = Item { args: Raw::clone(result), since: None, ..item.clone() };
+        let parked =
+            Item { then: item.then.clone(), ..Item::new(item.name.clone(), Raw::clone(result)) };
         let added = draft.outbox.check_parking(&parked, item.bytes());
         let fits = added.is_some_and(|it| draft.reserve(it).is_ok());
         if fits {

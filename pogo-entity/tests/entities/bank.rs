@@ -228,7 +228,7 @@ impl Bank {
         self.get(name).unwrap().results
     }
 
-    fn on_child<F>(
+    pub(crate) fn on_child<F>(
         &mut self,
         name: &str,
         task: impl FnOnce(Supervisor<()>, ChildId) -> F,

@@ -13,7 +13,7 @@ use pogo_core::{
     runtime::{ChildContext, ChildKinds},
     spec::ChildSpec,
 };
-use pogo_entity::{Context, EffectContext, EffectId, EntityKind};
+use pogo_entity::{Context, EffectContext, EffectId, EntityKind, pending};
 use pogo_sim::kit::SimCluster;
 use serde::{Deserialize, Serialize};
 use serde_json::{json, value::RawValue};
@@ -96,6 +96,22 @@ fn effects_keep_their_order_id_and_age_through_retries_and_a_crash() {
     assert_eq!(order.iter().map(|it| it.0).collect::<Vec<_>>(), [5, 0, 1]);
     assert_eq!(order.iter().map(|it| it.1).collect::<BTreeSet<_>>().len(), 3);
     assert!(attempts.is_sorted_by_key(|it| it.2));
+}
+
+#[test]
+fn dropped_effect_leaves_its_place_to_the_next() {
+    let (mut sim, _) = cluster();
+    sim.block_on(feed(&sim).publish(vec![60, 50, 0])).unwrap().unwrap();
+    sim.run_for(MINUTE).unwrap();
+    let (member, id) = (sim.supervisor("m0").unwrap(), feed(&sim).id().clone());
+    let drops = async move {
+        for item in pending::items(&member, &id).await.unwrap()[..2].iter().rev() {
+            pending::drop_item(&member, &id, &item.id).await.unwrap();
+        }
+    };
+    sim.block_on(drops).unwrap();
+    sim.run_for(SECOND * 2).unwrap();
+    assert_eq!(sim.block_on(feed(&sim).numbers()).unwrap().unwrap(), [0]);
 }
 
 #[test]

@@ -35,6 +35,8 @@ mod overload;
 #[cfg(test)]
 mod parking;
 #[cfg(test)]
+mod pending;
+#[cfg(test)]
 mod refusals;
 #[cfg(test)]
 mod replacement;

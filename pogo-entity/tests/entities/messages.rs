@@ -24,12 +24,18 @@ fn cargo(kilobytes: usize) -> Act {
     Act::Carry("x".repeat(kilobytes * 1_000), 0)
 }
 
-fn generation(bank: &mut Bank) -> Value {
+pub(crate) fn generation(bank: &mut Bank) -> Value {
     bank.inject("b", &json!({"relayed": "probe"}))["receipt"]["generation"].take()
 }
 
 /// Sends an attempt to the purse `b`, and returns the receipt.
-fn attempt(bank: &mut Bank, channel: u8, confirmed: u8, generation: &Value, acts: &[Act]) -> Value {
+pub(crate) fn attempt(
+    bank: &mut Bank,
+    channel: u8,
+    confirmed: u8,
+    generation: &Value,
+    acts: &[Act],
+) -> Value {
     let header =
         json!({"channel": channel.to_string(), "confirmed": confirmed, "generation": generation});
     let messages: Vec<_> =

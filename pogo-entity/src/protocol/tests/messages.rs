@@ -6,6 +6,9 @@
 //!
 //! A second model has one sender, whose result handler can fail in any attempt. Its results are then parked, and retried in any
 //! order. Parking involves no other sender, and both in one model would take a minute.
+//!
+//! A third model adds an operator to the second. The operator cancels any message, or stops the sender and drops its row.
+//! A mark can vanish at any time, which also covers a receiver of release 0.5.0 that ignores it.
 
 use super::{Model, explore};
 use crate::protocol::{
@@ -22,6 +25,17 @@ enum Flaw {
     ConfirmationIsNotRepeated,
     FailedResultIsNotParked,
     ParkedResultIsNotStored,
+    SenderDecidesCancellation,
+    CancellationIsNotStored,
+    MarkOverridesStoredResult,
+    DroppedRowKeepsItsGeneration,
+}
+
+/// A message with its mark. As a result, it is cancelled if the receiver has not applied it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Message {
+    number: u8,
+    is_cancelled: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -34,18 +48,19 @@ enum Handler {
 struct Attempt {
     sender: usize,
     header: Header,
-    messages: Vec<u8>,
+    messages: Vec<Message>,
 }
 
 #[derive(Debug, Clone, Default, Hash)]
 struct Sender {
-    channel: Option<Channel<u8>>,
+    channel: Option<Channel<Message>>,
     generation: Option<Generation>,
     sent: u8,
     /// The messages that the receiver has applied, and the results that the sender has handled.
     applied: Vec<u8>,
-    results: Vec<u8>,
-    parked: Vec<u8>,
+    results: Vec<Message>,
+    parked: Vec<Message>,
+    is_stopped: bool,
 }
 
 #[derive(Debug, Clone, Hash)]
@@ -53,10 +68,10 @@ struct World {
     flaw: Option<Flaw>,
     /// The worst that a result handler can do.
     handler: Handler,
+    has_operator: bool,
     senders: Vec<Sender>,
     delayed: Option<Attempt>,
-    /// The result of a message is the message itself.
-    inbox: Inbox<u8>,
+    inbox: Inbox<Message>,
     generations: Generations,
     has_restarted: bool,
 }
@@ -66,6 +81,7 @@ impl World {
         Self {
             flaw,
             handler: Handler::Works,
+            has_operator: false,
             senders: vec![Sender::default(); 2],
             delayed: None,
             inbox: Inbox::new(),
@@ -78,10 +94,15 @@ impl World {
         Self { handler: Handler::Fails, senders: vec![Sender::default()], ..Self::new(flaw) }
     }
 
+    fn with_operator(flaw: Option<Flaw>) -> Self {
+        Self { has_operator: true, ..Self::with_parking(flaw) }
+    }
+
     fn send(&mut self, index: usize) {
         let sender = &mut self.senders[index];
         let id = UniqueId(u128::from(sender.sent) * 2 + index as u128);
-        sender.channel.get_or_insert_with(|| Channel::new(id)).push(sender.sent);
+        let message = Message { number: sender.sent, is_cancelled: false };
+        sender.channel.get_or_insert_with(|| Channel::new(id)).push(message);
         sender.sent += 1;
     }
 
@@ -97,7 +118,7 @@ impl World {
     }
 
     /// Lets the receiver handle the first `count` messages, and returns their results.
-    fn receive(&mut self, attempt: &Attempt, count: usize) -> Vec<u8> {
+    fn receive(&mut self, attempt: &Attempt, count: usize) -> Vec<Message> {
         let Attempt { sender, mut header, .. } = *attempt;
         if self.flaw == Some(Flaw::GenerationIsLearnedAfterTheGate) {
             header.generation = self.generations.current();
@@ -106,10 +127,20 @@ impl World {
             return Vec::new();
         }
         for &message in attempt.messages[..count].iter().skip(self.inbox.results(&header).len()) {
-            self.senders[sender].applied.push(message);
+            if !message.is_cancelled {
+                self.senders[sender].applied.push(message.number);
+            } else if self.flaw == Some(Flaw::CancellationIsNotStored) {
+                return [self.inbox.results(&header), &[message]].concat();
+            }
             self.inbox.record(&header, message);
         }
-        self.inbox.results(&header)[..count].to_vec()
+        let mut results = self.inbox.results(&header)[..count].to_vec();
+        if self.flaw == Some(Flaw::MarkOverridesStoredResult) {
+            for (result, message) in results.iter_mut().zip(&attempt.messages) {
+                result.is_cancelled |= message.is_cancelled;
+            }
+        }
+        results
     }
 
     fn round_trip(&mut self, attempt: &Attempt, count: usize, handler: Handler) {
@@ -118,7 +149,7 @@ impl World {
         let channel = sender.channel.as_mut().unwrap();
         sender.generation = Some(self.generations.current());
         for (position, result) in (attempt.header.confirmed..).zip(results) {
-            assert_eq!(channel.awaiting(position), Some(&result));
+            assert_eq!(channel.awaiting(position).unwrap().number, result.number);
             match handler {
                 Handler::Works => sender.results.push(result),
                 Handler::Fails if self.flaw == Some(Flaw::FailedResultIsNotParked) => break,
@@ -153,8 +184,47 @@ impl World {
         self.generations = Generations::new(UniqueId(run), 1);
     }
 
+    /// Cancels a message of the first sender, or loses its mark.
+    fn toggle_mark(&mut self, position: u64) {
+        let sender = &mut self.senders[0];
+        let channel = sender.channel.as_mut().unwrap();
+        channel.item_mut(position).unwrap().is_cancelled ^= true;
+        if self.flaw == Some(Flaw::SenderDecidesCancellation)
+            && let Some(&message) = channel.awaiting(position)
+        {
+            sender.results.push(message);
+            channel.settle();
+        }
+    }
+
+    fn stop_sender(&mut self) {
+        let applied = self.senders[0].applied.clone();
+        self.senders[0] = Sender { applied, sent: MESSAGES, is_stopped: true, ..Sender::default() };
+    }
+
+    fn drop_rows(&mut self) {
+        let is_fenced = self.flaw != Some(Flaw::DroppedRowKeepsItsGeneration);
+        for (channel, _) in self.inbox.clone().rows() {
+            self.inbox.drop_row(channel, is_fenced.then_some(&mut self.generations));
+        }
+    }
+
+    fn operator_successors(&self, next: &mut Vec<Self>) {
+        if self.senders[0].is_stopped {
+            next.push(self.after(Self::drop_rows));
+        }
+        let Some(attempt) = self.attempt(0) else { return };
+        next.push(self.after(Self::stop_sender));
+        for position in (attempt.header.confirmed..).take(attempt.messages.len()) {
+            next.push(self.after(|it| it.toggle_mark(position)));
+        }
+    }
+
     /// Gives each sender three attempts without faults: to learn the generation, to deliver and to confirm.
     fn finish(&mut self) {
+        if self.senders[0].is_stopped {
+            self.drop_rows();
+        }
         for sender in (0..self.senders.len()).flat_map(|it| [it; 3]) {
             if let Some(attempt) = self.attempt(sender) {
                 self.round_trip(&attempt, attempt.messages.len(), self.handler);
@@ -188,6 +258,9 @@ impl Model for World {
                 next.push(self.after(|it| drop(it.receive(attempt, count))));
             }
         }
+        if self.has_operator {
+            self.operator_successors(next);
+        }
         if !self.has_restarted {
             next.push(self.after(Self::restart_receiver));
         }
@@ -197,14 +270,18 @@ impl Model for World {
         // Every message must arrive, and the inbox must become empty, even if no result handler succeeds again.
         let end = self.after(Self::finish);
         let is_exact = |it: &Sender| {
+            if it.is_stopped {
+                return it.applied.is_sorted_by(|a, b| a < b);
+            }
             let mut results = [&it.results[..], &it.parked].concat();
             if self.handler == Handler::Fails {
                 results.sort_unstable();
             }
-            it.applied.iter().copied().eq(0..it.sent) && results == it.applied
+            let successes = results.iter().filter(|it| !it.is_cancelled).map(|it| &it.number);
+            results.iter().map(|it| it.number).eq(0..it.sent) && successes.eq(&it.applied)
         };
         if !end.senders.iter().all(is_exact) {
-            return Some("a message or its result was lost, repeated or reordered");
+            return Some("a message or its result was lost, repeated, reordered or untrue");
         }
         let is_clean = end.inbox.is_empty() && end.senders.iter().all(|it| it.channel.is_none());
         (!is_clean).then_some("a row or a channel is never deleted")
@@ -222,6 +299,11 @@ fn parked_result_takes_effect_once_and_delays_no_message() {
 }
 
 #[test]
+fn cancelled_message_gets_its_true_result_and_a_dropped_row_repeats_nothing() {
+    assert!(explore(World::with_operator(None)).unwrap() > 5_000);
+}
+
+#[test]
 fn each_safeguard_is_necessary() {
     for flaw in [
         Flaw::GenerationIsLearnedAfterTheGate,
@@ -232,6 +314,14 @@ fn each_safeguard_is_necessary() {
     }
     for flaw in [Flaw::FailedResultIsNotParked, Flaw::ParkedResultIsNotStored] {
         assert!(explore(World::with_parking(Some(flaw))).is_err(), "{flaw:?}");
+    }
+    for flaw in [
+        Flaw::SenderDecidesCancellation,
+        Flaw::CancellationIsNotStored,
+        Flaw::MarkOverridesStoredResult,
+        Flaw::DroppedRowKeepsItsGeneration,
+    ] {
+        assert!(explore(World::with_operator(Some(flaw))).is_err(), "{flaw:?}");
     }
 }
 

@@ -1,0 +1,27 @@
+//! An operator's request to drop or cancel an item. It runs no handler.
+
+use pogo_core::runtime::ReplyTo;
+
+use super::Runner;
+use crate::{
+    Response,
+    commits::{Basis, Origin},
+    json::null,
+    pending::Place,
+};
+
+impl Runner<'_> {
+    /// Changes only the draft. The relay interrupts the item's attempt once that is stored.
+    pub(super) fn on_drop(&mut self, place: Place, to: ReplyTo<Response>) {
+        self.commits.draft.expire(self.now());
+        let response = match self.commits.draft.drop_item(place, self.generations.as_deref_mut()) {
+            Ok(true) => {
+                self.commits.mark_dirty(Origin::Client);
+                Response::Ok(null())
+            }
+            Ok(false) => Response::Missing,
+            Err(failure) => Response::NotApplied(failure),
+        };
+        self.commits.reply(to, response, Basis::Draft, None);
+    }
+}
