@@ -3,6 +3,7 @@
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 mod account;
+mod cancellations;
 mod cart;
 mod consistency;
 mod fencing;

@@ -73,6 +73,8 @@ pub struct FaultReport {
     pub has_checked_invariants: bool,
     /// Whether they were also checked on a restored [backup](super::FaultTest::backup).
     pub has_checked_backup: bool,
+    /// The number of messages that were [marked as cancelled](super::FaultTest::cancel_messages). Some were applied anyway.
+    pub cancellations: usize,
 }
 
 /// The result of all attempts of a write.
@@ -114,6 +116,8 @@ pub(super) struct Rejection {
 /// Everything that was seen of one child. Times count from the start of the run.
 #[derive(Debug, Default, Hash)]
 pub(super) struct History {
+    /// The number of its messages that an operator has marked as cancelled.
+    pub(super) cancellations: usize,
     pub(super) writes: BTreeMap<u32, Write>,
     pub(super) deletes: BTreeMap<u32, Write>,
     pub(super) rejections: Vec<Rejection>,

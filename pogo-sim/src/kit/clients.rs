@@ -16,6 +16,7 @@ use pogo_core::{
         Supervisor,
     },
 };
+use pogo_entity::pending::{self, ItemKind};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
@@ -32,6 +33,8 @@ const ATTEMPTS: usize = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The mean time between the requests of a client that stays with one member.
 const LOCAL_INTERVAL: Duration = Duration::from_secs(4);
+/// The mean time after which an operator looks for another message to cancel.
+const CANCEL_INTERVAL: Duration = Duration::from_secs(1);
 /// The children that clients delete.
 pub(super) const DELETED: [char; 2] = ['y', 'z'];
 
@@ -308,6 +311,25 @@ impl Client {
             sleep(RETRY_DELAY).await;
         }
         None
+    }
+
+    /// Cancels random messages of an entity for `time`.
+    pub(super) async fn cancel_messages(mut self, target: Arc<Target>, time: Duration) {
+        let until = Instant::now() + time;
+        while timeout_at(until, self.think(CANCEL_INTERVAL)).await.is_ok() {
+            let member = self.member().await;
+            let cancellation = async {
+                let mut items = pending::items(&member, &target.id).await.ok()?;
+                items.retain(|it| it.kind == ItemKind::Message && !it.is_cancelled);
+                let item = items.get(usize::try_from(self.below(items.len() as u64)).ok()?)?;
+                pending::drop_item(&member, &target.id, &item.id).await.ok()
+            };
+            // An isolated member must not use up the operator's time.
+            let limited = timeout_at(Instant::now() + time / 6, until_exit(&member, cancellation));
+            if let Ok(Some(Some(_))) = limited.await {
+                target.history().cancellations += 1;
+            }
+        }
     }
 
     /// Saves and restores snapshots, applies parts of the lists, and restarts or pauses children. None of this may lose a write.

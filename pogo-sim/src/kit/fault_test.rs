@@ -48,6 +48,7 @@ pub struct FaultTest {
     /// Zero if this seed has no such fault.
     pub(super) clock_error: Duration,
     pub(super) has_backup: bool,
+    pub(super) cancels_messages: bool,
 }
 
 impl FaultTest {
@@ -63,6 +64,7 @@ impl FaultTest {
             outage: Duration::ZERO,
             clock_error: Duration::ZERO,
             has_backup: false,
+            cancels_messages: false,
         }
     }
 
@@ -107,6 +109,15 @@ impl FaultTest {
     /// fake outside the cluster must allow for that.
     pub const fn backup(mut self) -> Self {
         self.has_backup = true;
+        self
+    }
+
+    /// Lets an operator [cancel](pogo_entity::pending::drop_item) random messages of the clients' entities during the faults.
+    ///
+    /// Their result handlers then receive failures, so this tests your refunds. The operator looks about once a second, and
+    /// therefore finds mainly the messages that a fault or a slow handler delays.
+    pub const fn cancel_messages(mut self) -> Self {
+        self.cancels_messages = true;
         self
     }
 

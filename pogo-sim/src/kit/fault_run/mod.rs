@@ -207,6 +207,10 @@ impl<'a> FaultRun<'a> {
             self.test.has_faults(),
         );
         tasks.push(self.cluster.spawn(operator).0);
+        for target in self.targets.clone().into_iter().filter(|_| self.test.cancels_messages) {
+            let operator = self.client().cancel_messages(target, FAULT_TIME);
+            tasks.push(self.cluster.spawn(operator).0);
+        }
         if !self.test.outage.is_zero() {
             self.inject_outage();
         }
@@ -429,6 +433,7 @@ impl<'a> FaultRun<'a> {
                 conditions: &conditions,
             }
             .check(&mut report)?;
+            report.cancellations += history.cancellations;
             report.trace_hash = FxBuildHasher.hash_one((report.trace_hash, &*history));
         }
         Ok(report)
