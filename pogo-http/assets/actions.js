@@ -58,6 +58,14 @@ function unsay() {
 
 message.querySelector("button").addEventListener("click", unsay);
 
+/** The consequence of dropping each kind of pending item. */
+const DROPS = {
+  message: ({ name, receiver, result_handler }) => `${receiver} will not apply the message ${name}, unless it already has. ${result_handler ? `The handler ${result_handler} will receive the true result.` : "It has no result handler, so nothing will be refunded."}`,
+  effect: ({ name }) => `The effect ${name} will not be retried, and no result handler will run. An earlier attempt may have reached the other system.`,
+  parked_result: ({ name, result_handler }) => `The handler ${result_handler} will never receive the result of ${name}.`,
+  unconfirmed_results: ({ sender }) => (sender ? `These results will be deleted, unless ${sender} still needs them.` : "The sender of these results is not known. If it still exists, it can repeat those messages."),
+};
+
 /** What each action asks, does and says afterwards. */
 const ACTIONS = {
   restart: (id, { member }) => ({
@@ -93,6 +101,15 @@ const ACTIONS = {
     title: `Dismiss the failure of ${id}?`,
     text: "The child will be removed from the cluster. Applying its spec again will run it again.",
     button: "Dismiss", method: "DELETE", path: childPath(id), done: `${id} is dismissed.`,
+  }),
+  drop: (id, { item, preview }) => ({
+    title: `${item.kind === "message" ? "Cancel a message" : "Drop an item"} of ${id}?`,
+    text: `${DROPS[item.kind](item)} Value: ${preview}`,
+    button: item.kind === "message" ? "Cancel the message" : "Drop", isDestructive: true,
+    method: "DELETE", path: `${childPath(id)}/items/${segment(item.id)}`,
+    report: ({ fork }) => say(
+      item.kind === "message" ? "The message is marked as cancelled." : `The item is dropped.${fork ? ` The fork ${fork} retains it; see pogo state.` : ""}`,
+    ),
   }),
   cordon: (name, { load }) => ({
     title: `Cordon ${name}?`,

@@ -1,8 +1,8 @@
 // @ts-check
 /// <reference lib="dom" />
-// The part of an entity's page that shows its checkpoint: state, size, alarm and outbox. It needs full access.
+// The part of an entity's page that shows its checkpoint: state, size, alarm and pending items. It needs full access.
 
-import { childPath, request } from "./actions.js";
+import { act, childPath, request } from "./actions.js";
 import { indented, parts, properties } from "./exact.js";
 import { Table } from "./table.js";
 import { count, dateTime, IDLE, make, number, setText } from "./words.js";
@@ -18,6 +18,7 @@ const FORMATS = ["1", "2"];
 const STATE_CHARACTERS = 20_000;
 const ARGUMENT_CHARACTERS = 200;
 const OUTBOX_ROWS = 100;
+const ITEM_COLUMNS = [{ title: "Item" }, { title: "Handler" }, { title: "Value" }, { title: "Result handler" }, { title: "Action", hasButtons: true }];
 
 export class EntityView {
   /**
@@ -34,7 +35,7 @@ export class EntityView {
     this.state = part("pre");
     this.more = part("button");
     this.omitted = part(".omitted");
-    this.outbox = new Table("outbox", ["Target", "Handler", "Arguments", "Result handler"].map((title) => ({ title })), "The outbox is empty.");
+    this.outbox = new Table("outbox", ITEM_COLUMNS, "Nothing is pending.");
     this.omitted.before(this.outbox.element);
     /** @type {string | null} The entity whose checkpoint is shown. */
     this.id = null;
@@ -87,7 +88,11 @@ export class EntityView {
     this.isOutdated = !this.isIdle;
     try {
       const response = await (await request(`${childPath(id)}/state`, { signal })).text();
-      if (!signal.aborted && response !== this.drawn) this.draw(response);
+      if (response === this.drawn) return;
+      const items = hasItems(response) ? await (await request(`${childPath(id)}/items`, { signal })).text() : "[]";
+      if (signal.aborted) return;
+      this.drawItems(id, parts(items));
+      this.draw(response);
     } catch (error) {
       if (signal.aborted) return;
       this.isOutdated = true;
@@ -105,6 +110,40 @@ export class EntityView {
     setText(this.note, note);
   }
 
+  /**
+   * @param {string} id
+   * @param {string[]} items The JSON of each pending item.
+   */
+  drawItems(id, items) {
+    this.outbox.draw(items.slice(0, OUTBOX_ROWS).map((json) => this.itemRow(id, json)));
+    setText(this.omitted, items.length > OUTBOX_ROWS ? `and ${count(items.length - OUTBOX_ROWS, "more item")}; see pogo state --items` : "");
+  }
+
+  /**
+   * @param {string} id
+   * @param {string} json
+   * @returns {Cell[]}
+   */
+  itemRow(id, json) {
+    const item = JSON.parse(json);
+    const { text, isComplete } = indented(properties(json).get("value") ?? "", ARGUMENT_CHARACTERS);
+    const preview = text.replace(/\n */g, " ") + (isComplete ? "" : "…");
+    const kind = `${item.is_cancelled ? "cancelled " : ""}${item.kind.replace("_", " ")}`;
+    const other = item.receiver ?? item.sender;
+    const onClick = async (/** @type {HTMLElement} */ button) => {
+      button.dataset.action = "drop";
+      await act(button, id, { item, preview });
+      this.isOutdated = true;
+    };
+    return [
+      other ? { text: `${kind} ${item.receiver ? "to" : "of"} ${other}`, child: other } : { text: kind },
+      { text: item.name ?? "–" },
+      { text: preview },
+      { text: item.result_handler ?? "–" },
+      item.is_cancelled ? { text: "" } : { text: item.kind === "message" ? "Cancel" : "Drop", onClick },
+    ];
+  }
+
   /** @param {string} response The JSON of the state route. */
   draw(response) {
     const states = properties(response);
@@ -117,14 +156,11 @@ export class EntityView {
     const contents = contentsOf(checkpoint);
     const state = contents.get("state");
     const { text, isComplete } = indented(state ?? "", this.limit);
-    const items = parts(contents.get("outbox")).flatMap(outboxItems);
     this.drawn = response;
     this.stored.hidden = false;
     setText(this.note, state === undefined ? "The entity has no state: it was deleted, or no write has succeeded." : "");
     if (this.state.textContent !== text) this.state.textContent = text;
     this.more.hidden = isComplete;
-    this.outbox.draw(items.slice(0, OUTBOX_ROWS).map(outboxRow));
-    setText(this.omitted, items.length > OUTBOX_ROWS ? `and ${count(items.length - OUTBOX_ROWS, "more item")}` : "");
     const alarm = contents.get("alarm");
     const forks = parts(states.get("forks")).length;
     const facts = {
@@ -152,25 +188,8 @@ function contentsOf(checkpoint) {
   return isKnown ? contents : new Map([["state", checkpoint]]);
 }
 
-/**
- * Returns the items for one target, oldest first.
- * @param {string} route
- * @returns {{ target: Cell, item: string }[]}
- */
-function outboxItems(route) {
-  const fields = properties(route);
-  const { entity } = JSON.parse(fields.get("to") ?? "{}");
-  const target = entity ? { text: entity.id, child: entity.id } : { text: "effect" };
-  return parts(properties(fields.get("channel")).get("items")).map((item) => ({ target, item }));
-}
-
-/**
- * @param {{ target: Cell, item: string }} entry
- * @returns {Cell[]}
- */
-function outboxRow({ target, item }) {
-  const { name, then } = JSON.parse(item);
-  const { text, isComplete } = indented(properties(item).get("args") ?? "", ARGUMENT_CHARACTERS);
-  const args = text.replace(/\n */g, " ") + (isComplete ? "" : "…");
-  return [target, { text: name }, { text: args }, { text: then?.name ?? "–" }];
+/** @param {string} response The JSON of the state route. */
+function hasItems(response) {
+  const contents = contentsOf(properties(properties(response).get("current")).get("state") ?? "null");
+  return contents.has("outbox") || contents.has("inbox");
 }

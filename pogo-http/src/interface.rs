@@ -37,7 +37,7 @@ use crate::{
         departed::DepartedMembers,
         events,
         history::{self, History},
-        jobs, members,
+        items, jobs, members,
         metrics::{self, Missed},
         mixed_groups, preflight, services, snapshot, specs, state,
     },
@@ -312,6 +312,7 @@ impl Interface {
                 "/v1/children/{id}/state",
                 get(state::show).post(state::choose).put(state::set).layer(call_limit.clone()),
             )
+            .merge(items::routes().route_layer(call_limit.clone()))
             .route("/v1/children/{id}/call", post(calls::call).layer(call_limit))
             .route("/v1/children/{id}/explain", get(children::explain))
             .route("/v1/children/{id}/history", get(history::show))

@@ -17,6 +17,7 @@ mod events;
 mod explain;
 pub(crate) mod export;
 mod groups;
+mod items;
 mod jobs;
 pub(crate) mod kinds;
 mod logs;

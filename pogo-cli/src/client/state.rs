@@ -1,4 +1,4 @@
-//! `pogo state`: shows a child's stored states, chooses between them, and replaces them.
+//! `pogo state`: shows a child's stored states, chooses between them, and replaces them. It also drops pending items.
 
 use std::{
     cmp::Reverse,
@@ -17,21 +17,20 @@ use serde_json::value::RawValue;
 
 use super::{
     api::{Client, path_of},
+    items,
     options::Target,
     outcome::{Answered, ClientError, is_unknown_route},
     printing::print,
-    table::table,
+    table::{preview, table},
 };
 use crate::text::{self, printable, printable_json, printable_name};
 
-/// The number of characters of a state that the table shows.
-const PREVIEW_CHARS: usize = 80;
 /// The largest file that the agent accepts as a state.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// How long a replacement may take. It can wait for a failed member, and for the child to stop.
 const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Shows a child's stored state and its forks, chooses one, or sets a new one
+/// Shows or repairs a child's stored state, its forks and its pending items
 ///
 /// If a child ran twice or a store lost data, the history with more checkpoints wins and the other
 /// is retained as a fork. This command needs the full-access token. Use --json to see whole states.
@@ -50,6 +49,14 @@ pub(crate) struct StateArgs {
     /// Prints only the current state, as the JSON that --set takes
     #[arg(long, conflicts_with_all = ["choose", "set"])]
     bare: bool,
+    /// Lists an entity's pending messages, effects and results
+    #[arg(long, conflicts_with_all = ["choose", "set", "bare"])]
+    items: bool,
+    /// Prints and removes an item that --items lists, and runs no handler. A message is cancelled
+    /// instead: its result handler gets a failure, unless the receiver has already handled it
+    #[arg(long, value_name = "ITEM", value_parser = items::parse_id)]
+    #[arg(conflicts_with_all = ["choose", "set", "bare", "items"])]
+    drop: Option<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -62,19 +69,32 @@ fn choice(text: &str) -> Result<String, &'static str> {
 
 pub(crate) async fn run(args: StateArgs) -> Result<Answered, ClientError> {
     let client = Client::of(&args.target)?;
-    let path = format!("{}/state", path_of(&args.id)?);
+    let child = path_of(&args.id)?;
+    if args.items {
+        let listed: Vec<_> =
+            request(&client, "state --items", Method::GET, &format!("{child}/items"), None).await?;
+        client.show(&listed, |it| items::list(it))?;
+        return Ok(Answered::Done);
+    }
+    if let Some(item) = &args.drop {
+        let path = format!("{child}/items/{item}");
+        let dropped = request(&client, "state --drop", Method::DELETE, &path, None).await?;
+        client.show(&dropped, items::confirmation)?;
+        return Ok(Answered::Done);
+    }
+    let path = format!("{child}/state");
     if let Some(file) = &args.set {
         let state = read_state(file)
             .map_err(|error| ClientError::File { path: file.clone(), reason: error.to_string() })?;
-        let replaced = request(&client, Method::PUT, &path, Some(state)).await?;
+        let replaced = request(&client, "state --set", Method::PUT, &path, Some(state)).await?;
         client.show(&replaced, describe_replacement)?;
         return Ok(Answered::Done);
     }
     let state: ChildState = match &args.choose {
         Some(name) => {
-            request(&client, Method::POST, &format!("{path}?choose={name}"), None).await?
+            request(&client, "state", Method::POST, &format!("{path}?choose={name}"), None).await?
         }
-        None => request(&client, Method::GET, &path, None).await?,
+        None => request(&client, "state", Method::GET, &path, None).await?,
     };
     if args.bare {
         print(&(printable_json(bare(&state)?) + "\n"))?;
@@ -94,25 +114,23 @@ fn bare(state: &ChildState) -> Result<&str, ClientError> {
         None if state.is_missing => return Err(none(format!("the checkpoint of {id} is missing"))),
         None => return Err(none(format!("{id} has no stored state"))),
     };
-    if !json.starts_with(r#"{"entity_format":"#) {
-        return Ok(json);
-    }
-    let fields: BTreeMap<String, &RawValue> =
-        serde_json::from_str(json).map_err(io::Error::from)?;
+    let Some(fields) = entity_fields(json) else { return Ok(json) };
     let own = fields.get("state").copied().map(RawValue::get);
     own.ok_or_else(|| none(format!("{id} has been deleted, or was never written")))
 }
 
+/// Returns the fields of a checkpoint, if it is an entity's.
+fn entity_fields(json: &str) -> Option<BTreeMap<String, &RawValue>> {
+    json.starts_with(r#"{"entity_format":"#).then(|| serde_json::from_str(json).ok())?
+}
+
 async fn request<T: DeserializeOwned>(
     client: &Client,
+    command: &str,
     method: Method,
     path: &str,
     body: Option<Bytes>,
 ) -> Result<T, ClientError> {
-    let needs_upgrade = |what| ClientError::Refused {
-        error: format!("the agent does not support `{what}`: upgrade it first"),
-        code: "needs_upgrade".to_owned(),
-    };
     let result = if method == Method::GET {
         client.agent.request(method, path, body).await
     } else {
@@ -120,12 +138,11 @@ async fn request<T: DeserializeOwned>(
     };
     match result {
         Err(ClientError::Refused { error, code })
-            if code == "not_found" && is_unknown_route(&error) =>
+            if code == "method_not_allowed"
+                || (code == "not_found" && is_unknown_route(&error)) =>
         {
-            Err(needs_upgrade("state"))
-        }
-        Err(ClientError::Refused { code, .. }) if code == "method_not_allowed" => {
-            Err(needs_upgrade("state --set"))
+            let error = format!("the agent does not support `{command}`: upgrade it first");
+            Err(ClientError::Refused { error, code: "needs_upgrade".to_owned() })
         }
         result => result,
     }
@@ -183,7 +200,11 @@ fn to_text(state: &ChildState) -> String {
     } else {
         table(["NAME", "CHECKPOINTS", "RETAINED SINCE", "STATE"], &rows)
     };
-    format!("{summary}{table}{hint}")
+    let fields = state.current.as_ref().and_then(|it| entity_fields(it.state.get()));
+    let has_items = fields.is_some_and(|it| it.contains_key("outbox") || it.contains_key("inbox"));
+    let items =
+        if has_items { "\n--items lists its pending messages, effects and results\n" } else { "" };
+    format!("{summary}{table}{hint}{items}")
 }
 
 fn row(name: &str, version: &StateVersion) -> [String; 4] {
@@ -191,16 +212,11 @@ fn row(name: &str, version: &StateVersion) -> [String; 4] {
     let retained = version.retained_at_ms.filter(|it| *it < 1 << 47);
     let retained =
         retained.map(|it| format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(it)));
-    let json = version.state.get();
-    let mut preview: String = json.chars().take(PREVIEW_CHARS).collect();
-    if preview.len() < json.len() {
-        preview = format!("{preview}... ({} bytes)", json.len());
-    }
     [
         printable(name),
         version.checkpoints.to_string(),
         retained.map(|it| it.to_string()).unwrap_or_default(),
-        printable(&preview),
+        printable(&preview(version.state.get())),
     ]
 }
 

@@ -3,6 +3,9 @@
 use super::colour::paint;
 use crate::text;
 
+/// The number of characters of a JSON value that a cell shows.
+const PREVIEW_CHARS: usize = 80;
+
 /// Formats a header and rows. Each column is as wide as its widest cell.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     table_with_limits(head, rows, [usize::MAX; N])
@@ -46,6 +49,12 @@ fn line<const N: usize>(row: &[String; N], widths: &[usize; N]) -> String {
 /// Escapes `text` for a single terminal line. Returns `-` if it is empty.
 pub(super) fn printable(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text::printable(text) }
+}
+
+/// Returns the beginning of a JSON value, with its size if the rest is omitted.
+pub(super) fn preview(json: &str) -> String {
+    let start: String = json.chars().take(PREVIEW_CHARS).collect();
+    if start.len() < json.len() { format!("{start}... ({} bytes)", json.len()) } else { start }
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ mod health;
 mod health_checks;
 mod http;
 #[cfg(target_os = "linux")]
+mod items;
 mod jobs;
 #[cfg(target_os = "linux")]
 mod keys;

@@ -81,7 +81,9 @@ fn no_route_shows_env_values_to_the_read_token() {
     let get = |path: &str, token| request(&format!("GET {path}"), token, "");
     let api = member.agent.send(&get("/v1/openapi.json", "read")).json();
     let paths = api["paths"].as_object().unwrap().keys().map(String::as_str).chain(["/v1/live"]);
-    for path in paths.map(|path| path.replace("{id}", "p").replace("{name}", "a")) {
+    for path in
+        paths.map(|path| path.replace("{id}", "p").replace("{name}", "a").replace("{item}", "1"))
+    {
         let mut stream = open(&member.agent, &get(&path, "read"));
         let is_stream = read_until(&mut stream, "\r\n\r\n").contains("text/event-stream");
         let body = if is_stream {
@@ -95,9 +97,19 @@ fn no_route_shows_env_values_to_the_read_token() {
         assert!(member.agent.send(&get(path, "read")).body.contains(r#""PASSWORD":"<redacted>""#));
         assert!(member.agent.send(&get(path, "write")).body.contains(SECRET));
     }
-    for path in ["/v1/snapshot", "/v1/deploys", "/v1/children/p/state", "/v1/export?kind=idle"] {
+    for path in [
+        "/v1/snapshot",
+        "/v1/deploys",
+        "/v1/children/p/state",
+        "/v1/children/p/items",
+        "/v1/export?kind=idle",
+    ] {
         assert_eq!(member.agent.send(&get(path, "read")).status, 403);
     }
+    assert_eq!(
+        member.agent.send(&request("DELETE /v1/children/p/items/1", "read", "")).status,
+        403
+    );
     assert!(!member.log().contains(SECRET));
 }
 

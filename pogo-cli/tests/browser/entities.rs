@@ -196,7 +196,7 @@ fn page_of_an_idle_entity_shows_its_exact_state_until_it_is_removed() {
 }
 
 #[test]
-fn outbox_and_state_are_shown_only_with_full_access() {
+fn full_access_shows_the_outbox_and_the_state_and_cancels_a_message() {
     let service = Service::start("outbox");
     let receiver = hostile_name();
     service.store(&receiver, "");
@@ -209,9 +209,13 @@ fn outbox_and_state_are_shown_only_with_full_access() {
     wait_for_text(&mut page, "#child-entity pre", SECRET);
     let cells =
         page.value("[...document.querySelectorAll('.outbox td')].map(it => it.textContent)");
-    let target = format!("safe/{}", receiver.replace('\u{202e}', "\\u{202e}"));
-    assert_eq!(cells, json!([target, "add", u64::MAX.to_string(), "settle"]));
+    let target = format!("message to safe/{}", receiver.replace('\u{202e}', "\\u{202e}"));
+    assert_eq!(cells, json!([target, "add", u64::MAX.to_string(), "settle", "Cancel"]));
     assert_stays_text(&mut page, "outbox");
+    confirm(&mut page, ".outbox button");
+    wait_for_text(&mut page, ".outbox td", "cancelled message");
+    assert_eq!(page.value("document.querySelector('.outbox button').checkVisibility()"), false);
+    assert_stays_text(&mut page, "cancelled");
 
     page.value("sessionStorage.setItem('pogo-token', 'look'); location.reload()");
     wait_for_text(&mut page, "#child-entity", "only with the full-access token");

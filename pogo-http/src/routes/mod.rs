@@ -12,6 +12,7 @@ pub(crate) mod extract;
 mod filter;
 pub(crate) mod history;
 pub(crate) mod idle_entities;
+pub(crate) mod items;
 pub(crate) mod jobs;
 pub(crate) mod members;
 pub(crate) mod metrics;
