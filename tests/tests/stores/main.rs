@@ -32,6 +32,8 @@ mod documented_urls;
 #[cfg(test)]
 mod dumps;
 #[cfg(test)]
+mod effects;
+#[cfg(test)]
 mod entities;
 #[cfg(test)]
 mod epoch;
