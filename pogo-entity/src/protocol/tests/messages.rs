@@ -1,4 +1,4 @@
-//! Two senders each send two messages to one receiver.
+//! Two senders each send two messages to one receiver. In the default tier, the second sends only one.
 //!
 //! An attempt can be lost or handled in part, and its receipt can be lost. A copy of it can arrive at any later time and any
 //! number of times, as from an instance that froze after its gate. The receiver can restart. If its inbox is empty, that
@@ -9,6 +9,8 @@
 //!
 //! A third model adds an operator to the second. The operator cancels any message, or stops the sender and drops its row.
 //! A mark can vanish at any time, which also covers a receiver of release 0.5.0 that ignores it.
+
+use pogo_test_support::by_tier;
 
 use super::{Model, explore};
 use crate::protocol::{
@@ -236,7 +238,8 @@ impl World {
 impl Model for World {
     fn successors(&self, next: &mut Vec<Self>) {
         for sender in 0..self.senders.len() {
-            if self.senders[sender].sent < MESSAGES {
+            let limit = if sender == 0 { MESSAGES } else { by_tier(1, MESSAGES) };
+            if self.senders[sender].sent < limit {
                 next.push(self.after(|it| it.send(sender)));
             }
             for index in 0..self.senders[sender].parked.len() {
