@@ -78,7 +78,7 @@ async fn rolling_restart_repeats_no_effect(url: impl Fn(usize) -> String) {
         let local = members[at].which_children(Listing::Local).await.unwrap();
         assert!(local.iter().any(|it| it.status == Status::Running), "m{at} runs no order");
 
-        members[at].shutdown().await;
+        members[at].leave().within(WITHIN).await.unwrap();
         members[at] = start(at).await;
         for order in orders(&caller) {
             eventually("the result is stored", WITHIN, || async {
