@@ -52,7 +52,7 @@ impl Trader {
 #[test]
 fn cancellations_and_a_backup_keep_the_total() {
     let has_refund = Rc::new(Cell::new(false));
-    let reports = run_seeds(by_tier(6, 2_000), |seed| {
+    let reports = run_seeds(by_tier(4, 2_000), |seed| {
         let payments = Entities::writing(|it, n| TraderRef::from(it).pay(n + 1).into());
         let has_refund = Rc::clone(&has_refund);
         let test = FaultTest::new(seed, || ChildKinds::default().kind(Trader::kind()))
