@@ -1,0 +1,253 @@
+//! `pogo bench`: benchmarks a cluster of local processes and checks for lost or duplicate children.
+
+mod entities;
+mod options;
+#[cfg(any(feature = "etcd", feature = "redis"))]
+mod plain_writes;
+mod report;
+mod rolling;
+mod traffic;
+mod trial;
+mod wallets;
+
+use std::{
+    io,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use pogo::{AllBackends, BackendError, Backends, IdError, SpecError, placement::MaxLoad};
+use pogo_core::membership::MembershipError;
+
+pub(crate) use self::options::BenchCommand;
+pub use self::options::{BenchArgs, Scenario};
+use self::{
+    options::{ENTITIES, StateOptions},
+    report::{Printer, Row},
+    traffic::Meter,
+    trial::Plan,
+};
+use super::local_cluster::{FleetError, Template, TemplateError, with_calls};
+use crate::{client::ClientError, interrupts::Interrupts, verdict::Verdict};
+
+/// An error that aborted a benchmark.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BenchError {
+    /// The backend URL is invalid. Nothing was started.
+    #[error("--backend")]
+    Backend(#[from] BackendError),
+    /// Per-agent URLs cannot be derived from the backend URL. Nothing was started.
+    #[error("--backend")]
+    Template(#[from] TemplateError),
+    /// This system cannot freeze a process. Nothing was started.
+    #[error("--scenario heal freezes a process, which needs Unix")]
+    Heal,
+    /// The children of a frozen agent were not started elsewhere.
+    #[error("the children of the frozen agent {name} did not fail over within 60 s")]
+    NotTakenOver {
+        /// The name of the frozen agent.
+        name: String,
+    },
+    /// Too few agents for the scenario.
+    #[error("--scenario {scenario} needs --nodes {least} or more")]
+    Nodes {
+        /// The selected scenario.
+        scenario: Scenario,
+        /// The minimum number of agents.
+        least: u16,
+    },
+    /// The scenario needs at least one child.
+    #[error("--scenario {scenario} needs --children 1 or more")]
+    Children {
+        /// The selected scenario.
+        scenario: Scenario,
+    },
+    /// The children of the scenario have no state.
+    #[error("--state-bytes needs --scenario rolling or entities")]
+    Stateless,
+    /// The `--for` duration is too short to measure.
+    #[error("--for must be at least 1s")]
+    Looks,
+    /// Starting or controlling an agent process failed.
+    #[error(transparent)]
+    Fleet(#[from] FleetError),
+    /// An HTTP request to an agent failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A child's spec is invalid.
+    #[error(transparent)]
+    Spec(#[from] SpecError),
+    /// A name is invalid.
+    #[error(transparent)]
+    Id(#[from] IdError),
+    /// Some children did not start in time.
+    #[error("only {running} of {children} children are running after 60 s")]
+    NotRunning {
+        /// The number of running children.
+        running: usize,
+        /// The number of requested children.
+        children: usize,
+    },
+    /// An agent did not list all children as running in time.
+    #[error("{name} lists only {running} children as running after 60 s")]
+    NotVisible {
+        /// The name of the agent.
+        name: String,
+        /// The number of running children that the agent lists.
+        running: usize,
+    },
+    /// The load bound did not fill an agent in time.
+    #[error("an agent still runs fewer than {least} children after 60 s")]
+    NotBalanced {
+        /// The lower limit of each agent's load.
+        least: usize,
+    },
+    /// A phase of the `entities` scenario failed.
+    #[error("the {name} phase failed: {reason}")]
+    Workload {
+        /// The name of the phase.
+        name: String,
+        /// A description of the failure.
+        reason: String,
+    },
+    /// No agent is running.
+    #[error("no agent is running")]
+    NoMember,
+    /// Reading the store's traffic counters failed.
+    #[error(transparent)]
+    Store(#[from] MembershipError),
+    /// The backend has no readable traffic counters.
+    #[error(
+        "--scenario idle cannot read traffic counters for {scheme}://; use gossip://, libp2p://, etcd:// or redis://"
+    )]
+    NoMeter {
+        /// The backend's scheme.
+        scheme: String,
+    },
+    /// An expected traffic counter is missing from the metrics.
+    #[error("the metric {counter} is missing")]
+    NoCounter {
+        /// The name of the missing counter.
+        counter: &'static str,
+    },
+    /// A signal interrupted the benchmark.
+    #[error("interrupted by a signal")]
+    Interrupted,
+    /// A local I/O operation failed.
+    #[error(transparent)]
+    System(#[from] io::Error),
+    /// The scenario has no setting for its callers.
+    #[error("--callers needs --scenario entities")]
+    Callers,
+}
+
+impl BenchError {
+    /// Returns whether this is a usage error, such as an invalid option or input file.
+    pub const fn is_usage(&self) -> bool {
+        matches!(
+            self,
+            Self::Backend(_)
+                | Self::Template(_)
+                | Self::Heal
+                | Self::Nodes { .. }
+                | Self::Children { .. }
+                | Self::Stateless
+                | Self::Callers
+                | Self::Looks
+                | Self::NoMeter { .. }
+        )
+    }
+}
+
+/// Runs all trials and prints each result to stdout.
+///
+/// # Errors
+/// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
+pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
+    run_with(BenchCommand { args, state: StateOptions::default(), is_entities: false }).await
+}
+
+/// Like [`run`], with all flags of the command line.
+pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchError> {
+    let plan = plan(&command)?;
+    let BenchCommand { args, state, is_entities } = command;
+    let mut interrupts = Interrupts::listen()?;
+    let mut printer = Printer::new(args.json);
+    let mut verdict = Verdict::Kept;
+    for number in 1..=args.trials {
+        let results = tokio::select! {
+            results = plan.run(number) => results?,
+            () = interrupts.next() => return Err(BenchError::Interrupted),
+        };
+        if !results.is_clean() {
+            verdict = Verdict::Broken;
+        }
+        printer.add(Row {
+            scenario: if is_entities { ENTITIES.to_owned() } else { args.scenario.to_string() },
+            backend: plan.template.scheme().to_owned(),
+            nodes: args.nodes,
+            children: args.children,
+            state_bytes: state.state_bytes,
+            callers: state.callers,
+            max_load: args.max_load.map(MaxLoad::factor),
+            trial: number,
+            results,
+        })?;
+    }
+    printer.close()?;
+    Ok(verdict)
+}
+
+fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
+    let args = &command.args;
+    let state = command.state;
+    let is_entities = command.is_entities;
+    let scenario = args.scenario;
+    if scenario == Scenario::Heal && !cfg!(unix) {
+        return Err(BenchError::Heal);
+    }
+    let least = scenario.min_nodes();
+    if args.nodes < least {
+        return Err(BenchError::Nodes { scenario, least });
+    }
+    if args.children == 0 && scenario != Scenario::Idle && !is_entities {
+        return Err(BenchError::Children { scenario });
+    }
+    if state.state_bytes.is_some() && scenario != Scenario::Rolling && !is_entities {
+        return Err(BenchError::Stateless);
+    }
+    if state.callers.is_some() && !is_entities {
+        return Err(BenchError::Callers);
+    }
+    if args.looks < Duration::from_secs(1) {
+        return Err(BenchError::Looks);
+    }
+    let backend = if is_entities { with_calls(&args.backend) } else { args.backend.clone() };
+    let template = Template::new(&backend)?;
+    AllBackends::open(&backend)?;
+    let meter = Meter::of(&backend)?;
+    if scenario == Scenario::Idle && meter.is_none() {
+        return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
+    }
+    let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let nodes = args.nodes;
+    let children = args.children;
+    let looks = args.looks;
+    let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
+    Ok(Plan {
+        program,
+        scenario,
+        is_entities,
+        #[cfg(any(feature = "etcd", feature = "redis"))]
+        backend,
+        template,
+        nodes,
+        children,
+        state_bytes: state.state_bytes,
+        callers: state.callers,
+        looks,
+        max_load: args.max_load,
+        meter,
+        run_id,
+    })
+}
