@@ -267,7 +267,7 @@ impl Interface {
         #[cfg(not(feature = "tls"))]
         let acceptor = None;
         let closing = self.inner.closing.clone();
-        Server::start(listener, self.router(), Limits::for_process(), (closing, acceptor))
+        Server::start(listener, self.router(), Limits::for_process(), closing, acceptor)
     }
 
     /// Ends the background tasks, which hold supervisor handles.

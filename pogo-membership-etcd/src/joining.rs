@@ -265,7 +265,8 @@ impl<'a> Attempt<'a> {
             Arc::<dyn Clock>::clone(&self.join.clock),
             granted.renewed,
             self.remembered.clone(),
-            (Arc::clone(&self.connection), mark),
+            Arc::clone(&self.connection),
+            mark,
             sender.value_sizes(),
         ));
         let mut feed = Feed::new(sender);

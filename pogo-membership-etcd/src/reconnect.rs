@@ -56,7 +56,7 @@ async fn maintain(
     let mut is_current = true;
     let events = feed.event_sender();
     loop {
-        let serving = serve(shared, (&connection, mark), is_current, &mut outage, &events);
+        let serving = serve(shared, &connection, mark, is_current, &mut outage, &events);
         feed.learn_term(&connection, connection.term);
         let mut failure = tokio::select! {
             failure = keep_alive(shared, &connection) => disconnect_reason(failure),
@@ -96,7 +96,8 @@ async fn maintain(
 /// Offers the connection for requests until one of them fails. `is_current` means that it is registered already.
 async fn serve(
     shared: &Shared,
-    (connection, mark): (&Arc<Connection>, ConnectionId),
+    connection: &Arc<Connection>,
+    mark: ConnectionId,
     mut is_current: bool,
     outage: &mut Outage,
     events: &Sender,
@@ -104,7 +105,7 @@ async fn serve(
     let mut full = shared.full.subscribe();
     loop {
         if !is_current {
-            if let Err(disconnect) = take_over(shared, (connection, mark), outage, events).await {
+            if let Err(disconnect) = take_over(shared, connection, mark, outage, events).await {
                 return disconnect;
             }
             shared.link.set_up(Arc::clone(connection), mark);
@@ -153,7 +154,8 @@ async fn reopen(
 /// Lease renewal and the watch continue meanwhile.
 async fn take_over(
     shared: &Shared,
-    (connection, mark): (&Arc<Connection>, ConnectionId),
+    connection: &Arc<Connection>,
+    mark: ConnectionId,
     outage: &mut Outage,
     events: &Sender,
 ) -> Result<(), Disconnect> {

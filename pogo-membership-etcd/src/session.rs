@@ -80,7 +80,8 @@ impl Shared {
         clock: Arc<dyn Clock>,
         renewed: LastRenewal,
         remembered: RetainedState,
-        link: (Arc<Connection>, ConnectionId),
+        connection: Arc<Connection>,
+        mark: ConnectionId,
         sizes: Arc<ValueSizes>,
     ) -> Self {
         Self {
@@ -94,7 +95,7 @@ impl Shared {
             info: Mutex::new(info),
             memory: remembered.memory,
             early_expiry: remembered.early_expiry,
-            link: Link::new(NAME, link.0, link.1),
+            link: Link::new(NAME, connection, mark),
             lanes: Lanes::default(),
             sizes,
             written: AtomicI64::new(0),

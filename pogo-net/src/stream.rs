@@ -175,7 +175,7 @@ pub async fn dial_handshake(
     if *head == noise::ACCEPTED {
         let mut message = [0; noise::MESSAGE_BYTES];
         tcp.read_exact(&mut message).await?;
-        let (reply, (sealer, opener)) = noise::respond(security, (&hello, &dialling), &message)
+        let (reply, (sealer, opener)) = noise::respond(security, &hello, &dialling, &message)
             .map_err(|_error| Reject::Foreign)?;
         tcp.write_all(&reply).await?;
         return Ok(Authenticated { tcp, sealer, opener });

@@ -132,7 +132,8 @@ impl Replica {
     pub(super) fn advance(
         &mut self,
         from: u64,
-        (to, proof): (u64, Option<RecordSignature>),
+        to: u64,
+        proof: Option<RecordSignature>,
         members: Vec<MemberChanges>,
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut arrivals = Vec::new();

@@ -126,7 +126,7 @@ impl OwnedStore {
             Joined::Whole(delta) => {
                 let Delta { owner, from, to, members, proof, .. } = delta;
                 let replica = self.others.entry(owner).or_default();
-                let updates = replica.advance(from, (to, proof), members);
+                let updates = replica.advance(from, to, proof, members);
                 Applied::Changes { updates }
             }
         }

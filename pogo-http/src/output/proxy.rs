@@ -44,7 +44,7 @@ pub(crate) async fn forward(
 ) -> Result<Response, String> {
     let (address, is_encrypted) = http_address(peer).ok_or("it advertises no HTTP address")?;
     let boot = peer.id.boot.to_string();
-    let response = timeout(RESPONSE_TIMEOUT, send(api, (address, is_encrypted), &boot, path)).await;
+    let response = timeout(RESPONSE_TIMEOUT, send(api, address, is_encrypted, &boot, path)).await;
     let response = response.map_err(|_late| "the request timed out")?;
     let response = response.map_err(|why| format!("{address}: {why}"))?;
     if response.status() == StatusCode::UNAUTHORIZED {
@@ -72,7 +72,8 @@ fn ip_in(address: &str) -> Option<IpAddr> {
 
 async fn send(
     api: &Interface,
-    (address, is_encrypted): (SocketAddr, bool),
+    address: SocketAddr,
+    is_encrypted: bool,
     boot: &str,
     path: &str,
 ) -> Result<Response, Box<dyn std::error::Error + Send + Sync>> {

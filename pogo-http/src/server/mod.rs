@@ -72,7 +72,8 @@ impl Server {
         listener: TcpListener,
         router: Router,
         limits: Limits,
-        (closing, acceptor): (watch::Sender<bool>, Option<Acceptor>),
+        closing: watch::Sender<bool>,
+        acceptor: Option<Acceptor>,
     ) -> Self {
         let address = listener.local_addr().ok();
         let connections = Connections::new(router, limits, &closing, acceptor);
@@ -246,7 +247,8 @@ async fn begin<S>(
         let service =
             service_fn(|_request| std::future::ready(Ok(ApiError::encrypted().into_response())));
         return serve_http(
-            (WriteTimeout::new(stream, limits.stalled), from),
+            WriteTimeout::new(stream, limits.stalled),
+            from,
             service,
             activity,
             limits,
@@ -256,12 +258,12 @@ async fn begin<S>(
     }
     let stream = WriteTimeout::new(stream, limits.stalled);
     match acceptor {
-        None => serve_http((stream, from), service, activity, limits, closing).await,
+        None => serve_http(stream, from, service, activity, limits, closing).await,
         #[cfg(feature = "tls")]
         Some(acceptor) => {
             // If the handshake fails, there is no way to send an error response.
             if let Ok(Ok(stream)) = timeout(limits.idle, acceptor.accept(stream)).await {
-                serve_http((stream, from), service, activity, limits, closing).await;
+                serve_http(stream, from, service, activity, limits, closing).await;
             }
         }
     }
@@ -276,7 +278,8 @@ async fn is_encrypted(stream: &TcpStream) -> bool {
 }
 
 async fn serve_http<S, T>(
-    (stream, from): (T, SocketAddr),
+    stream: T,
+    from: SocketAddr,
     service: S,
     activity: Arc<Activity>,
     limits: Limits,
@@ -339,7 +342,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let router = router.route("/", get(|| async { "yes" }));
         let router = router.route("/healthz", get(|| async { "ok" }));
-        (address, Server::start(listener, router, limits, (watch::Sender::new(false), None)))
+        (address, Server::start(listener, router, limits, watch::Sender::new(false), None))
     }
 
     async fn ask(address: SocketAddr, path: &str) -> TcpStream {

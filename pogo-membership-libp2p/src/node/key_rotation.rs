@@ -51,7 +51,7 @@ impl Node {
                 continue;
             }
             let control = self.swarm.behaviour().calls.new_control();
-            let attempts = reauthenticate(control, Arc::clone(&self.security), (self.me, peer));
+            let attempts = reauthenticate(control, Arc::clone(&self.security), self.me, peer);
             let arrivals = self.shared.arrivals.clone();
             self.spawn(async move {
                 let has_key = timeout(TIMEOUT, attempts).await.unwrap_or(false);
@@ -74,11 +74,12 @@ impl Node {
 async fn reauthenticate(
     mut control: Control,
     security: Arc<SecurityContext>,
-    (me, peer): (Identity, Identity),
+    me: Identity,
+    peer: Identity,
 ) -> bool {
     loop {
         let outcome = match control.open_stream(peer.node(), PROTOCOL).await {
-            Ok(stream) => run_handshake(&mut stream.compat(), &security, (me, peer), true).await,
+            Ok(stream) => run_handshake(&mut stream.compat(), &security, me, peer, true).await,
             Err(error) => Err(io::Error::other(error).into()),
         };
         if !matches!(outcome, Err(HandshakeError::Broke(_))) {
@@ -100,9 +101,7 @@ async fn accept_loop(mut streams: IncomingStreams, security: Arc<SecurityContext
             handshakes.spawn(async move {
                 let mut stream = stream.compat();
                 // The peer that opened the stream acts on a failure.
-                drop(
-                    timeout(TIMEOUT, run_handshake(&mut stream, &security, (me, peer), true)).await,
-                );
+                drop(timeout(TIMEOUT, run_handshake(&mut stream, &security, me, peer, true)).await);
             });
         }
     }

@@ -70,7 +70,7 @@ impl Node {
         let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             let mut stream = Box::new(stream.compat());
-            let handshake = run_handshake(&mut *stream, &security, (me, peer), admits);
+            let handshake = run_handshake(&mut *stream, &security, me, peer, admits);
             let late = |_elapsed| Err(HandshakeError::Broke(io::ErrorKind::TimedOut.into()));
             let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(late);
             let stream = outcome.map(|()| stream);

@@ -86,7 +86,7 @@ pub(super) async fn open(
             names: config.allow.as_ref().map(AllowList::names).unwrap_or_default(),
         },
     };
-    let mut network = node(swarm, (key, me), config, cluster, (shared, arrivals)).await?;
+    let mut network = node(swarm, key, me, config, cluster, shared, arrivals).await?;
     let published = network.places.published.subscribe();
     let ways = Arc::clone(&network.ways);
     network.spawn(Arc::clone(&ways).accept_loop());
@@ -149,10 +149,12 @@ fn swarm(
 
 async fn node(
     mut swarm: Swarm<Behaviour>,
-    (key, me): (PeerKey, Identity),
+    key: PeerKey,
+    me: Identity,
     config: Libp2pConfig,
     cluster: ClusterName,
-    (shared, arrivals): (Shared<TaskEvent>, mpsc::UnboundedReceiver<TaskEvent>),
+    shared: Shared<TaskEvent>,
+    arrivals: mpsc::UnboundedReceiver<TaskEvent>,
 ) -> Result<Node, MembershipError> {
     // Wait until there is an address to advertise.
     let listening = async {

@@ -166,7 +166,8 @@ impl From<io::Error> for HandshakeError {
 pub(crate) async fn run_handshake(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     security: &SecurityContext,
-    (me, other): (Identity, Identity),
+    me: Identity,
+    other: Identity,
     admits: bool,
 ) -> Result<(), HandshakeError> {
     let mine = Hello {
@@ -336,8 +337,8 @@ mod tests {
         let you = peer();
         let (mut here, mut there): (DuplexStream, DuplexStream) = duplex(4096);
         let (one, other) = tokio::join!(
-            run_handshake(&mut here, one, (me, you), admits),
-            run_handshake(&mut there, other, (you, me), true),
+            run_handshake(&mut here, one, me, you, admits),
+            run_handshake(&mut there, other, you, me, true),
         );
         [one, other]
     }
@@ -391,7 +392,7 @@ mod tests {
             read_message::<Answer>(&mut there).await.unwrap()
         };
         let (outcome, told) =
-            tokio::join!(run_handshake(&mut here, &security, (me, you), true), replayed);
+            tokio::join!(run_handshake(&mut here, &security, me, you, true), replayed);
         assert!(matches!(outcome, Err(HandshakeError::Refused(RejectReason::Key))), "{outcome:?}");
         assert!(matches!(told, Answer::No(RejectReason::Key)), "{told:?}");
     }
@@ -402,7 +403,7 @@ mod tests {
             let (mut here, mut there) = duplex(4096);
             there.write_all(payload).await.unwrap();
             let outcome =
-                run_handshake(&mut here, &security("blue", None), (peer(), peer()), true).await;
+                run_handshake(&mut here, &security("blue", None), peer(), peer(), true).await;
             assert!(matches!(outcome, Err(HandshakeError::Foreign(_))), "{outcome:?}");
         }
     }

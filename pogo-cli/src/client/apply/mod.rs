@@ -66,10 +66,10 @@ pub(super) async fn run(args: &DeployArgs) -> Result<Answered, ClientError> {
     }
     let mut record = Record::new(args);
     if let Some(size) = args.rolling {
-        rolling::deploy(&cluster, (args, size), (&files, report), &mut record, &mut plan).await?;
+        rolling::deploy(&cluster, args, size, &files, report, &mut record, &mut plan).await?;
     } else {
         let record = (!plan.dry_run).then_some(&mut record);
-        report_changes(&cluster, (&files, &report), &before, record).await;
+        report_changes(&cluster, &files, &report, &before, record).await;
         if waits && plan.dry_run {
             plan.failed = preflight::unrunnable(&plan);
         } else if waits && plan.is_success() {
@@ -103,7 +103,8 @@ fn already_ran(report: &Report, plan: &Plan) -> Vec<ChildId> {
 /// Warns about the runs that changing all children at once interrupts, and records the changes. A dry run has no record.
 async fn report_changes(
     cluster: &Cluster<'_>,
-    (files, report): (&SpecFiles, &Report),
+    files: &SpecFiles,
+    report: &Report,
     before: &Children,
     record: Option<&mut Record>,
 ) {

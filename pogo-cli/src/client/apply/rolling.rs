@@ -40,8 +40,10 @@ use crate::{
 /// ends after the checks that precede the first change.
 pub(super) async fn deploy(
     cluster: &Cluster<'_>,
-    (args, batch_size): (&DeployArgs, NonZeroUsize),
-    (files, preview): (&SpecFiles, Report),
+    args: &DeployArgs,
+    batch_size: NonZeroUsize,
+    files: &SpecFiles,
+    preview: Report,
     record: &mut Record,
     plan: &mut Plan,
 ) -> Result<(), ClientError> {
@@ -67,7 +69,8 @@ pub(super) async fn deploy(
         cluster,
         journal: Journal::open(&specs, &cluster.members),
         specs,
-        pace: (batch_size, times),
+        batch_size,
+        times,
         record,
         watch: Watch::new(times),
         conflicts: Conflicts::default(),
@@ -88,7 +91,8 @@ pub(super) async fn deploy(
 struct Deploy<'a> {
     cluster: &'a Cluster<'a>,
     specs: Specs<'a>,
-    pace: (NonZeroUsize, Times),
+    batch_size: NonZeroUsize,
+    times: Times,
     journal: Journal,
     record: &'a mut Record,
     watch: Watch,
@@ -281,7 +285,7 @@ impl Deploy<'_> {
         mut remaining: Vec<ChildId>,
     ) -> Result<bool, ClientError> {
         let total = remaining.len();
-        let mut pacer = Pacer::new(self.pace.0, self.pace.1);
+        let mut pacer = Pacer::new(self.batch_size, self.times);
         let homes = self
             .record
             .changes
@@ -347,7 +351,7 @@ impl Deploy<'_> {
             self.record.save(self.cluster).await;
         }
         let result = self.rollback.insert(Plan::default());
-        Rollback::new(self.cluster, &self.record.changes, self.pace, result)
+        Rollback::new(self.cluster, &self.record.changes, self.batch_size, self.times, result)
             .run(failed.as_ref())
             .await?;
         if result.is_success() {

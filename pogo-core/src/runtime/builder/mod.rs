@@ -650,7 +650,7 @@ impl<B: Backends> Builder<B> {
         let mut sets = Vec::new();
         let mut seen = BTreeSet::new();
         for (name, specs) in std::mem::take(&mut self.sets) {
-            let set = DeclaredSet::new(&name, specs, (kinds, self.config.exclusivity), &mut seen)?;
+            let set = DeclaredSet::new(&name, specs, kinds, self.config.exclusivity, &mut seen)?;
             self.config.declared_lists.insert(set.name.clone(), set.digest);
             sets.push(Arc::new(set));
         }

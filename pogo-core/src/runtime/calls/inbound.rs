@@ -135,7 +135,7 @@ impl Inbound {
                     RequestHeader::Call { number, within_ms, child, kind, replies } => {
                         let deadline =
                             Instant::now() + Duration::from_millis(within_ms.min(MAX_TIMEOUT_MS));
-                        self.call(local_runs, (number, replies), (&child, &kind), deadline, body);
+                        self.call(local_runs, number, replies, (&child, &kind), deadline, body);
                     }
                     RequestHeader::Cancel { number: HEARTBEAT } => {
                         let alive = ResponseHeader { number: HEARTBEAT, outcome: Outcome::Taken };
@@ -156,7 +156,8 @@ impl Inbound {
     fn call(
         self: &Arc<Self>,
         local_runs: &LocalRuns,
-        (number, replies): (u64, bool),
+        number: u64,
+        replies: bool,
         (child, kind): (&ChildId, &str),
         deadline: Instant,
         request: Bytes,

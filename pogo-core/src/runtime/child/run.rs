@@ -185,9 +185,11 @@ impl Run {
     pub(in crate::runtime) fn new(
         start: StartChild,
         member: MemberName,
-        (fence, gate): (Option<Fence>, Arc<Gate>),
+        fence: Option<Fence>,
+        gate: Arc<Gate>,
         runtime: Handle,
-        (notices, supervisor): (UnboundedSender<Notice>, Option<Supervisor<()>>),
+        notices: UnboundedSender<Notice>,
+        supervisor: Option<Supervisor<()>>,
     ) -> Arc<Self> {
         Arc::new(Self {
             start,

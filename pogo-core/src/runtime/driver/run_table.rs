@@ -145,9 +145,15 @@ impl RunTable {
     ) {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
-        let line = (self.notices.clone(), self.supervisor.clone());
-        let guards = (fence, Arc::clone(&self.gate));
-        let run = Run::new(start, member, guards, self.runtime.clone(), line);
+        let run = Run::new(
+            start,
+            member,
+            fence,
+            Arc::clone(&self.gate),
+            self.runtime.clone(),
+            self.notices.clone(),
+            self.supervisor.clone(),
+        );
         if self.without_state == Some(id) {
             run.control().has_lost_state = true;
         }

@@ -38,11 +38,11 @@ fn connect(forged: &[u8]) -> Option<(Encryptor, Opener)> {
     let security = SecurityContext::new(&ClusterName::new("pogo").ok()?, Some(&key));
     let (hello, dialling) = security.dial(offer(&security, [1; 24])).ok()?;
     if let Some(message) = forged.first_chunk::<MESSAGE_BYTES>() {
-        let response = respond(&security, (&hello, &dialling), message);
+        let response = respond(&security, &hello, &dialling, message);
         assert!(response.is_err(), "a forged handshake message was accepted");
     }
     let (Accepting(mut state), first) = Accepting::start(&security, &hello).ok()?;
-    let (reply, (_, opener)) = respond(&security, (&hello, &dialling), &first).ok()?;
+    let (reply, (_, opener)) = respond(&security, &hello, &dialling, &first).ok()?;
     state.read_message(&reply, &mut []).ok()?;
     let session = Session::new(*state, security).ok()?;
     Some((Encryptor::new(Arc::new(session)), opener))

@@ -90,7 +90,8 @@ impl Accepting {
 /// Verifies the acceptor's message. Returns the dialler's reply and the stream's ciphers.
 pub(crate) fn respond(
     security: &SecurityContext,
-    (hello, dialling): (&Hello, &Dialling),
+    hello: &Hello,
+    dialling: &Dialling,
     message: &Message,
 ) -> Result<(Message, (Sealer, Opener)), snow::Error> {
     let mut state = builder(&dialling.keys, &prologue(security, hello))?.build_responder()?;

@@ -44,7 +44,7 @@ impl Member {
     fn connect(&self, to: &Self) -> (Ciphers, Ciphers) {
         let (hello, dialling) = self.hello(1);
         let (accepting, first) = Accepting::start(&to.security, &hello).unwrap();
-        let (reply, ours) = respond(&self.security, (&hello, &dialling), &first).unwrap();
+        let (reply, ours) = respond(&self.security, &hello, &dialling, &first).unwrap();
         (ours, accepting.finish(&to.security, &reply).unwrap())
     }
 
@@ -112,14 +112,14 @@ fn key_and_recorded_handshake_do_not_decrypt_a_stream() {
     let security = &member.security;
     let (hello, dialling) = member.hello(1);
     let (accepting, first) = Accepting::start(security, &hello).unwrap();
-    let (reply, _) = respond(security, (&hello, &dialling), &first).unwrap();
+    let (reply, _) = respond(security, &hello, &dialling, &first).unwrap();
     let (mut sealer, _) = accepting.finish(security, &reply).unwrap();
 
-    let (_, (_, mut replayed)) = respond(security, (&hello, &dialling), &first).unwrap();
+    let (_, (_, mut replayed)) = respond(security, &hello, &dialling, &first).unwrap();
     assert_eq!(replayed.open_bytes(&mut body(&mut sealer, b"secret")), Err(Refusal::Seal));
     assert!(Accepting::start(security, &hello).unwrap().0.finish(security, &reply).is_err());
     let (hello, dialling) = member.hello(2);
-    assert!(respond(security, (&hello, &dialling), &first).is_err());
+    assert!(respond(security, &hello, &dialling, &first).is_err());
 }
 
 #[test]

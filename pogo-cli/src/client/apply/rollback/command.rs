@@ -82,7 +82,7 @@ pub(crate) async fn run(args: RollbackArgs) -> Result<Answered, ClientError> {
     let size = args.rolling.or(record.rolling).unwrap_or(NonZeroUsize::MAX);
     let mut plan = Plan::default();
     plan.dry_run = args.dry_run;
-    let mut rollback = Rollback::new(&cluster, &record.changes, (size, times), &mut plan);
+    let mut rollback = Rollback::new(&cluster, &record.changes, size, times, &mut plan);
     if rollback.needs_confirmation(&args, &record).await? {
         client.show(&plan, Plan::to_text)?;
         return Ok(Answered::Refused);

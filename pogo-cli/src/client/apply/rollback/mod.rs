@@ -45,7 +45,8 @@ impl<'a> Rollback<'a> {
     pub(super) fn new(
         cluster: &'a Cluster<'a>,
         changes: &'a Changes,
-        (size, times): (NonZeroUsize, Times),
+        size: NonZeroUsize,
+        times: Times,
         plan: &'a mut Plan,
     ) -> Self {
         let mut conflicts = Conflicts::new(changes.values().filter_map(|it| it.previous.as_ref()));

@@ -63,7 +63,8 @@ impl DeclaredSet {
     pub(in crate::runtime) fn new(
         name: &str,
         specs: Vec<ChildSpec>,
-        (kinds, exclusivity): (&Kinds, Exclusivity),
+        kinds: &Kinds,
+        exclusivity: Exclusivity,
         seen: &mut BTreeSet<ChildId>,
     ) -> Result<Self, StartError> {
         if specs.len() > limits::SET_CHILDREN {
