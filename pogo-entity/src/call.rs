@@ -3,7 +3,12 @@
 use std::{fmt, marker::PhantomData, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use pogo_core::{id::ChildId, node::StartChildError, runtime::Supervisor, spec::ChildSpec};
+use pogo_core::{
+    id::ChildId,
+    node::StartChildError,
+    runtime::{Supervisor, internal::with_protocol},
+    spec::ChildSpec,
+};
 
 use crate::{
     Cause, Context, Entity, EntityError, EntityKind, Handlers, Json, Request, Response, Watch,
@@ -28,8 +33,8 @@ impl<E: Entity> EntityRef<E> {
     pub(crate) fn new<B>(member: &Supervisor<B>, spec: ChildSpec) -> Result<Self, StartChildError> {
         let id = spec.id.clone();
         let children = [
-            member.on_demand_with::<EntityKind<E>>(spec.clone())?.with_protocol(),
-            member.child_ref::<EntityKind<E>>(id.clone()).with_protocol(),
+            with_protocol(member.on_demand_with::<EntityKind<E>>(spec.clone())?),
+            with_protocol(member.child_ref::<EntityKind<E>>(id.clone())),
         ];
         let table = Handlers::<E>::of_entity().table;
         let inner = Reference::new(member.detached(), children, spec, Settings::of::<E>(), table)?;

@@ -5,7 +5,7 @@ use std::{any::TypeId, fmt, sync::Arc, time::Duration};
 use pogo_core::{
     id::IdError,
     node::{Consistency, MissingState, StartChildError},
-    runtime::{Callable, Child, ChildContext, EntitySettings, Exit, Supervisor},
+    runtime::{Callable, Child, ChildContext, EntitySettings, Exit, Supervisor, internal},
     spec::{ChildSpec, SpecError},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -193,13 +193,14 @@ impl<E: Entity> Child for EntityKind<E> {
 
     fn entity_settings(&self) -> Option<EntitySettings> {
         let settings = EntitySettings::new(E::CONSISTENCY, E::configure)
-            .with_metric_labels(|| (E::KIND, Handlers::<E>::of_entity().table.labels()));
-        Some(settings.with_state_edits(replacement::set::<E>, replacement::restore::<E>))
+            .with_state_edits(replacement::set::<E>, replacement::restore::<E>);
+        let labels = || (E::KIND, Handlers::<E>::of_entity().table.labels());
+        Some(internal::with_metric_labels(settings, labels))
     }
 
     fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {
         let inherited = cx.inherited().map(|it| it.map(Stored::erase));
-        run::start(Arc::<Definition<E>>::clone(&self.0), cx.with_state(), inherited)
+        run::start(Arc::<Definition<E>>::clone(&self.0), internal::with_state(cx), inherited)
     }
 }
 

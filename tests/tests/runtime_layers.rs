@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["child"],
     &["calls"],
     &["handle"],
-    &["operations"],
+    &["operations", "internal"],
     &["driver"],
     &["builder", "simulation"],
 ];
@@ -45,5 +45,5 @@ fn every_module_is_in_a_layer() {
     }
     let listed = LAYERS.concat().into_iter().chain(["mod"]).map(str::to_owned).collect();
     assert_eq!(entries, listed);
-    assert!(entries.len() <= 12, "put the new module in one of the groups");
+    assert!(entries.len() <= 13, "put the new module in one of the groups");
 }

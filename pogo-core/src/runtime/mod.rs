@@ -22,6 +22,8 @@ mod child;
 mod driver;
 mod error;
 mod handle;
+#[doc(hidden)]
+pub mod internal;
 mod messages;
 mod metrics;
 mod operations;

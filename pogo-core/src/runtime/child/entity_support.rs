@@ -24,7 +24,7 @@ use crate::{
 type StateEdit = fn(Option<&[u8]>, &[u8]) -> Result<Vec<u8>, String>;
 
 /// Returns the name of a kind, and the names under which its turns are counted.
-type MetricLabels = fn() -> (&'static str, Vec<&'static str>);
+pub(in crate::runtime) type MetricLabels = fn() -> (&'static str, Vec<&'static str>);
 
 /// The settings of a kind of entity.
 #[doc(hidden)]
@@ -49,12 +49,6 @@ impl EntitySettings {
     #[must_use]
     pub const fn with_state_edits(self, set: StateEdit, restore: StateEdit) -> Self {
         Self { set_state: Some(set), restore_state: Some(restore), ..self }
-    }
-
-    /// Makes a member export the kind's metrics before any of its entities has run.
-    #[must_use]
-    pub const fn with_metric_labels(self, labels: MetricLabels) -> Self {
-        Self { metric_labels: Some(labels), ..self }
     }
 
     /// Returns the spec with which this release would create the entity `id`.
@@ -112,8 +106,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
 
 impl<S> ChildContext<S> {
     /// Returns the same context with another state type.
-    #[doc(hidden)]
-    pub fn with_state<T>(self) -> ChildContext<T> {
+    pub(in crate::runtime) fn with_state<T>(self) -> ChildContext<T> {
         ChildContext::new(self.run)
     }
 

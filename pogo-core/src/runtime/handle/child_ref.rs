@@ -205,10 +205,8 @@ impl<C: Callable> ChildRef<C> {
         Self { entity: is_gated.then_some(EntityMode { consistency, exclusivity }), ..self }
     }
 
-    /// Returns a reference whose calls have the types of `P`, and still need a child of this kind. All entities thus share the
-    /// router's code.
-    #[doc(hidden)]
-    pub fn with_protocol<P: Callable>(self) -> ChildRef<P> {
+    /// Returns a reference whose calls have the types of `P`, and still need a child of this kind.
+    pub(in crate::runtime) fn with_protocol<P: Callable>(self) -> ChildRef<P> {
         let Self { router, id, spec, entity, kind, .. } = self;
         ChildRef { router, id, spec, entity, kind, protocol: PhantomData }
     }
