@@ -5,7 +5,7 @@
 
 use std::{
     mem,
-    pin::{Pin, pin},
+    pin::Pin,
     time::{Duration, SystemTime},
 };
 
@@ -28,7 +28,6 @@ use crate::{
     watch::waiters::Waiters,
 };
 
-const SPARE_REPLIES: usize = 4;
 /// The size of a state whose turns are so slow that few of them would finish during a write.
 const LARGE_STATE_BYTES: usize = 32 * 1024;
 /// The longest time for which the write of a large state waits for further turns that are ready to run.
@@ -216,9 +215,8 @@ impl Commits {
     /// Returns an error if the outcome of a write is unknown. The run must then end.
     pub(crate) async fn during<T>(
         &mut self,
-        work: impl Future<Output = T>,
+        mut work: Pin<&mut impl Future<Output = T>>,
     ) -> Result<T, ChildError> {
-        let mut work = pin!(work);
         loop {
             if let Some(output) = self.until_reset(work.as_mut()).await? {
                 return Ok(output);
@@ -331,7 +329,7 @@ impl Commits {
     }
 
     fn end_write(&mut self, result: Result<Option<Contents>, CheckpointError>) -> Exit {
-        let Some(mut write) = self.write.take() else { return Ok(()) };
+        let Some(write) = self.write.take() else { return Ok(()) };
         match result {
             Ok(Some(contents)) => {
                 if let Some(waiters) = &mut self.waiters
@@ -349,13 +347,8 @@ impl Commits {
             Err(error) => return self.fail(write, error),
         }
         self.meter.count_responses(write.replies.iter().map(|(_, it, _, turn)| (it, *turn)));
-        for (to, response, ..) in write.replies.drain(..) {
+        for (to, response, ..) in write.replies {
             to.send(response);
-        }
-        if self.waiting.is_empty() {
-            // Reuse the allocation, but do not keep that of a burst.
-            write.replies.shrink_to(SPARE_REPLIES);
-            self.waiting = write.replies;
         }
         self.dispatch();
         Ok(())

@@ -11,6 +11,7 @@ pub(crate) mod barriers;
 pub(crate) mod channel;
 pub(crate) mod inbox;
 pub(crate) mod inquiry;
+mod small_map;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tickets;

@@ -1,14 +1,11 @@
 //! The entity's side of tickets: it remembers the outcome of a write for as long as the caller may ask for it.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    ops::Not,
-    time::Duration,
-};
+use std::{collections::VecDeque, ops::Not, time::Duration};
 
 use pogo_core::id::BootId;
 use serde::{Deserialize, Serialize};
 
+use super::small_map::SmallMap;
 use crate::time::Time;
 
 /// How long a row outlasts its deadline. An entity that is created again relies on clocks that differ by less than this.
@@ -68,12 +65,12 @@ struct Row<R> {
 pub(crate) struct Tickets<R> {
     /// A ticket with a deadline up to this time may have been forgotten.
     horizon: Time,
-    callers: BTreeMap<BootId, Row<R>>,
+    callers: SmallMap<BootId, Row<R>>,
 }
 
 impl<R> Tickets<R> {
     pub(crate) const fn new() -> Self {
-        Self { horizon: Time::ZERO, callers: BTreeMap::new() }
+        Self { horizon: Time::ZERO, callers: SmallMap::new() }
     }
 
     pub(crate) fn is_unused(&self) -> bool {
@@ -107,8 +104,8 @@ impl<R> Tickets<R> {
 
     /// Records the outcome of a ticket that has none, and forgets those that its caller no longer awaits.
     pub(crate) fn record(&mut self, ticket: &Ticket, outcome: Outcome<R>) {
-        let empty = || Row { floor: 0, deadline: Time::ZERO, outcomes: VecDeque::new() };
-        let row = self.callers.entry(ticket.caller).or_insert_with(empty);
+        let empty = Row { floor: 0, deadline: Time::ZERO, outcomes: VecDeque::new() };
+        let row = self.callers.or_insert(ticket.caller, empty);
         row.floor = row.floor.max(ticket.floor);
         row.deadline = row.deadline.max(ticket.deadline);
         row.outcomes.drain(..row.position(row.floor));
@@ -116,7 +113,7 @@ impl<R> Tickets<R> {
     }
 
     pub(crate) fn expire(&mut self, now: Time) {
-        self.callers.retain(|_, row| {
+        self.callers.retain(|row| {
             let is_live = row.expiry() > now;
             if !is_live {
                 self.horizon = self.horizon.max(row.deadline);

@@ -200,14 +200,14 @@ impl<'a> Runner<'a> {
             let is_sending =
                 !self.commits.draft.outbox.is_empty() || !self.commits.stored.outbox.is_empty();
             let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
-            // The rarer futures are boxed, because every active entity would pay for their size.
+            // The futures are boxed, because every waiting entity would pay for their size.
             match next {
                 Some(Event::Alarm) => Box::pin(self.on_alarm()).await?,
                 Some(Event::Report(report)) => Box::pin(self.on_report(*report)).await?,
                 Some(Event::Request(request, to)) => match (&request.relayed, &request.watch) {
                     (Some(relayed), _) => Box::pin(self.on_relayed(relayed, to)).await?,
                     (None, Some(wait)) => self.on_wait(**wait, to),
-                    (None, None) => self.on_request(&request, to).await?,
+                    (None, None) => Box::pin(self.on_request(&request, to)).await?,
                 },
                 Some(Event::Stop) => return Ok(()),
                 // After a reset, the condition was that of the discarded draft.

@@ -1,6 +1,6 @@
 //! The requests of callers: reads, and writes with a key, with a ticket or with neither.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use pogo_core::{
     mutant::is_mutated,
@@ -73,7 +73,7 @@ impl Runner<'_> {
             handler.run(&mut *instance, &request.args).await
         };
         let turn = contain(child, handler.name, self.time_limit(time_left), turn);
-        let result = self.commits.during(span.around(turn)).await?;
+        let result = self.commits.during(pin!(span.around(turn))).await?;
         Ok(result.unwrap_or_else(Response::NotApplied))
     }
 

@@ -1,6 +1,6 @@
 //! One turn: a handler runs on a copy of the draft, and its changes then replace the draft or are discarded.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{mem, pin::pin, sync::Arc, time::Duration};
 
 use pogo_core::runtime::ChildError;
 use serde_json::value::RawValue;
@@ -117,7 +117,7 @@ impl<'a> Runner<'a> {
             }
             Ok(Turn::Unchanged(response))
         };
-        let result = commits.during(span.around(contain(child, name, limit, turn))).await?;
+        let result = commits.during(pin!(span.around(contain(child, name, limit, turn)))).await?;
         Ok(self.commits.refusal.clone().map_or(result, Err).unwrap_or_else(failed))
     }
 

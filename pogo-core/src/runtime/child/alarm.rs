@@ -72,7 +72,7 @@ impl Run {
     /// Ends the handler of the previous alarm, if there is one.
     fn end_alarm_handler(&self) {
         let mut control = self.control();
-        let alarm = &mut control.rare().alarm;
+        let Some(alarm) = control.used_alarm() else { return };
         if std::mem::take(&mut alarm.is_in_handler) {
             if let Some(number) = alarm.received {
                 self.notify(Notice::AlarmHandled(self.start.run, number));
@@ -168,7 +168,7 @@ impl<S> ChildContext<S> {
     pub async fn alarm_time(&self) -> Result<Option<SystemTime>, Stopped> {
         let id = self.id().clone();
         // The first value covers a change whose result arrives during the read, and the second a delivery.
-        let received = || self.run.control().rare().alarm.received;
+        let received = || self.run.control().used_alarm()?.received;
         let before = received();
         let alarm = self.supervisor()?.read(move |node| node.numbered_alarm(&id)).await?;
         let unreceived = alarm.filter(|(number, _)| ![before, received()].contains(&Some(*number)));
@@ -226,7 +226,7 @@ impl<S> ChildContext<S> {
     pub async fn alarm(&self) -> SystemTime {
         self.run.end_alarm_handler();
         let due = self.run.until(|control| {
-            let alarm = &mut control.rare().alarm;
+            let alarm = control.used_alarm()?;
             let (number, at) = alarm.due.take_if(|_| self.run.mailbox.begin_alarm())?;
             alarm.received = Some(number);
             alarm.is_in_handler = true;

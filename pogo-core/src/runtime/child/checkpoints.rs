@@ -1,19 +1,19 @@
 //! Tracks a run's checkpoint requests and its handover.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
 use super::{context::CheckpointError, run::Run};
-use crate::spec::limits;
+use crate::{runtime::primitives::short_queue, spec::limits};
 
 /// The checkpoint requests of one run, and the state that it hands over.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Checkpoints {
     /// The sequence number of the latest request.
     last: u64,
-    /// The requests that a caller waits for, with their results.
-    open: BTreeMap<u64, Option<Result<(), CheckpointError>>>,
+    /// The requests that a caller waits for, with their results. Sorted by sequence number.
+    open: VecDeque<(u64, Option<Result<(), CheckpointError>>)>,
     handover: Option<Handover>,
     /// The requests without a result that only confirm the state.
     confirmations: Vec<u64>,
@@ -35,7 +35,7 @@ impl Checkpoints {
     /// Registers a request and returns its sequence number.
     pub(super) fn begin(&mut self) -> u64 {
         self.last += 1;
-        self.open.insert(self.last, None);
+        short_queue::push(&mut self.open, (self.last, None));
         self.has_checkpoint = true;
         if let Some(handover) = &mut self.handover {
             handover.later += 1;
@@ -46,7 +46,7 @@ impl Checkpoints {
     /// Like [`begin`](Self::begin), for a request that replaces no state.
     pub(super) fn begin_confirmation(&mut self) -> u64 {
         self.last += 1;
-        self.open.insert(self.last, None);
+        short_queue::push(&mut self.open, (self.last, None));
         self.confirmations.push(self.last);
         self.last
     }
@@ -60,8 +60,24 @@ impl Checkpoints {
         {
             handover.later = handover.later.saturating_sub(1);
         }
-        if let Some(open) = self.open.get_mut(&number) {
+        if let Some(open) = self.result_of(number) {
             *open = Some(result);
+        }
+    }
+
+    fn position(&self, number: u64) -> Option<usize> {
+        self.open.binary_search_by_key(&number, |(open, _)| *open).ok()
+    }
+
+    /// Returns the place for the result of a request, unless the child has stopped waiting for it.
+    fn result_of(&mut self, number: u64) -> Option<&mut Option<Result<(), CheckpointError>>> {
+        let (_, result) = self.open.get_mut(self.position(number)?)?;
+        Some(result)
+    }
+
+    fn close(&mut self, number: u64) {
+        if let Some(index) = self.position(number) {
+            self.open.remove(index);
         }
     }
 
@@ -96,15 +112,13 @@ pub(super) struct Request<'a> {
 
 impl Request<'_> {
     pub(super) async fn result(self) -> Result<(), CheckpointError> {
-        self.run
-            .until(|control| control.states().checkpoints.open.get_mut(&self.number)?.take())
-            .await
+        self.run.until(|control| control.states().checkpoints.result_of(self.number)?.take()).await
     }
 }
 
 impl Drop for Request<'_> {
     fn drop(&mut self) {
-        self.run.control().states().checkpoints.open.remove(&self.number);
+        self.run.control().states().checkpoints.close(self.number);
     }
 }
 
@@ -135,6 +149,6 @@ mod tests {
         let first = checkpoints.begin();
         let second = checkpoints.begin();
         checkpoints.finish(second, Err(CheckpointError::Refused { reason: String::new() }));
-        assert!(checkpoints.open[&first].is_none());
+        assert!(checkpoints.result_of(first).unwrap().is_none());
     }
 }

@@ -144,6 +144,11 @@ impl Control {
         self.rare.is_some()
     }
 
+    /// Returns the state of the alarm without allocating it. A run may wait for an alarm that it never sets.
+    pub(super) fn used_alarm(&mut self) -> Option<&mut AlarmState> {
+        self.rare.as_mut().map(|it| &mut it.alarm)
+    }
+
     pub(super) fn rare(&mut self) -> &mut Rare {
         self.rare.get_or_insert_default()
     }
@@ -503,7 +508,7 @@ impl Drop for ExitNotice {
             if let Some(usage) = control.usage_at_exit(&self.reason) {
                 self.run.report_usage(usage);
             }
-            if has_failed && control.has_rare() && control.rare().alarm.is_unhandled() {
+            if has_failed && control.used_alarm().is_some_and(|it| it.is_unhandled()) {
                 self.run.notify(Notice::AlarmFailed(self.run.start.run));
             }
             (

@@ -1,4 +1,4 @@
-//! Clocks and a channel that do not depend on the rest of the runtime.
+//! Clocks, a channel and queues that do not depend on the rest of the runtime.
 //!
 //! Any thread may use them.
 
@@ -6,3 +6,4 @@ pub(super) mod clock;
 pub(super) mod fifo_watch;
 #[cfg(test)]
 pub(super) mod manual_clock;
+pub(super) mod short_queue;

@@ -83,7 +83,8 @@ impl IdleTimer {
             let received = run.mailbox.received();
             let mut left = self.time_left(received);
             if left.is_zero() {
-                if may_go_idle(run).await
+                // The query is boxed, because every waiting run would pay for its size.
+                if Box::pin(may_go_idle(run)).await
                     && !holds_guard(run)
                     && run.mailbox.close_if_unused(received)
                 {

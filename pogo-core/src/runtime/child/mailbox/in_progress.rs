@@ -13,6 +13,8 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
+use crate::runtime::primitives::short_queue;
+
 #[derive(Debug, Default)]
 pub(super) struct InProgress {
     /// The sequence number of each request, and its deadline if its caller is waiting. Sorted by number.
@@ -61,7 +63,7 @@ impl InProgress {
     }
 
     pub(super) fn begin(&mut self, request: u64, caller_waits_until: Option<Instant>) {
-        self.read.push_back((request, caller_waits_until));
+        short_queue::push(&mut self.read, (request, caller_waits_until));
     }
 
     /// Records that the caller of a request has stopped waiting. Returns its deadline if the request is in progress.

@@ -29,7 +29,10 @@ use self::{
     losses::Losses, overload::Load, responsiveness::Responsiveness,
 };
 use super::run::Run;
-use crate::{runtime::messages::response::Unread, spec::limits};
+use crate::{
+    runtime::{messages::response::Unread, primitives::short_queue},
+    spec::limits,
+};
 
 /// A bounded FIFO queue of requests for one run.
 #[derive(Default)]
@@ -99,7 +102,7 @@ impl Mailbox {
                 queue.bytes += bytes;
                 queue.responsiveness.on_arrival(|| envelope.queued);
                 let number = queue.last;
-                queue.waiting.push_back((number, envelope));
+                short_queue::push(&mut queue.waiting, (number, envelope));
                 self.unlock(queue);
                 self.arrived.notify_one();
                 return Ok(number);
