@@ -21,11 +21,13 @@ impl Digest {
         Self(xxh3_64_with_seed(bytes, self.0))
     }
 
+    #[inline]
     fn text(self, text: &str) -> Self {
         self.bytes(text.as_bytes())
     }
 
     /// This is the finalizer of SplitMix, so the result is never a linear function of its input.
+    #[inline]
     const fn mix(self, number: u64) -> Self {
         let mut it = (self.0.rotate_left(23) ^ number).wrapping_add(0x9e37_79b9_7f4a_7c15);
         it = (it ^ (it >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,10 +39,17 @@ impl Digest {
         self.mix(tag as u64)
     }
 
+    /// Like [`tag`](Self::tag), for a digest that is mixed again anyway. The compiler computes `salt`.
+    #[inline]
+    const fn salted(self, salt: Self) -> Self {
+        Self(self.0 ^ salt.0)
+    }
+
     fn variant(self, name: &str, index: u32) -> Self {
         self.tag(Tag::Variant).text(name).mix(index.into())
     }
 
+    #[inline]
     const fn begin(self) -> Compound {
         Compound { ordered: self, unordered: 0, key: 0 }
     }
@@ -65,11 +74,20 @@ enum Tag {
     Map,
 }
 
-/// Implements the methods of `Serializer` for integers. The length of the bytes tells their widths apart.
+fn to_u64(integer: impl TryInto<u64>) -> Option<u64> {
+    integer.try_into().ok()
+}
+
+/// Implements the methods of `Serializer` for integers. Each width has its own digest.
 macro_rules! integers {
     ($tag:ident: $($method:ident($type:ty))*) => {$(
+        #[inline]
         fn $method(self, v: $type) -> Result<u64, Error> {
-            Ok(self.tag(Tag::$tag).bytes(&v.to_le_bytes()).0)
+            let salted = self.salted(const { Self(size_of::<$type>() as u64).tag(Tag::$tag) });
+            Ok(match to_u64(v) {
+                Some(small) => salted.mix(small).0,
+                None => salted.bytes(&v.to_le_bytes()).0,
+            })
         }
     )*};
 }
@@ -110,8 +128,9 @@ impl Serializer for Digest {
         Ok(self.tag(Tag::Char).mix(v.into()).0)
     }
 
+    #[inline]
     fn serialize_str(self, v: &str) -> Result<u64, Error> {
-        Ok(self.tag(Tag::String).text(v).0)
+        Ok(self.salted(const { Self(0).tag(Tag::String) }).text(v).0)
     }
 
     fn serialize_bytes(self, v: &[u8]) -> Result<u64, Error> {
@@ -131,7 +150,7 @@ impl Serializer for Digest {
     }
 
     fn serialize_unit_struct(self, name: &'static str) -> Result<u64, Error> {
-        Ok(self.tag(Tag::Struct).text(name).0)
+        Ok(self.salted(const { Self(0).tag(Tag::Struct) }).text(name).0)
     }
 
     fn serialize_unit_variant(
@@ -148,7 +167,7 @@ impl Serializer for Digest {
         name: &'static str,
         value: &T,
     ) -> Result<u64, Error> {
-        value.serialize(self.tag(Tag::Struct).text(name))
+        value.serialize(self.salted(const { Self(0).tag(Tag::Struct) }).text(name))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -170,7 +189,7 @@ impl Serializer for Digest {
     }
 
     fn serialize_tuple_struct(self, name: &'static str, _: usize) -> Result<Compound, Error> {
-        Ok(self.tag(Tag::Struct).text(name).begin())
+        Ok(self.salted(const { Self(0).tag(Tag::Struct) }).text(name).begin())
     }
 
     fn serialize_tuple_variant(
@@ -187,8 +206,9 @@ impl Serializer for Digest {
         Ok(self.tag(Tag::Map).begin())
     }
 
+    #[inline]
     fn serialize_struct(self, name: &'static str, _: usize) -> Result<Compound, Error> {
-        Ok(self.tag(Tag::Struct).text(name).begin())
+        Ok(self.salted(const { Self(0).tag(Tag::Struct) }).text(name).begin())
     }
 
     fn serialize_struct_variant(
@@ -212,6 +232,7 @@ struct Compound {
 }
 
 impl Compound {
+    #[inline]
     const fn finish(self) -> u64 {
         self.ordered.mix(self.unordered).0
     }
