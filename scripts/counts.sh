@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Counts what starts, a failover and a join cost three nodes together, and fails where one is above its bound. Counts are
-# the same however busy the machine is. Needs valgrind.
+# the same however busy the machine is. Also counts the heap of an active entity. Needs valgrind.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -12,8 +12,10 @@ BOUNDS=(
     "failover 12 6 91000 100"
     "join 325 22 452000 100"
 )
+ENTITIES=200
+ENTITY_BYTES=10400
 
-cargo build --locked --quiet --workspace --example counted
+cargo build --locked --quiet --workspace --example counted --example counted_entities
 program=${CARGO_TARGET_DIR:-target}/debug/examples/counted
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -37,6 +39,12 @@ each() {
     echo $((${number:?$1 does not say $2} / CHILDREN))
 }
 
+# Prints the peak heap of a member with $1 active entities.
+heap_with_entities() {
+    valgrind --tool=dhat --fair-sched=yes --dhat-out-file=/dev/null --log-file="$folder/entities" "${program}_entities" "$1" || return
+    sed -nE 's/.*At t-gmax: +([0-9,]+).*/\1/p' "$folder/entities" | tr -d ,
+}
+
 steps=() above=0
 count
 for row in "${BOUNDS[@]}"; do
@@ -50,5 +58,10 @@ for row in "${BOUNDS[@]}"; do
         if ((cost > bounds[at + 1])); then above=$((above + 1)); fi
     done
 done
-echo "summary: $above of $((${#BOUNDS[@]} * ${#UNITS[@]})) counts above their bounds"
+with_one=$(heap_with_entities 1)
+with_more=$(heap_with_entities $((1 + ENTITIES)))
+cost=$(((${with_more:?} - ${with_one:?}) / ENTITIES))
+printf '%-9s %7d of at most %7d %s\n' entities "$cost" $ENTITY_BYTES "bytes an active entity"
+if ((cost > ENTITY_BYTES)); then above=$((above + 1)); fi
+echo "summary: $above of $((${#BOUNDS[@]} * ${#UNITS[@]} + 1)) counts above their bounds"
 ((above == 0))
