@@ -103,8 +103,7 @@ impl<B> Supervisor<B> {
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
     /// The states of absent children are written before the first spec, so a message that creates its receiver finds the saved
-    /// state. Revived and existing entities wait for each other before they send, for at most 45 s.
-    /// An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
+    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
     /// the mode that this cluster gives new ones.
     ///
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
@@ -141,10 +140,10 @@ impl<B> Supervisor<B> {
     /// 2. The states of all children that the cluster lacks. A message that creates its receiver early therefore finds the saved state.
     /// 3. The specs of paused, stopped and finished children, so that no message starts them.
     /// 4. The entities that have neither an outbox nor an alarm.
-    /// 5. All other children.
+    /// 5. The other entities that are revived or already exist. Each is paused until this step ends, for at most 45 s.
+    /// 6. All other children.
     ///
-    /// Step 2 does not protect a child that is revived or already exists. Children that are not in the snapshot are
-    /// left alone.
+    /// Children that are not in the snapshot are left alone.
     ///
     /// | The cluster has | Result |
     /// |---|---|
