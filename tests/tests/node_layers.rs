@@ -9,7 +9,7 @@ const LAYERS: &[&[&str]] = &[
     &["wire", "history"],
     &["cluster"],
     &["register"],
-    &["outbox"],
+    &["send_queue"],
     &["disruption"],
     &["child"],
     &["table"],

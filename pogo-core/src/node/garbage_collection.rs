@@ -12,8 +12,8 @@ use super::{
     Feature, MembershipRequest, Node,
     child::{AlarmCopy, Child, state},
     history::Delivery,
-    outbox::{Lookup, Open},
     register::Desired,
+    send_queue::{Lookup, Open},
     wire::{SharedKey, alarm_key, crashes_key, spec_key, state_key},
 };
 use crate::{
@@ -187,7 +187,7 @@ impl Node {
             && !record.stamp.version.is_declared()
         {
             record.stamp.version = record.stamp.version.pinned();
-            self.outbox.put_in_background(spec_key(id), record);
+            self.send_queue.put_in_background(spec_key(id), record);
         }
     }
 
@@ -261,7 +261,7 @@ impl Node {
                 && self.age_of(stamp.version.written_at(), None) >= self.config.retention
         };
         match self.child_record(&key).filter(|it| !is_garbage(it)) {
-            Some((_, stamp)) => self.outbox.get(key, Lookup::Gone(stamp)),
+            Some((_, stamp)) => self.send_queue.get(key, Lookup::Gone(stamp)),
             None => self.drop_shared(&key),
         }
     }

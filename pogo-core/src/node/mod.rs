@@ -38,10 +38,10 @@ mod idle_state;
 mod invariants;
 #[cfg(feature = "runtime")]
 pub(crate) mod mode_changes;
-mod outbox;
 mod register;
 mod requests;
 mod saved_child;
+mod send_queue;
 mod session;
 pub(crate) mod sets;
 mod signals;
@@ -66,8 +66,8 @@ use self::{
     decision::{Gates, LostMembers, Moves, Validity},
     disruption::Disruptions,
     garbage_collection::Collector,
-    outbox::Outbox,
     requests::{Departure, Requests},
+    send_queue::SendQueue,
     session::Publisher,
     table::{Children, ForkTable},
     timers::{Timer, Timers},
@@ -139,7 +139,7 @@ pub struct Node {
     publisher: Publisher,
     /// The signals that this member has raised, oldest first.
     signals: Vec<Signal>,
-    outbox: Outbox,
+    send_queue: SendQueue,
     requests: Requests,
     departure: Departure,
     collector: Collector,
@@ -187,7 +187,7 @@ impl Node {
             balancer: Balancer::default(),
             publisher: Publisher::default(),
             signals: Vec::new(),
-            outbox: Outbox::default(),
+            send_queue: SendQueue::default(),
             requests: Requests::default(),
             departure: Departure::default(),
             collector: Collector::default(),
@@ -208,7 +208,7 @@ impl Node {
             self.emit_event(change);
         }
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
-        self.outbox.set_time(self.now.mono);
+        self.send_queue.set_time(self.now.mono);
         self.fire_timers();
         self.on_input(input);
         self.update_failures();
@@ -336,7 +336,7 @@ impl Node {
                 Timer::Probation => self.failures.invalidate(),
                 Timer::MassLoss => self.end_mass_loss(),
                 Timer::Retry => {
-                    self.outbox.retry();
+                    self.send_queue.retry();
                     self.publisher.resume();
                 }
                 Timer::Child(id) => self.on_child_due(&id),

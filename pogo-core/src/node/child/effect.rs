@@ -8,7 +8,7 @@ use crate::{
         Output,
         cluster::Requirement,
         disruption::{Condition, StopProgress},
-        outbox::Lookup,
+        send_queue::Lookup,
     },
     record::{Key, Record},
     spec::ChildSpec,

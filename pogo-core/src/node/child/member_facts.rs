@@ -9,7 +9,7 @@ use crate::{
         Config, Feature,
         cluster::{Leaving, Liveness, Members, Pools, Requirement, Session, grace, requirement},
         disruption::Disruptions,
-        outbox::Outbox,
+        send_queue::SendQueue,
     },
     spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
     time::{Now, Timestamp},
@@ -28,7 +28,7 @@ pub(in crate::node) struct MemberFacts<'a> {
     /// How many times this member has gained a quorum (R17).
     pub(in crate::node) quorum_gains: u64,
     pub(in crate::node) leaving: Leaving,
-    pub(in crate::node) outbox: &'a Outbox,
+    pub(in crate::node) send_queue: &'a SendQueue,
     pub(in crate::node) disruptions: &'a Disruptions,
 }
 
@@ -106,10 +106,10 @@ impl MemberFacts<'_> {
     pub(in crate::node) fn can_store(&self) -> bool {
         let is_store = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
         let is_degraded = is_store && self.session.health != Health::Healthy;
-        self.session.is_live() && !is_degraded && !self.outbox.is_state_failing()
+        self.session.is_live() && !is_degraded && !self.send_queue.is_state_failing()
     }
 
     pub(in crate::node) fn has_store_capacity(&self) -> bool {
-        self.disruptions.reservations.has_capacity(self.outbox.bulk_bytes())
+        self.disruptions.reservations.has_capacity(self.send_queue.bulk_bytes())
     }
 }

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     id::StateSequence,
     membership::{MembershipError, Put},
-    node::{StateSummary, outbox::ChildWrite},
+    node::{StateSummary, send_queue::ChildWrite},
     record::{Record, Stamp},
 };
 

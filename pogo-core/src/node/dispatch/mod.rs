@@ -26,7 +26,7 @@ macro_rules! member_facts {
             liveness: &$node.validity.liveness,
             quorum_gains: $node.validity.returns(),
             leaving: $node.departure.leaving(),
-            outbox: &$node.outbox,
+            send_queue: &$node.send_queue,
             disruptions: &$node.disruptions,
         }
     };
@@ -80,14 +80,14 @@ impl Node {
             Effect::ReportDeferred => self.defer_report(id),
             Effect::Write(write) => {
                 let (put, purpose) = write.into_parts(id);
-                self.outbox.put(put, purpose);
+                self.send_queue.put(put, purpose);
             }
-            Effect::CancelStateWrites => self.outbox.cancel_state_writes(id),
-            Effect::ReadState(lookup) => self.outbox.get(state_key(id), lookup),
+            Effect::CancelStateWrites => self.send_queue.cancel_state_writes(id),
+            Effect::ReadState(lookup) => self.send_queue.get(state_key(id), lookup),
             Effect::Merge(key, record) => self.merge_shared(&key, record),
             Effect::KeepRecord(key) => self.session.diff.observe_answered(&key),
-            Effect::AcquireClaim => self.outbox.acquire(id.clone()),
-            Effect::ReleaseClaim => self.outbox.release(id.clone()),
+            Effect::AcquireClaim => self.send_queue.acquire(id.clone()),
+            Effect::ReleaseClaim => self.send_queue.release(id.clone()),
             Effect::WatchValidity(requirement) => {
                 if let Some(deadline) = self.validity.watch(requirement, &self.members) {
                     self.timers.arm_by(Timer::Validity, deadline);

@@ -9,7 +9,7 @@ use std::{collections::VecDeque, sync::Arc};
 use super::{in_flight::Change, outcome::timed_out};
 use crate::{
     id::RequestId,
-    node::{Node, Reply, RequestError, StartChildError, StartMode, outbox::ChangeId},
+    node::{Node, Reply, RequestError, StartChildError, StartMode, send_queue::ChangeId},
     spec::ChildSpec,
     time::Timestamp,
 };

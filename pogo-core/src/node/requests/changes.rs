@@ -11,8 +11,8 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         child::Child,
         history::SpecPosition,
-        outbox::{ChangeId, Lookup, Purpose},
         register::{self, Desired, Intent, Transition, Writer},
+        send_queue::{ChangeId, Lookup, Purpose},
         wire::{SpecRecord, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
@@ -75,7 +75,7 @@ impl Node {
                     self.finish_first(&id, reply);
                 }
                 Next::Read => {
-                    self.outbox.get(spec_key(child), Lookup::Change(id));
+                    self.send_queue.get(spec_key(child), Lookup::Change(id));
                     self.set_in_flight(child);
                 }
                 Next::Repeat(record) => self.repeat(&id, record),
@@ -120,7 +120,7 @@ impl Node {
             author != self.boot
                 && self.members.is_active(author)
                 && [author, self.boot].into_iter().all(|it| self.members.role(it) != Role::Client)
-                && !self.outbox.has_given_up_writes()
+                && !self.send_queue.has_given_up_writes()
         };
         let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));
         let unshared = known.filter(|stamp| open.shared < Some(*stamp));
@@ -133,7 +133,7 @@ impl Node {
 
     fn repeat(&mut self, id: &ChangeId, record: Record) {
         let put = Put { key: spec_key(&id.child), record, expect: Expect::Newer };
-        self.outbox.put(put, Purpose::Change(id.clone()));
+        self.send_queue.put(put, Purpose::Change(id.clone()));
         self.set_in_flight(&id.child);
         if let Some(open) = self.current(id) {
             open.is_repeat = true;
@@ -278,9 +278,9 @@ impl Node {
         };
         let put = Put { key: spec_key(child), record, expect };
         if is_wake && self.session.has_compare_and_set() {
-            self.outbox.put_wake(put, Purpose::Change(id.clone()));
+            self.send_queue.put_wake(put, Purpose::Change(id.clone()));
         } else {
-            self.outbox.put(put, Purpose::Change(id.clone()));
+            self.send_queue.put(put, Purpose::Change(id.clone()));
         }
         None
     }
@@ -294,7 +294,7 @@ impl Node {
             && desired.stamp().stage != Stage::Done
             && let Some(record) = self.children.get(id).and_then(|it| it.staged_record(Stage::Done))
         {
-            self.outbox.put_in_background(spec_key(id), record);
+            self.send_queue.put_in_background(spec_key(id), record);
         }
     }
 

@@ -11,7 +11,7 @@ use crate::{
     id::{ChildId, RequestId},
     node::{
         Node, Output, Reply, Started, Terminated,
-        outbox::ChangeId,
+        send_queue::ChangeId,
         sets::{Action, Stored},
         wire::Declaration,
     },

@@ -135,7 +135,7 @@ impl Node {
     /// Reports all unacknowledged state writes as lost, because this member is about to leave.
     pub(super) fn report_unfinished_exports(&mut self) {
         let own = self.children.local().filter_map(|(id, child)| child.exporting().map(|_| id));
-        for id in own.chain(self.outbox.forwarded()).cloned().collect::<BTreeSet<_>>() {
+        for id in own.chain(self.send_queue.forwarded()).cloned().collect::<BTreeSet<_>>() {
             let reason = "the member shut down before the backend acknowledged the state";
             self.report_state_lost(&id, reason);
         }

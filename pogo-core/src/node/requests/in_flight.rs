@@ -14,8 +14,8 @@ use crate::{
     membership::MembershipError,
     node::{
         Reply, RequestError, StartMode, Started,
-        outbox::ChangeId,
         register::Transition,
+        send_queue::ChangeId,
         wire::{Declaration, DrainOrder, SpecRecord},
     },
     record::{Stamp, Version},

@@ -10,7 +10,7 @@ use crate::{
     membership::Guarantee,
     node::{
         Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
-        is_long_enough_a_lease, outbox::ChangeId, register::Transition,
+        is_long_enough_a_lease, register::Transition, send_queue::ChangeId,
     },
     spec::{ChildSpec, Exclusivity},
 };

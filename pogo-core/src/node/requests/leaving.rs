@@ -11,7 +11,7 @@ use crate::{
         Feature, MembershipRequest, Node, Output, Reply, RequestError,
         child::{Child, Phase, state},
         cluster::Leaving,
-        outbox::Open,
+        send_queue::Open,
         timers::Timer,
         wire::OwnedKey,
     },
@@ -157,7 +157,7 @@ impl Node {
     }
 
     fn is_flushed(&self) -> bool {
-        !self.session.is_live() || (self.publisher.is_idle() && !self.outbox.has_puts())
+        !self.session.is_live() || (self.publisher.is_idle() && !self.send_queue.has_puts())
     }
 
     /// Leaves the cluster, which tells the other members that no child runs here.

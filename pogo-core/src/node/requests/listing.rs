@@ -317,7 +317,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the writes that the backend has not acknowledged for 10 s, if there are any.
     pub fn stuck_writes(&self) -> Option<StuckWrites> {
-        self.0.outbox.stuck_writes()
+        self.0.send_queue.stuck_writes()
     }
 
     /// Returns a child's spec unless the child has ended. The child may be idle or paused.

@@ -11,7 +11,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Event, Feature, Node, Output, Reply, RequestError,
-        outbox::Purpose,
+        send_queue::Purpose,
         timers::Timer,
         wire::{DrainOrder, MemberRecord, member_key, to_json},
     },
@@ -94,7 +94,7 @@ impl Node {
         };
         let record = self.generators.new_record(self.now, self.boot, Some(bytes));
         let put = Put { key: member_key(&change.name), record, expect: Expect::Newer };
-        self.outbox.put(put, Purpose::MemberChange(request));
+        self.send_queue.put(put, Purpose::MemberChange(request));
     }
 
     pub(super) fn on_member_change_overdue(&mut self, request: RequestId) {

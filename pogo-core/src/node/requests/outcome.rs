@@ -9,7 +9,7 @@ use super::in_flight::OpenChange;
 use crate::{
     id::RequestId,
     membership::MembershipError,
-    node::{Node, Reply, RequestError, outbox::Purpose},
+    node::{Node, Reply, RequestError, send_queue::Purpose},
 };
 
 const BACKEND: &str = "the backend";
@@ -61,7 +61,7 @@ impl Node {
 
     /// Drops the unsent writes of a request, and marks those in flight as possibly applied.
     pub(super) fn abandon_writes(&mut self, request: RequestId) {
-        for purpose in self.outbox.forget_request(request) {
+        for purpose in self.send_queue.forget_request(request) {
             self.note_change_failure(&purpose, None);
         }
     }

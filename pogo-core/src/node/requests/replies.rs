@@ -13,7 +13,7 @@ use crate::{
     membership::MembershipError,
     mutant::is_mutated,
     node::{
-        Event, Node, Output, Reply, RequestError, StartChildError, Started, outbox::ChangeId,
+        Event, Node, Output, Reply, RequestError, StartChildError, Started, send_queue::ChangeId,
         timers::Timer,
     },
 };

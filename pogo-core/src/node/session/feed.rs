@@ -22,7 +22,7 @@ impl Node {
         self.end_eviction();
         self.session.diff = ViewDiff::default();
         self.publisher.begin_session();
-        self.outbox.begin_session(self.session.has_compare_and_set());
+        self.send_queue.begin_session(self.session.has_compare_and_set());
         self.set_my_status(MemberStatus::Joining);
     }
 
@@ -98,7 +98,7 @@ impl Node {
             }
         }
         self.note_loss();
-        self.outbox.resume();
+        self.send_queue.resume();
         if self.session.may_have_stale_records() {
             self.sweep_shared(gone);
         }
@@ -144,7 +144,7 @@ impl Node {
             }
         } else {
             // A member that joins now would start the children whose reports it does not see.
-            self.outbox.resume();
+            self.send_queue.resume();
             self.publisher.resume();
         }
     }

@@ -1,8 +1,8 @@
-//! Sends the requests that the outbox has queued.
+//! Sends the requests that the send queue has queued.
 
 use crate::{
     membership::MembershipRequest,
-    node::{Node, Output, outbox::Open},
+    node::{Node, Output, send_queue::Open},
 };
 
 /// The batch size in a small cluster. Other members process one batch while the next is sent.
@@ -17,7 +17,7 @@ const BATCH_PER_MEMBER: usize = 64;
 
 impl Node {
     pub(in crate::node) fn send_request(&mut self, open: Open, request: MembershipRequest) {
-        let id = self.outbox.open(open);
+        let id = self.send_queue.open(open);
         self.emit(Output::Membership(id, request));
     }
 
@@ -33,7 +33,7 @@ impl Node {
         }
         let size = self.batch_size();
         let is_held = self.publisher.is_held;
-        self.outbox
+        self.send_queue
             .flush(size, is_held, |id, it| self.outputs.push_back(Output::Membership(id, it)));
         self.publish();
     }

@@ -14,7 +14,7 @@ use crate::{
     node::{
         MembershipRequest, Node,
         child::{Phase, run},
-        outbox::Open,
+        send_queue::Open,
         timers::Timer,
         wire::{DrainRecord, OwnedKey, to_json, to_packed},
     },

@@ -9,7 +9,7 @@ use crate::{
     node::{
         Answer, Event, Node, RequestError,
         child::{Child, responses, run, state},
-        outbox::{ChildWrite, Lookup, Open, Purpose, Write},
+        send_queue::{ChildWrite, Lookup, Open, Purpose, Write},
         timers::Timer,
     },
     record::{Key, Record, Stamp},
@@ -18,14 +18,14 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_answer(&mut self, request: RequestId, answer: Answer) {
         // Ignore responses to unknown requests, such as those of an earlier session.
-        let Some(open) = self.outbox.close(request) else { return };
+        let Some(open) = self.send_queue.close(request) else { return };
         // Reset the backoff after any success. A member may publish only reports for days, and old
         // failures must not accumulate.
         let has_failed = matches!(answer, Answer::Failed(_))
             || matches!(&answer, Answer::Put(it) if it.contains(&PutOutcome::Ambiguous));
         let is_put = matches!(open, Open::Put(_));
-        if !has_failed && (is_put || (self.outbox.is_idle() && !self.publisher.has_failed())) {
-            self.outbox.backoff.reset();
+        if !has_failed && (is_put || (self.send_queue.is_idle() && !self.publisher.has_failed())) {
+            self.send_queue.backoff.reset();
         }
         match (open, answer) {
             (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
@@ -76,14 +76,14 @@ impl Node {
     fn on_put_outcome(&mut self, write: Write, outcome: PutOutcome) {
         let Write { put, purpose, since } = write;
         if outcome != PutOutcome::Ambiguous {
-            self.outbox.note_success(&purpose);
+            self.send_queue.note_success(&purpose);
         }
         match outcome {
             PutOutcome::Ambiguous
                 if !self.note_put_failure(&purpose, ("its outcome is unknown", true)) => {}
             PutOutcome::Ambiguous => {
                 self.note_change_failure(&purpose, None);
-                self.outbox.failed.puts.push(Write { put, purpose, since });
+                self.send_queue.failed.puts.push(Write { put, purpose, since });
                 self.retry_later();
             }
             PutOutcome::Applied => {
@@ -105,7 +105,7 @@ impl Node {
                 } else {
                     self.note_change_failure(&purpose, None);
                     // Only the local replica may have the record, so replicate it again.
-                    self.outbox.put(put, purpose);
+                    self.send_queue.put(put, purpose);
                 }
             }
             PutOutcome::Stale { current } => {
@@ -120,7 +120,7 @@ impl Node {
 
     /// Records a write's error, and whether it may have been applied. Returns whether its result is still awaited.
     fn note_put_failure(&mut self, purpose: &Purpose, failure: (&str, bool)) -> bool {
-        self.outbox.note_failure(purpose, failure.0);
+        self.send_queue.note_failure(purpose, failure.0);
         if let Purpose::Child(id, ChildWrite::State { sequence, .. }) = purpose {
             return self
                 .with_child(id, |view| responses::on_state_failed(view, *sequence, failure));
@@ -156,7 +156,7 @@ impl Node {
             }
             // The expected stamp was only a guess, and a fact must replace any older record.
             Purpose::Fact if put.expect != Expect::Newer && found < Some(put.record.stamp) => {
-                self.outbox.put_in_background(put.key.clone(), put.record.clone());
+                self.send_queue.put_in_background(put.key.clone(), put.record.clone());
             }
             Purpose::Fact | Purpose::WriteBack => {}
         }
@@ -185,7 +185,7 @@ impl Node {
                     let too_large = matches!(error, MembershipError::TooLarge { .. });
                     if retryable || (must_retry && !too_large) {
                         self.note_change_failure(&purpose, Some(error));
-                        self.outbox.failed.puts.push(Write { put, purpose, since });
+                        self.send_queue.failed.puts.push(Write { put, purpose, since });
                     } else {
                         self.on_put_refused(purpose, put.record.stamp, error);
                     }
@@ -199,9 +199,9 @@ impl Node {
                 for id in &ids {
                     self.with_child(id, |view| run::on_claim_error(view, Some(&reason)));
                 }
-                self.outbox.failed.acquires.extend(ids);
+                self.send_queue.failed.acquires.extend(ids);
             }
-            Open::Release(ids) => self.outbox.failed.releases.extend(ids),
+            Open::Release(ids) => self.send_queue.failed.releases.extend(ids),
             Open::Collect(_) => return self.collector.end_request(),
             Open::Leave => return self.on_left(),
         }
@@ -223,7 +223,7 @@ impl Node {
         for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
             self.note_request_failure(request, error);
         }
-        self.outbox.failed.gets.extend(batch);
+        self.send_queue.failed.gets.extend(batch);
     }
 
     /// Handles a write that the backend rejected permanently.
@@ -245,7 +245,7 @@ impl Node {
     }
 
     fn retry_later(&mut self) {
-        let mut delay = self.outbox.backoff.next_delay(self.generators.rng.next_u64());
+        let mut delay = self.send_queue.backoff.next_delay(self.generators.rng.next_u64());
         if is_mutated("retries at once") {
             delay = Duration::ZERO;
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     membership::MembershipError,
-    node::outbox::{ChildWrite, Purpose},
+    node::send_queue::{ChildWrite, Purpose},
     spec::{Exclusivity, SpecError},
 };
 
@@ -435,7 +435,7 @@ fn temporary_start_marker_delays_no_other_write() {
             let key = Key::new("spec/x");
             let record = solo.node.generators.new_record(solo.node.now, solo.node.boot, None);
             let put = membership::Put { key, record, expect: membership::Expect::Newer };
-            solo.node.outbox.put(put, purpose);
+            solo.node.send_queue.put(put, purpose);
         }
         solo.node.flush();
         let asked = std::iter::from_fn(|| solo.node.poll_output()).filter_map(|output| {

@@ -74,7 +74,7 @@ impl Node {
         let known = child.and_then(Child::desired);
         let context = self.merge_context(id, child);
         if let Some(winner) = register::merge(known, &desired, context) {
-            self.outbox.put_in_background(spec_key(id), winner.clone());
+            self.send_queue.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }
         let twin = known
@@ -121,7 +121,7 @@ impl Node {
         let own = Desired::new(own.clone(), value, self.now.mono);
 
         if let Some(winner) = register::merge(Some(&own), current, context) {
-            self.outbox.put_in_background(spec_key(id), winner.clone());
+            self.send_queue.put_in_background(spec_key(id), winner.clone());
             self.merge_shared(&spec_key(id), winner);
         }
     }
@@ -239,7 +239,7 @@ impl Node {
     /// (R15).
     pub(in crate::node) fn sweep_shared(&mut self, gone: &Gone) {
         // Records that an earlier session began to write back must not be dropped.
-        let restored = self.outbox.write_backs();
+        let restored = self.send_queue.write_backs();
         let mut collected = BTreeSet::new();
         for id in self.children.ids() {
             let spec = spec_key(&id);
@@ -259,7 +259,7 @@ impl Node {
                 self.drop_shared(&crashes_key(&id));
             }
         }
-        self.outbox.cancel_background_writes(&collected);
+        self.send_queue.cancel_background_writes(&collected);
         let forks = self.forks.records().map(|(key, ..)| key).filter(|it| gone.shared(it));
         for key in forks.collect::<Vec<_>>() {
             self.drop_shared(&key);
@@ -267,7 +267,7 @@ impl Node {
         if gone.rolled_back() {
             self.restore_members();
             for (set, (_, record)) in &self.sets {
-                self.outbox.put_in_background(set_key(set), record.clone());
+                self.send_queue.put_in_background(set_key(set), record.clone());
             }
         }
     }
@@ -279,7 +279,7 @@ impl Node {
         }
         if let Some(record) = self.children.spec_record(id) {
             // A member that has just joined starts the child with its spec, and would not wait for its state.
-            self.outbox.write_back(&state_key(id), spec_key(id), record);
+            self.send_queue.write_back(&state_key(id), spec_key(id), record);
         }
     }
 
@@ -289,7 +289,7 @@ impl Node {
         for (name, (stamp, record)) in &self.session.member_records {
             let Ok(value) = to_json(record) else { continue };
             let record = Record { stamp: *stamp, value: Some(value) };
-            self.outbox.put_in_background(member_key(name), record);
+            self.send_queue.put_in_background(member_key(name), record);
         }
     }
 }

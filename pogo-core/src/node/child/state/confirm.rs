@@ -12,7 +12,7 @@ use crate::{
     id::RunId,
     node::{
         child::{ChildView, Effect, Local},
-        outbox::Lookup,
+        send_queue::Lookup,
     },
     record::Stamp,
 };

@@ -9,7 +9,7 @@ use crate::{
         Feature, Output, StateUsage,
         child::{Child, ChildView, Effect, Phase},
         history::{Branch, Delivery, Entry, History, Life},
-        outbox::ChildWrite,
+        send_queue::ChildWrite,
         wire::{RecordError, fork_key},
     },
     record::{Record, Stamp},

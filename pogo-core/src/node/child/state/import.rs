@@ -19,7 +19,7 @@ use crate::{
         child::{Child, ChildView, Effect, Local, MemberFacts},
         cluster::Session,
         history::{Content, Step, Writer},
-        outbox::Lookup,
+        send_queue::Lookup,
         wire::state_key,
     },
     record::Record,

@@ -14,7 +14,7 @@ use crate::{
     node::{
         child::{ChildView, Effect, Phase},
         history::{Entry, Replica, SpecPosition},
-        outbox::ChildWrite,
+        send_queue::ChildWrite,
         wire::{RecordError, state_key},
     },
     record::{Record, Stamp},
@@ -117,7 +117,7 @@ pub(in crate::node) fn on_repair_conflict(
     }
 }
 
-/// Records that the backend refused a repair. The outbox retries it.
+/// Records that the backend refused a repair. The send queue retries it.
 pub(in crate::node) fn on_repair_refused(view: &mut ChildView<'_>) {
     view.child.stored_mut().is_repair_refused = true;
 }

@@ -5,7 +5,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         child::{ChildView, Effect},
-        outbox::{ChildWrite, Purpose},
+        send_queue::{ChildWrite, Purpose},
     },
     record::{Key, Record},
 };

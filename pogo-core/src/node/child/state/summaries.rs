@@ -13,7 +13,7 @@ use crate::{
         Event, StateSummary,
         child::{Child, ChildView, Effect},
         history::{Entry, Observer, Replica},
-        outbox::Lookup,
+        send_queue::Lookup,
         wire::state_key,
     },
     spec::Handover,

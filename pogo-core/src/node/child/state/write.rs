@@ -13,7 +13,7 @@ use crate::{
         Feature,
         child::{Child, ChildView, Local},
         history::{Alarm, Author, Content, Draft, Entry, Step},
-        outbox::ChildWrite,
+        send_queue::ChildWrite,
         wire::state_key,
     },
     record::Stamp,

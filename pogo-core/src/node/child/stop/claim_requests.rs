@@ -57,7 +57,7 @@ pub(in crate::node::child) fn apply_claim_outcome(
             // If the claim came into doubt while this response was in flight, wait for the next
             // one. A different token, however, proves that the claim was lost.
             let was_lost = held.is_some_and(|held| held != token);
-            if !was_lost && view.member.outbox.will_acquire(view.id) {
+            if !was_lost && view.member.send_queue.will_acquire(view.id) {
                 return None;
             }
             view.child.detail_mut().claim.grant(token);
@@ -66,7 +66,7 @@ pub(in crate::node::child) fn apply_claim_outcome(
         ClaimOutcome::HeldBy { owner, .. } => {
             lose_claim(view);
             // If another request is queued, the claim may have become free since this denial.
-            if !view.member.outbox.will_acquire(view.id) {
+            if !view.member.send_queue.will_acquire(view.id) {
                 view.child.detail_mut().claim.record_denial(owner.name);
             }
             Some(ClaimChange::Denied { was_held: held.is_some() })

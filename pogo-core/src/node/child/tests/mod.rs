@@ -17,8 +17,8 @@ use crate::{
         Config, ExitReason, Output, RunEnd,
         cluster::{Leaving, Liveness, Members, Pools, Session, SessionState},
         disruption::Disruptions,
-        outbox::{ChildWrite, Outbox, Purpose},
         register::Desired,
+        send_queue::{ChildWrite, Purpose, SendQueue},
         wire::{SpecRecord, to_json},
     },
     record::Record,
@@ -107,7 +107,7 @@ impl Fixture {
             liveness: &Liveness::default(),
             quorum_gains: 0,
             leaving: Leaving::No,
-            outbox: &Outbox::default(),
+            send_queue: &SendQueue::default(),
             disruptions: &Disruptions::default(),
         };
         let Self { id, child, forks, generators, effects, .. } = self;

@@ -54,7 +54,7 @@ enum Action {
 #[derive(Clone)]
 struct Member {
     it: Fixture,
-    outbox: Vec<(Put, Purpose)>,
+    send_queue: Vec<(Put, Purpose)>,
     /// The commits that the current run has inherited or requested.
     seen: u8,
 }
@@ -94,7 +94,7 @@ fn state_bits(record: &Record) -> u8 {
 impl Member {
     fn new(boot: u128, has_store: bool) -> Self {
         let it = Fixture { has_store, ..Fixture::new(BootId::from_random(boot)) };
-        Self { it, outbox: Vec::new(), seen: 0 }
+        Self { it, send_queue: Vec::new(), seen: 0 }
     }
 }
 
@@ -123,7 +123,7 @@ impl World {
     }
 
     fn digest(&self) -> u64 {
-        let members = self.members.each_ref().map(|it| (&it.it.child, &it.outbox, it.seen));
+        let members = self.members.each_ref().map(|it| (&it.it.child, &it.send_queue, it.seen));
         let text = format!("{:?}", (self.left, members, &self.disks, &self.ledger));
         xxhash_rust::xxh3::xxh3_64(text.as_bytes())
     }
@@ -132,7 +132,7 @@ impl World {
         let left = self.left;
         let child = self.child(at);
         let is_live = child.live_spec().is_some();
-        let has_writes = !self.members[at].outbox.is_empty();
+        let has_writes = !self.members[at].send_queue.is_empty();
         let runs = child.local().is_some_and(Local::is_running);
         let known = [child.stored().stamp(), child.desired().map(Desired::stamp)];
         let source = &self.disks[if left.has_store { 0 } else { 1 - at }];
@@ -175,7 +175,7 @@ impl World {
         }
         self.reconcile(at);
         // Gossip writes to the member's own replica.
-        while !self.left.has_store && !self.members[at].outbox.is_empty() {
+        while !self.left.has_store && !self.members[at].send_queue.is_empty() {
             self.flush(at);
             self.reconcile(at);
         }
@@ -192,7 +192,7 @@ impl World {
                     self.ledger.ended |= self.members[at].seen;
                 }
                 if !matches!(SharedKey::parse(&put.key), Ok(SharedKey::Alarm(_))) {
-                    self.members[at].outbox.push((put, purpose));
+                    self.members[at].send_queue.push((put, purpose));
                 }
             } else if let Effect::Merge(key, record) = effect {
                 self.merge(at, &key, record);
@@ -259,7 +259,7 @@ impl World {
     }
 
     fn flush(&mut self, at: usize) {
-        let (put, purpose) = self.members[at].outbox.remove(0);
+        let (put, purpose) = self.members[at].send_queue.remove(0);
         let is_applied = self.store(at, &put);
         let Purpose::Child(_, write) = purpose else { return };
         let found = self.disk(at)[STATE].as_ref().map(|it| it.stamp);

@@ -13,7 +13,7 @@ use crate::{
         Feature,
         child::{Child, ChildView, Effect},
         history::Alarm,
-        outbox::ChildWrite,
+        send_queue::ChildWrite,
         wire::alarm_key,
     },
     record::Record,

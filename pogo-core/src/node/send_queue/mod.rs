@@ -48,7 +48,7 @@ pub(in crate::node) enum Open {
 
 /// The backend requests that are queued, in flight or waiting for a retry.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Outbox {
+pub(in crate::node) struct SendQueue {
     now: Timestamp,
     has_compare_and_set: bool,
     puts: BTreeMap<Lane, Window<Write>>,
@@ -79,7 +79,7 @@ pub(super) struct Failed {
     pub(super) releases: BTreeSet<ChildId>,
 }
 
-impl Default for Outbox {
+impl Default for SendQueue {
     fn default() -> Self {
         Self {
             now: Timestamp::ZERO,
@@ -101,7 +101,7 @@ impl Default for Outbox {
     }
 }
 
-impl Outbox {
+impl SendQueue {
     pub(in crate::node) const fn set_time(&mut self, now: Timestamp) {
         self.now = now;
     }
