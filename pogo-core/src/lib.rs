@@ -8,6 +8,7 @@ pub mod codec;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub mod fuzz;
+mod history;
 pub mod id;
 mod id_string;
 #[doc(hidden)]
@@ -18,6 +19,7 @@ pub mod membership;
 pub mod memory;
 pub mod mutant;
 pub mod node;
+mod packed;
 pub mod placement;
 pub mod random;
 pub mod record;

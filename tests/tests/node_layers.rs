@@ -6,7 +6,7 @@ use crate::imports::{imports, paths_in, root};
 
 /// The modules below the node, lowest layer first. Each may import only its own layer and earlier ones.
 const LAYERS: &[&[&str]] = &[
-    &["wire", "history"],
+    &["wire"],
     &["cluster"],
     &["register"],
     &["send_queue"],

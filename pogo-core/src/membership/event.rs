@@ -6,8 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    history::StateSummary,
     id::{Kind, MemberId},
-    node::StateSummary,
     record::{Key, Record},
     spec::Labels,
 };

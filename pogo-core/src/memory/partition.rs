@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
+    history::after_state_merge,
     id::MemberName,
     membership::{Event, Expect, Put, PutOutcome},
-    node::after_state_merge,
     record::{Key, Record, Stamp},
     time::WallTime,
 };

@@ -11,12 +11,12 @@ use super::{
     session::{Session, SessionId},
 };
 use crate::{
+    history::claim_of_state,
     id::MemberId,
     membership::{
         Answer, ClaimOutcome, DownReason, DumpPage, Event, MemberStatus, MembershipError,
         MembershipRequest, OwnedUpdate, Put, Role,
     },
-    node::claim_of_state,
     record::{Key, Record, Stamp},
     time::{Now, Timestamp},
 };

@@ -8,8 +8,9 @@ use std::{
 use super::{Config, Inspect, Node, cluster::Session, decision::Voters};
 #[cfg(feature = "runtime")]
 use crate::{
+    history::Entry,
     id::ChildId,
-    node::{EntityMode, child::Child, history::Entry},
+    node::{EntityMode, child::Child},
     record::Record,
 };
 use crate::{id::Kind, spec::Exclusivity};

@@ -11,12 +11,12 @@ use std::{
 use super::{
     Feature, MembershipRequest, Node,
     child::{AlarmCopy, Child, state},
-    history::Delivery,
     register::Desired,
     send_queue::{Lookup, Open},
     wire::{SharedKey, alarm_key, crashes_key, spec_key, state_key},
 };
 use crate::{
+    history::Delivery,
     id::ChildId,
     membership::Health,
     record::{Key, Record, Stage, Stamp},

@@ -32,7 +32,6 @@ mod disruption;
 mod entities;
 mod feature;
 mod garbage_collection;
-mod history;
 mod holds;
 mod idle_state;
 mod invariants;
@@ -58,7 +57,6 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::wire::claim_of_state;
 use self::{
     balance::Balancer,
     child::{Effect, Evidence, Generators, run, state, stop},
@@ -104,11 +102,12 @@ pub(crate) use self::{
 pub use self::{
     cluster::AllowList as Only,
     config::EntityMode,
-    history::{after_state_merge, is_commit, is_completion},
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored, state_json},
-    wire::{Declaration, StateSummary, is_state_key},
+    wire::Declaration,
 };
+#[doc(hidden)]
+pub use crate::history::{StateSummary, after_state_merge, is_commit, is_completion, is_state_key};
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Reports, Segment};
 use crate::{
+    history::StateSummary,
     id::{MemberId, MemberName},
     membership::{Event, OwnedUpdate},
-    node::StateSummary,
     record::{Key, Record},
 };
 

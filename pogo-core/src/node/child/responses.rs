@@ -5,9 +5,10 @@ use super::{
     state::{self, AfterSummary, Export, Fenced, Received, Retry},
 };
 use crate::{
+    history::StateSummary,
     id::StateSequence,
     membership::{MembershipError, Put},
-    node::{StateSummary, send_queue::ChildWrite},
+    node::send_queue::ChildWrite,
     record::{Record, Stamp},
 };
 

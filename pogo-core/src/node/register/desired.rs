@@ -8,11 +8,9 @@ use bytes::Bytes;
 
 use super::version::Form;
 use crate::{
+    history::{History, Life, SpecPosition},
     id::{BootId, Generation, MemberName, SetName},
-    node::{
-        history::{History, Life, SpecPosition},
-        wire::{Activation, Declaration, Encoding, SpecRecord},
-    },
+    node::wire::{Activation, Declaration, Encoding, SpecRecord},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
     time::Timestamp,

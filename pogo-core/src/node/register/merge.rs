@@ -6,11 +6,9 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{desired::Desired, version::Form};
 use crate::{
+    history::SpecPosition,
     id::{ChildId, SetName},
-    node::{
-        history::SpecPosition,
-        wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
-    },
+    node::wire::{Declaration, Encoding, SpecRecord, manifest::Manifest},
     record::{Record, Stage, Stamp, Version},
     spec::Restart,
 };

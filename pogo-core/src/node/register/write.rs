@@ -8,11 +8,9 @@ use std::{
 
 use super::desired::Desired;
 use crate::{
+    history::{History, SpecPosition},
     id::{BootId, MemberName, StateSequence},
-    node::{
-        history::{History, SpecPosition},
-        wire::{Activation, Declaration, Encoding, RecordError, SpecRecord, Suspension},
-    },
+    node::wire::{Activation, Declaration, Encoding, RecordError, SpecRecord, Suspension},
     record::{Record, Stage, Stamp, Version},
     spec::{ChildSpec, Restart},
 };

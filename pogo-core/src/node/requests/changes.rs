@@ -5,12 +5,12 @@ use std::{collections::VecDeque, sync::Arc};
 
 use super::in_flight::{Change, Found, OpenChange};
 use crate::{
+    history::SpecPosition,
     id::ChildId,
     membership::{Expect, MembershipError, Put, Role},
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         child::Child,
-        history::SpecPosition,
         register::{self, Desired, Intent, Transition, Writer},
         send_queue::{ChangeId, Lookup, Purpose},
         wire::{SpecRecord, spec_key},

@@ -2,12 +2,12 @@
 
 use super::listing::Inspect;
 use crate::{
+    history::decide,
     id::{BootId, ChildId},
     membership::{Expect, Put},
     node::{
         Node, StopDelay,
         child::{Child, stop},
-        history::decide,
         wire::{ReportPhase, state_key},
     },
     time::WallTime,

@@ -6,8 +6,9 @@
 use std::collections::VecDeque;
 
 use crate::{
+    history::SpecPosition,
     id::{ChildId, RequestId},
-    node::{Node, Output, Reply, child::RemoteReport, history::SpecPosition, timers::Timer},
+    node::{Node, Output, Reply, child::RemoteReport, timers::Timer},
     time::Timestamp,
 };
 

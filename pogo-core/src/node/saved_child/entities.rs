@@ -9,10 +9,10 @@ use serde::{Deserialize, de::IgnoredAny};
 
 use super::{SavedChild, Stored, is_runnable, life_of};
 use crate::{
+    history::Entry,
     id::Kind,
     node::{
         Consistency, EntityMode, Inspect,
-        history::Entry,
         wire::{Encoding, SpecRecord, Suspension},
     },
     record::Record,

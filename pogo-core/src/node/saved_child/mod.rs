@@ -12,10 +12,10 @@ pub use self::restore_plan::{RestorePlan, Stored};
 use super::{
     Inspect,
     child::Child,
-    history::{Content, Entry, Life, SpecPosition},
     wire::{SpecRecord, spec_key, state_key},
 };
 use crate::{
+    history::{Content, Entry, Life, SpecPosition},
     id::ChildId,
     membership::{Capabilities, Health},
     record::{Key, Record, Stage},

@@ -7,11 +7,9 @@ use std::sync::Arc;
 
 use super::{SavedChild, is_runnable, life_of};
 use crate::{
+    history::{self, Content, Delivery, Entry, Restore},
     membership::{Expect, Put},
-    node::{
-        history::{self, Content, Delivery, Entry, Restore},
-        wire::{Encoding, SpecRecord, fork_key, spec_key, state_key},
-    },
+    node::wire::{Encoding, SpecRecord, fork_key, spec_key, state_key},
     record::{Key, Record},
     time::WallTime,
 };

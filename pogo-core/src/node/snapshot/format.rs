@@ -10,9 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SavedChild, is_runnable};
 use crate::{
+    history::StateRecord,
     id::{ChildId, MemberName, SetName},
     membership::TokenEpoch,
-    node::wire::{SpecRecord, StateRecord},
+    node::wire::SpecRecord,
     record::Record,
     store::encode,
 };

@@ -23,10 +23,10 @@ use std::collections::BTreeMap;
 use super::{
     Inspect, StartChildError,
     child::Child,
-    history::{Content, Entry},
     wire::{EPOCH_KEY, member_key},
 };
 use crate::{
+    history::{Content, Entry},
     id::{BootId, ChildId, MemberName},
     membership::{Expect, Put},
     record::{Key, Record, Stage, Stamp, Version},

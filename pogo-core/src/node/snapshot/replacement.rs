@@ -8,13 +8,13 @@ use super::{
     super::{
         Inspect, Node,
         child::{Child, Local},
-        history::{Alarm, Content, Decision, Entry},
         saved_child::entities::CHECKPOINT_PREFIX,
         wire::Suspension,
     },
     state_choice::FoundStates,
 };
 use crate::{
+    history::{Alarm, Content, Decision, Entry},
     id::{ChildId, Kind, MemberName},
     membership::{Put, Role},
     record::Record,

@@ -6,10 +6,10 @@ use serde_json::value::RawValue;
 use super::super::{
     Inspect,
     child::state::STATE_IS_MISSING,
-    history::{self, Branch, Content, Decision, Delivery, Entry, Life},
     wire::{fork_key, state_key},
 };
 use crate::{
+    history::{self, Branch, Content, Decision, Delivery, Entry, Life},
     id::{BootId, ChildId, Kind},
     membership::{Expect, Put},
     record::{Key, Record, Stamp},

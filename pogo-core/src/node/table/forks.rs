@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Children;
 use crate::{
+    history::Branch,
     id::ChildId,
-    node::{child::Forks, history::Branch, wire::fork_key},
+    node::{child::Forks, wire::fork_key},
     record::{Key, Stamp},
     time::Timestamp,
 };

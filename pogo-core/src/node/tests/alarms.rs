@@ -1,9 +1,9 @@
 //! Alarms (R35).
 
 use super::{state_loss::roll_back, *};
-use crate::node::{
+use crate::{
     history::SpecPosition,
-    wire::{AlarmRecord, alarm_key, to_json},
+    node::wire::{AlarmRecord, alarm_key, to_json},
 };
 
 /// The due time of the alarms here, a minute after a test node has started.

@@ -1,7 +1,7 @@
 //! Checkpoints (R9).
 
 use super::*;
-use crate::node::wire::{StateRecord, state_key};
+use crate::{history::StateRecord, node::wire::state_key};
 
 /// Returns the state that the child inherits on a new node that reads the store of `left`.
 pub(super) fn inherited_after(left: &TestNode, child: &str) -> Option<bytes::Bytes> {
@@ -14,7 +14,7 @@ pub(super) fn inherited_after(left: &TestNode, child: &str) -> Option<bytes::Byt
 
 /// Returns the state in the child's stored record.
 pub(super) fn stored_state(solo: &TestNode, child: &str) -> Option<bytes::Bytes> {
-    history::Entry::read(&solo.store[&state_key(&id(child))])?.state()
+    crate::history::Entry::read(&solo.store[&state_key(&id(child))])?.state()
 }
 
 /// Returns the retained states in the store, each with the member that should merge it.

@@ -5,7 +5,7 @@ use super::{
     requests::without_cas,
     *,
 };
-use crate::node::wire::state_key;
+use crate::{history::StateRecord, node::wire::state_key};
 
 /// Runs `x` with one checkpoint. Returns a later checkpoint by `b`, which is stored but not yet delivered.
 fn overtake(solo: &mut TestNode, absorb_by: Option<BootId>) -> membership::Event {
@@ -13,8 +13,8 @@ fn overtake(solo: &mut TestNode, absorb_by: Option<BootId>) -> membership::Event
     solo.running("x");
     solo.keeps("x", 1, b"old");
     let mut theirs = left_elsewhere(solo, None);
-    let value = wire::StateRecord::unpack(theirs.value.as_ref().unwrap()).unwrap();
-    theirs.value = Some(wire::StateRecord { absorb_by, ..value }.pack().unwrap());
+    let value = StateRecord::unpack(theirs.value.as_ref().unwrap()).unwrap();
+    theirs.value = Some(StateRecord { absorb_by, ..value }.pack().unwrap());
     solo.store.insert(state_key(&id("x")), theirs.clone());
     solo.advance(Duration::from_secs(20));
     membership::Event::Shared(vec![(state_key(&id("x")), theirs)])

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::{
+    history::StateRecord,
     id::StateSequence,
-    node::wire::{StateRecord, spec_key, state_key},
+    node::wire::{spec_key, state_key},
     record::Stamp,
     spec::Restart,
 };

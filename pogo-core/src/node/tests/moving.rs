@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::{
+    history::StateRecord,
     id::StateSequence,
-    node::wire::{StateRecord, state_key},
+    node::wire::state_key,
     spec::{Handover, Restart},
 };
 

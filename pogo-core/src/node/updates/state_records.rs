@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::{
+    history::{Branch, Delivery, Entry, StateSummary},
     id::ChildId,
     node::{
-        Event, Node, StateSummary,
+        Event, Node,
         child::{
             AlarmCopy, Child, responses,
             state::{self, FORKED, Received},
         },
-        history::{Branch, Delivery, Entry},
         wire::{RecordError, SharedKey},
     },
     record::{Key, Record},

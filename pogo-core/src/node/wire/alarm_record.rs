@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{id::Kind, node::history::SpecPosition, time::WallTime};
+use crate::{history::SpecPosition, id::Kind, time::WallTime};
 
 /// The time at which a child wants to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,10 +7,10 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     CrashesRecord, DrainRecord, Encoding, FailuresRecord, MemberRecord, MetadataRecord, More,
-    OwnedKey, Report, ReportPhase, SharedKey, SpecRecord, StateRecord, ViewRecord, from_json,
-    to_json,
+    OwnedKey, Report, ReportPhase, SharedKey, SpecRecord, ViewRecord, from_json, to_json,
 };
 use crate::{
+    history::StateRecord,
     id::{BootId, ChildId, Kind, StateSequence},
     node::DrainReport,
     record::{Key, Version},

@@ -16,8 +16,6 @@ pub(super) mod manifest;
 mod metadata_record;
 mod offer;
 mod spec_record;
-mod state_record;
-mod state_summary;
 mod view_record;
 
 use bytes::Bytes;
@@ -32,38 +30,22 @@ pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
-pub(super) use self::state_record::StateRecord;
-pub use self::state_summary::StateSummary;
 pub(super) use self::view_record::{QuorumView, ViewRecord};
-use super::{StopDelay, history::Branch};
+use super::StopDelay;
 use crate::{
-    id::{BootId, ChildId, FencingToken, IdError, MemberName, SetName, StateSequence},
+    history::Branch,
+    id::{BootId, ChildId, FencingToken, MemberName, SetName, StateSequence},
+    packed::{ENCODE_BUFFER_BYTES, take_packed},
     record::{Key, Version},
     spec::AppStatus,
 };
-
-/// The format version, which is the first byte of every postcard record.
-const PACKED_VERSION: u8 = 1;
-/// A buffer size that fits most records, so that encoding does not reallocate.
-const ENCODE_BUFFER_BYTES: usize = 512;
+pub(super) use crate::{
+    history::{fork_key, state_key},
+    packed::{RecordError, from_packed, to_packed},
+};
 
 /// The key under which a backend without claims keeps the fencing epoch of a restored snapshot.
 pub(super) const EPOCH_KEY: &str = "snapshot/epoch";
-
-/// The error for a record that cannot be decoded or encoded.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum RecordError {
-    #[error("invalid JSON record: {0}")]
-    Json(String),
-    #[error("invalid binary record: {0}")]
-    Bytes(String),
-    #[error("unsupported record format {0}; this member may need an upgrade")]
-    Format(u8),
-    #[error(transparent)]
-    Id(#[from] IdError),
-    #[error("unknown record key; this member may need an upgrade")]
-    Key,
-}
 
 /// The parsed key of a shared record.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,24 +91,6 @@ impl SharedKey {
 
 pub(crate) fn spec_key(id: &ChildId) -> Key {
     Key::joined("spec/", id.as_str())
-}
-
-pub(super) fn state_key(id: &ChildId) -> Key {
-    Key::joined("state/", id.as_str())
-}
-
-/// Returns whether `key` is that of a child's state record.
-pub fn is_state_key(key: &Key) -> bool {
-    key.as_str().starts_with("state/")
-}
-
-pub(super) fn fork_key(id: &ChildId, branch: Branch) -> Key {
-    Key::joined(&format!("fork/{branch}/"), id.as_str())
-}
-
-/// Returns the key of the claim that protects the record `key`, if that is a child's state.
-pub(crate) fn claim_of_state(key: &Key) -> Option<Key> {
-    key.as_str().strip_prefix("state/").map(Key::new)
 }
 
 pub(super) fn crashes_key(id: &ChildId) -> Key {
@@ -393,30 +357,6 @@ pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordEr
     // Validate UTF-8 once. `from_slice` would validate each string separately.
     let text = str::from_utf8(bytes).map_err(|e| RecordError::Json(e.to_string()))?;
     serde_json::from_str(text).map_err(|e| RecordError::Json(e.to_string()))
-}
-
-pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
-    let mut bytes = Vec::with_capacity(ENCODE_BUFFER_BYTES);
-    bytes.push(PACKED_VERSION);
-    postcard::to_extend(value, bytes)
-        .map(|bytes| Bytes::copy_from_slice(&bytes))
-        .map_err(|e| RecordError::Bytes(e.to_string()))
-}
-
-/// Decodes a postcard record, ignoring trailing bytes added by newer releases.
-pub(super) fn from_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
-    take_packed(bytes).map(|(value, _)| value)
-}
-
-/// Decodes a postcard record and also returns its trailing bytes.
-fn take_packed<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8]), RecordError> {
-    match bytes.split_first() {
-        Some((&PACKED_VERSION, rest)) => {
-            postcard::take_from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))
-        }
-        Some((format, _)) => Err(RecordError::Format(*format)),
-        None => Err(RecordError::Bytes("empty".to_owned())),
-    }
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Activation, Declaration, RecordError, from_json, to_json};
 use crate::{
+    history::{History, SpecPosition},
     id::{Generation, MemberName},
-    node::history::{History, SpecPosition},
     placement::rules::SoftRules,
     record::Version,
     spec::{ChildSpec, may_be_misread},

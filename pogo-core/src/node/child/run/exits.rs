@@ -15,12 +15,12 @@ use super::{
     starts::prepare_again,
 };
 use crate::{
+    history::History,
     id::RunId,
     mutant::is_mutated,
     node::{
         Event, ExitReason, RunEnd,
         child::{ChildView, DrainNote, Effect, state, stop},
-        history::History,
         wire::Suspension,
     },
     spec::{Handover, Restart, Shutdown},

@@ -10,13 +10,13 @@ use super::{
     removal::drop_local,
 };
 use crate::{
+    history::History,
     id::BootId,
     membership::Health,
     mutant::is_mutated,
     node::{
         Event, Output, StartChild,
         child::{Child, ChildView, Effect, MemberFacts, state, stop},
-        history::History,
         wire::{Offer, Report},
     },
     record::{Stage, Stamp, Version},

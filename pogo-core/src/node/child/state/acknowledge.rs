@@ -14,11 +14,9 @@ use super::{
     write::{observe_own, quorum_for, send_over},
 };
 use crate::{
+    history::{Entry, Step},
     id::StateSequence,
-    node::{
-        child::{Child, ChildView},
-        history::{Entry, Step},
-    },
+    node::child::{Child, ChildView},
     record::{Record, Stamp},
 };
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use super::legacy::alarm_copy::AlarmCopy;
 use crate::{
+    history::Alarm,
     id::{Kind, RunId},
     node::{
         Output,
         child::{Child, ChildView, Effect, Local},
-        history::Alarm,
         wire::Suspension,
     },
     time::WallTime,

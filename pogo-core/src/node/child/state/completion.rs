@@ -20,12 +20,12 @@ use super::{
     write::{append_unawaited, observe_own, send_over},
 };
 use crate::{
+    history::{History, Step, Writer},
     membership::Guarantee,
     mutant::is_mutated,
     node::{
         Feature,
         child::{Child, ChildView, Local},
-        history::{History, Step, Writer},
         register,
         send_queue::ChildWrite,
         wire::{spec_key, state_key},

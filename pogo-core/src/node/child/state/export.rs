@@ -16,11 +16,11 @@ use super::{
     write::{append_unawaited, send},
 };
 use crate::{
+    history::{Content, Delivery, History, Step},
     id::{BootId, StateSequence},
     node::{
         ExitReason, RunEnd, StateUsage,
         child::{AfterExport, Child, ChildView, Effect, Local, StopCause},
-        history::{Content, Delivery, History, Step},
     },
 };
 

@@ -1,10 +1,10 @@
 //! Fencing: keeps an instance that has been replaced from overwriting the state of its successor (R9).
 
 use crate::{
+    history::Replica,
     id::BootId,
     node::{
         child::{ChildView, Local, MemberFacts, StopCause},
-        history::Replica,
         register::Desired,
     },
     spec::{Exclusivity, Handover},

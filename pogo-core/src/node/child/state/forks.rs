@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::{fence::allows_concurrent_writers, machines::AfterUsage, record_write::put_if_newer};
 use crate::{
+    history::{Branch, Delivery, Entry, History, Life},
     id::BootId,
     node::{
         Feature, Output, StateUsage,
         child::{Child, ChildView, Effect, Phase},
-        history::{Branch, Delivery, Entry, History, Life},
         send_queue::ChildWrite,
         wire::{RecordError, fork_key},
     },

@@ -12,13 +12,13 @@ use super::{
     write::{append_unawaited, observe_own},
 };
 use crate::{
+    history::{Content, Step, Writer},
     id::RunId,
     mutant::is_mutated,
     node::{
         Output, StateUsage,
         child::{Child, ChildView, Effect, Local, MemberFacts},
         cluster::Session,
-        history::{Content, Step, Writer},
         send_queue::Lookup,
         wire::state_key,
     },

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::record_write::{merge_and_put, put, put_if_newer};
 use crate::{
+    history::History,
     id::{BootId, StateSequence},
     membership::{Expect, Put},
     node::{
         Feature,
         child::{ChildView, Effect, Local},
-        history::History,
         register::{self, Desired},
         send_queue::ChildWrite,
         wire::{crashes_key, spec_key, to_json},

@@ -9,11 +9,11 @@ use super::{
     undo::clear_store_error,
 };
 use crate::{
+    history::{Entry, Replica, SpecPosition},
     id::BootId,
     membership::{Expect, Put},
     node::{
         child::{ChildView, Effect, Phase},
-        history::{Entry, Replica, SpecPosition},
         send_queue::ChildWrite,
         wire::{RecordError, state_key},
     },

@@ -4,10 +4,12 @@ use super::{
     alarm::serve_alarm, completion::revive_if_survived, legacy::alarm_writes::update_copy,
     marks::wake,
 };
-use crate::node::{
-    child::{Child, ChildView, Effect},
+use crate::{
     history::Entry,
-    wire::Suspension,
+    node::{
+        child::{Child, ChildView, Effect},
+        wire::Suspension,
+    },
 };
 
 impl Child {

@@ -1,10 +1,10 @@
 //! What every member knows about a child's state record.
 
 use crate::{
+    history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
     id::StateSequence,
     node::{
         child::{Child, Local, MemberFacts},
-        history::{Entry, Inheritance, Life, Observer, Replica, SpecPosition},
         register::Desired,
         wire::Report,
     },

@@ -9,10 +9,10 @@ use super::{
     merge::{observe_stored, repair},
 };
 use crate::{
+    history::{Entry, Observer, Replica, StateSummary},
     node::{
-        Event, StateSummary,
+        Event,
         child::{Child, ChildView, Effect},
-        history::{Entry, Observer, Replica},
         send_queue::Lookup,
         wire::state_key,
     },

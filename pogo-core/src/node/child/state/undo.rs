@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::machines::StoreFailure;
 use crate::{
+    history::Writer,
     node::{
         child::{AfterExport, ChildView, Local},
         cluster::Leaving,
-        history::Writer,
     },
     spec::Restart,
 };

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::{forks::retain_fork, machines::Write, merge::repair, record_write::put};
 use crate::{
+    history::{Alarm, Author, Content, Draft, Entry, Step},
     membership::{Expect, Put},
     node::{
         Feature,
         child::{Child, ChildView, Local},
-        history::{Alarm, Author, Content, Draft, Entry, Step},
         send_queue::ChildWrite,
         wire::state_key,
     },

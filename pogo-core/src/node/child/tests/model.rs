@@ -9,10 +9,9 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::{
+    history::{Entry, after_state_merge},
     membership::{Expect, PutOutcome},
     node::{
-        after_state_merge,
-        history::Entry,
         register::{self, Intent},
         wire::{SharedKey, spec_key, state_key},
     },

@@ -1,7 +1,7 @@
 //! Reads, writes, fencing and acknowledgement.
 
 use super::*;
-use crate::node::{history::Entry, send_queue::Lookup};
+use crate::{history::Entry, node::send_queue::Lookup};
 
 fn checkpoint(it: &mut Fixture, run: RunId, number: u64) -> Option<(Put, ChildWrite)> {
     it.with(|view| state::on_checkpoint(view, run, number, number.to_string().into(), None));

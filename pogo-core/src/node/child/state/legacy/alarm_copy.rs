@@ -4,11 +4,9 @@
 //! if a member of 0.3.0 has changed the record since.
 
 use crate::{
+    history::{Alarm, Life},
     id::{BootId, Kind},
-    node::{
-        history::{Alarm, Life},
-        wire::{AlarmRecord, RecordError, from_json, to_json},
-    },
+    node::wire::{AlarmRecord, RecordError, from_json, to_json},
     record::{Record, Stage, Stamp, Version},
     time::WallTime,
 };

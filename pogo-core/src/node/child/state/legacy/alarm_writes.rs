@@ -8,11 +8,11 @@ use super::{
     alarm_copy::AlarmCopy,
 };
 use crate::{
+    history::Alarm,
     membership::Gone,
     node::{
         Feature,
         child::{Child, ChildView, Effect},
-        history::Alarm,
         send_queue::ChildWrite,
         wire::alarm_key,
     },

@@ -9,12 +9,9 @@ use super::super::{
     machines::{Write, WriteKind},
 };
 use crate::{
+    history::{Content, Delivery, Entry, Step},
     id::BootId,
-    node::{
-        Feature,
-        child::ChildView,
-        history::{Content, Delivery, Entry, Step},
-    },
+    node::{Feature, child::ChildView},
     record::Record,
     time::Timestamp,
 };

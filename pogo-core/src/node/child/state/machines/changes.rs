@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::{
+    history::{Alarm, Content, Step},
     id::{BootId, RunId, StateSequence},
-    node::history::{Alarm, Content, Step},
     time::Timestamp,
 };
 

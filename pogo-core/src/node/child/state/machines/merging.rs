@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::node::{StateUsage, history::Branch};
+use crate::{history::Branch, node::StateUsage};
 
 /// The forks that an instance's run must merge.
 #[derive(Debug, Clone)]

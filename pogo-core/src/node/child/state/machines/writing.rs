@@ -4,11 +4,9 @@ use bytes::Bytes;
 
 use super::changes::{Commit, Write, WriteKind};
 use crate::{
+    history::{Alarm, Author, Draft, Entry, Replica, Step, Writer},
     id::StateSequence,
-    node::{
-        history::{Alarm, Author, Draft, Entry, Replica, Step, Writer},
-        wire::RecordError,
-    },
+    node::wire::RecordError,
     record::Stamp,
     time::Timestamp,
 };
@@ -254,8 +252,8 @@ mod tests {
 
     use super::{super::Waiters, *};
     use crate::{
+        history::Content,
         id::{BootId, RunId},
-        node::history::Content,
         record::{Stage, Version},
     };
 

@@ -3,25 +3,27 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{PACKED_VERSION, RecordError, take_packed};
-use crate::id::{BootId, Kind, StateSequence};
+use crate::{
+    id::{BootId, Kind, StateSequence},
+    packed::{PACKED_VERSION, RecordError, take_packed},
+};
 
 /// Room for the fields around the state, so that encoding does not reallocate.
 const OVERHEAD_BYTES: usize = 160;
 
 /// The fields of a state record that every release reads. Later releases append a trailer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(in crate::node) struct StateRecord {
+pub(crate) struct StateRecord {
     /// The kind that wrote the state. A child of another kind does not inherit it.
-    pub(in crate::node) kind: Kind,
-    pub(in crate::node) lineage: StateSequence,
+    pub(crate) kind: Kind,
+    pub(crate) lineage: StateSequence,
     /// The member whose running instance should receive the state (R8).
-    pub(in crate::node) absorb_by: Option<BootId>,
-    pub(in crate::node) state: Bytes,
+    pub(crate) absorb_by: Option<BootId>,
+    pub(crate) state: Bytes,
     /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
     /// an optional trailing byte, which early 0.1.0 ignores.
     #[serde(skip)]
-    pub(in crate::node) is_checkpoint: bool,
+    pub(crate) is_checkpoint: bool,
 }
 
 /// The same fields, without a copy of the state.
@@ -35,14 +37,11 @@ struct Borrowed<'a> {
 
 impl StateRecord {
     /// Encodes the record as 0.2.0 does.
-    pub(in crate::node) fn pack(&self) -> Result<Bytes, RecordError> {
+    pub(crate) fn pack(&self) -> Result<Bytes, RecordError> {
         if self.is_checkpoint { self.pack_with_trailer(&()) } else { self.encode(&self) }
     }
 
-    pub(in crate::node) fn pack_with_trailer(
-        &self,
-        trailer: &impl Serialize,
-    ) -> Result<Bytes, RecordError> {
+    pub(crate) fn pack_with_trailer(&self, trailer: &impl Serialize) -> Result<Bytes, RecordError> {
         self.encode(&(self, self.is_checkpoint, trailer))
     }
 
@@ -54,12 +53,12 @@ impl StateRecord {
         Ok(bytes.into_boxed_slice().into())
     }
 
-    pub(in crate::node) fn unpack(bytes: &Bytes) -> Result<Self, RecordError> {
+    pub(crate) fn unpack(bytes: &Bytes) -> Result<Self, RecordError> {
         Self::split(bytes).map(|(record, _)| record)
     }
 
     /// Decodes the record, and returns the trailer that later releases have appended.
-    pub(in crate::node) fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
+    pub(crate) fn split(bytes: &Bytes) -> Result<(Self, &[u8]), RecordError> {
         let (Borrowed { kind, lineage, absorb_by, state }, rest) = take_packed(bytes)?;
         let (is_checkpoint, trailer) = rest.split_first().unwrap_or((&0, &[]));
         let state = bytes.slice_ref(state);
@@ -90,7 +89,7 @@ mod tests {
         let former: Former = postcard::from_bytes(&bytes[1..]).unwrap();
         assert_eq!((former.lineage, &former.state), (lineage, &record.state));
         let handed_over = StateRecord { is_checkpoint: false, ..record };
-        let bytes = super::super::to_packed(&former).unwrap();
+        let bytes = crate::packed::to_packed(&former).unwrap();
         assert_eq!(handed_over.pack().unwrap(), bytes);
         assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));
     }

@@ -13,18 +13,18 @@ const DECISION_LEAD: u64 = 1_000;
 
 /// What an operator has chosen for a child.
 #[derive(Debug)]
-pub(in crate::node) struct Decision<'a> {
+pub(crate) struct Decision<'a> {
     /// The entry that the decision continues, if there is one.
-    pub(in crate::node) parent: Option<&'a Entry>,
-    pub(in crate::node) content: Content,
-    pub(in crate::node) state: Bytes,
-    pub(in crate::node) alarm: Option<Alarm>,
+    pub(crate) parent: Option<&'a Entry>,
+    pub(crate) content: Content,
+    pub(crate) state: Bytes,
+    pub(crate) alarm: Option<Alarm>,
     /// The lowest rank among decisions.
-    pub(in crate::node) min_rank: u32,
+    pub(crate) min_rank: u32,
 }
 
 /// Returns the entry with which an operator replaces the stored entry: the state of `chosen`, or no state.
-pub(in crate::node) fn decide(
+pub(crate) fn decide(
     chosen: Option<&Entry>,
     stored: (Option<Stamp>, Option<&Entry>),
     child: (Kind, Life),
@@ -43,7 +43,7 @@ pub(in crate::node) fn decide(
 impl Decision<'_> {
     /// Returns the entry that replaces `current`. It outranks every history that does not descend from it. Its sequence
     /// number is above `announced`.
-    pub(in crate::node) fn into_record(
+    pub(crate) fn into_record(
         self,
         (stored, current): (Option<Stamp>, Option<&Entry>),
         (kind, life): (Kind, Life),
@@ -80,7 +80,7 @@ impl Decision<'_> {
 /// Returns the entry with which an operator accepts the checkpoint `current`, although the newer entry `announced` was lost.
 /// It has the rank of `current`.
 #[cfg(feature = "runtime")]
-pub(in crate::node) fn accept(current: &Entry, author: BootId, announced: u64) -> Option<Record> {
+pub(crate) fn accept(current: &Entry, author: BootId, announced: u64) -> Option<Record> {
     let History { life, position, .. } = current.history;
     let sequence = position.sequence.max(announced).saturating_add(1);
     let hlc = current.version.hlc;

@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::{
+    history::StateRecord,
     id::{BootId, Kind, StateSequence},
-    node::wire::StateRecord,
     record::Version,
 };
 

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{is_state_key, take_packed};
+use super::is_state_key;
 use crate::{
     id::{BootId, Kind, StateSequence},
+    packed::take_packed,
     record::{Key, Record, Stamp, Version},
 };
 
@@ -59,7 +60,7 @@ impl StateSummary {
     }
 
     /// Returns the value that the record would have with this state.
-    pub(in crate::node) fn value_with(&self, state: &[u8]) -> Bytes {
+    pub(crate) fn value_with(&self, state: &[u8]) -> Bytes {
         // Ten bytes hold any length, so encoding cannot fail.
         let mut buffer = [0; 10];
         let len = postcard::to_slice(&state.len(), &mut buffer).unwrap_or_default();
@@ -67,7 +68,7 @@ impl StateSummary {
     }
 
     /// Returns the record, if `state` is its state.
-    pub(in crate::node) fn complete(&self, state: &[u8]) -> Option<Record> {
+    pub(crate) fn complete(&self, state: &[u8]) -> Option<Record> {
         let value = (state.len() == self.state_len).then(|| self.value_with(state))?;
         let Version { hlc, author, .. } = self.stamp.version;
         (Version::of(hlc, author, Some(&value)) == self.stamp.version)
@@ -78,7 +79,7 @@ impl StateSummary {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{node::wire::StateRecord, record::Stage, store::encode};
+    use crate::{history::StateRecord, record::Stage, store::encode};
 
     fn record(state: &[u8], absorb_by: Option<BootId>) -> Record {
         let kind = Kind::new("k").unwrap();

@@ -23,24 +23,24 @@ use super::{
 };
 use crate::{
     id::{BootId, Kind},
-    node::wire::RecordError,
+    packed::RecordError,
     record::{Stamp, Version},
 };
 
 /// The process that writes an entry.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Author {
-    pub(in crate::node) boot: BootId,
+pub(crate) struct Author {
+    pub(crate) boot: BootId,
     /// The instance's launch time in milliseconds. It keeps branches distinct if the member has forgotten the child.
-    pub(in crate::node) launched: u64,
+    pub(crate) launched: u64,
     /// Whether a member of 0.2.0 or earlier may write too. Such members stamp their records with their launch time and
     /// boot id, so a successor must do the same to outrank them.
-    pub(in crate::node) has_older_member: bool,
+    pub(crate) has_older_member: bool,
 }
 
 /// The reason for an entry, which determines how far it advances the history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Step {
+pub(crate) enum Step {
     /// A checkpoint that the run waits for.
     Checkpoint,
     /// A change of the alarm, which repeats the stored state.
@@ -55,27 +55,27 @@ pub(in crate::node) enum Step {
 
 impl Step {
     /// Returns whether the entry counts as stored only if every successor will find it.
-    pub(in crate::node) const fn is_acknowledged(self) -> bool {
+    pub(crate) const fn is_acknowledged(self) -> bool {
         matches!(self, Self::Checkpoint | Self::Alarm(_) | Self::Completion)
     }
 }
 
 /// An entry that is about to be written.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Draft {
-    pub(in crate::node) kind: Kind,
+pub(crate) struct Draft {
+    pub(crate) kind: Kind,
     /// The life of the instance's spec version.
-    pub(in crate::node) life: Life,
-    pub(in crate::node) step: Step,
+    pub(crate) life: Life,
+    pub(crate) step: Step,
     /// Whether only a quorum can acknowledge the entry.
-    pub(in crate::node) needs_quorum: bool,
-    pub(in crate::node) state: Bytes,
-    pub(in crate::node) alarm: Alarm,
+    pub(crate) needs_quorum: bool,
+    pub(crate) state: Bytes,
+    pub(crate) alarm: Alarm,
 }
 
 /// One instance's position in its child's history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(in crate::node) struct Writer {
+pub(crate) struct Writer {
     /// The last entry that the instance issued or inherited, without its value.
     tip: Option<Entry>,
     /// The number of checkpoints that the instance inherited.
@@ -90,11 +90,11 @@ pub(in crate::node) struct Writer {
 
 impl Writer {
     /// The writer of an instance that has inherited and issued nothing.
-    pub(in crate::node) const NONE: Self =
+    pub(crate) const NONE: Self =
         Self { tip: None, inherited: 0, acknowledged: None, term: 0, branch: None };
 
     /// Creates the writer of an instance that starts from the head of `replica`.
-    pub(in crate::node) fn new(replica: &Replica, life: Life) -> Self {
+    pub(crate) fn new(replica: &Replica, life: Life) -> Self {
         let tip = replica.head(life).map(|it| Entry { value: None, ..it.clone() });
         let position = tip.as_ref().map(|it| it.history.position).unwrap_or_default();
         let term = position.term.saturating_add(1 + u64::from(replica.failovers));
@@ -102,40 +102,40 @@ impl Writer {
     }
 
     /// Returns whether the instance has issued or inherited `entry` or a descendant.
-    pub(in crate::node) fn knows(&self, entry: &Entry) -> bool {
+    pub(crate) fn knows(&self, entry: &Entry) -> bool {
         self.tip.as_ref().is_some_and(|it| it.history.contains(&entry.history))
     }
 
     /// Returns whether `entry` is the last one that the instance issued or inherited.
-    pub(in crate::node) fn is_at(&self, entry: &Entry) -> bool {
+    pub(crate) fn is_at(&self, entry: &Entry) -> bool {
         self.tip.as_ref().is_some_and(|it| it.version == entry.version)
     }
 
     /// Returns the alarm of the last entry that the instance issued or inherited.
-    pub(in crate::node) fn alarm(&self) -> Option<Alarm> {
+    pub(crate) fn alarm(&self) -> Option<Alarm> {
         self.tip.as_ref()?.alarm
     }
 
     /// Returns whether the backend has acknowledged a checkpoint or an alarm change of this instance.
-    pub(in crate::node) const fn has_committed(&self) -> bool {
+    pub(crate) const fn has_committed(&self) -> bool {
         self.acknowledged.is_some()
     }
 
     /// Returns whether the last entry counts a checkpoint that the instance has neither inherited nor had acknowledged.
-    pub(in crate::node) fn counts_unconfirmed_checkpoint(&self) -> bool {
+    pub(crate) fn counts_unconfirmed_checkpoint(&self) -> bool {
         let confirmed = self.acknowledged.unwrap_or(self.inherited);
         self.tip.as_ref().is_some_and(|it| it.history.position.checkpoints > confirmed)
     }
 
     /// Returns whether the stored entry `head` makes this instance outdated. That is true of a checkpoint or alarm that
     /// it does not know, of a completion, of an operator's decision, and of any entry of a later life.
-    pub(in crate::node) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {
+    pub(crate) fn is_outdated_by(&self, head: &Entry, life: Life) -> bool {
         let is_committed = head.content == Content::Checkpoint || head.has_alarm_change();
         !self.knows(head) && (is_committed || self.is_overruled(head, life))
     }
 
     /// Returns whether `head` makes this instance outdated even if the child allows concurrent writers.
-    pub(in crate::node) fn is_overruled(&self, head: &Entry, life: Life) -> bool {
+    pub(crate) fn is_overruled(&self, head: &Entry, life: Life) -> bool {
         let decisions = self.tip.as_ref().map_or(0, |it| it.history.position.decisions);
         head.history.position.decisions > decisions
             || head.history.is_completion
@@ -145,7 +145,7 @@ impl Writer {
     /// Issues the instance's next entry, with a stamp above `stored`.
     ///
     /// If the head of `replica` comes from another instance, the entry replaces it without descending from it.
-    pub(in crate::node) fn append(
+    pub(crate) fn append(
         &mut self,
         replica: &mut Replica,
         draft: Draft,
@@ -233,7 +233,7 @@ impl Writer {
 
     /// Records that the backend has acknowledged `entry`. Returns whether that completes its write.
     /// If not, the same state must be appended again.
-    pub(in crate::node) fn acknowledge(&mut self, entry: &Entry) -> bool {
+    pub(crate) fn acknowledge(&mut self, entry: &Entry) -> bool {
         let count = entry.history.position.checkpoints;
         self.acknowledged = self.acknowledged.max(Some(count));
         entry.history.origin != Origin::Quorum || self.outranks_predecessors()

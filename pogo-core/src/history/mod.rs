@@ -19,6 +19,8 @@
 //! | `life` | Which entries belong to a stopped child |
 //! | `order` | Ancestry, and the winner of two entries |
 //! | `entry` | The stored form of an entry, and its stamp |
+//! | `keys`, `state_record` | The keys of the records, and the fields that every release reads |
+//! | `state_summary` | A record without the application's state |
 //! | `replica` | One member's knowledge of the stored entry: what a start inherits, and what is written back |
 //! | `writer` | The entries that one instance appends |
 //! | `fork` | The records that retain losing entries |
@@ -28,29 +30,36 @@
 
 mod entry;
 mod fork;
+mod keys;
 mod life;
 mod merge;
 mod operator;
 mod order;
 mod replica;
 mod restore;
+mod state_record;
+mod state_summary;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 #[cfg(feature = "runtime")]
-pub(super) use self::operator::{Decision, accept};
-pub(super) use self::{
+pub(crate) use self::operator::{Decision, accept};
+pub(crate) use self::{
     entry::{Alarm, Content, Entry},
     fork::Delivery,
+    keys::{claim_of_state, fork_key, state_key},
     life::{Life, SpecPosition},
     operator::decide,
     order::{Branch, History},
     replica::{Inheritance, Observer, Replica},
     restore::{Restore, restore, restore_new},
+    state_record::StateRecord,
     writer::{Author, Draft, Step, Writer},
 };
 pub use self::{
     entry::{is_commit, is_completion},
+    keys::is_state_key,
     merge::after_state_merge,
+    state_summary::StateSummary,
 };

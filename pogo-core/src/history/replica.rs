@@ -18,30 +18,30 @@ use crate::{
 
 /// What a member knows about a child when it receives an entry.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Observer {
+pub(crate) struct Observer {
     /// The child's current life. If the child has ended, this excludes all its versions.
-    pub(in crate::node) life: Life,
+    pub(crate) life: Life,
     /// Whether the child exists and has not ended.
-    pub(in crate::node) is_live: bool,
+    pub(crate) is_live: bool,
     /// Whether the member keeps the values that it receives.
-    pub(in crate::node) keeps_value: bool,
+    pub(crate) keeps_value: bool,
     /// Whether the stored checkpoint stays if it [has continued](has_continued) without this member's copy.
-    pub(in crate::node) defers_to_store: bool,
+    pub(crate) defers_to_store: bool,
 }
 
 /// What a start would inherit now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(in crate::node) struct Inheritance {
-    pub(in crate::node) state: Option<Bytes>,
+pub(crate) struct Inheritance {
+    pub(crate) state: Option<Bytes>,
     /// Whether newer state was written, but has not been found.
-    pub(in crate::node) is_behind: bool,
+    pub(crate) is_behind: bool,
     /// Whether the backend has lost that state, so that only another member can write it back.
-    pub(in crate::node) is_lost: bool,
+    pub(crate) is_lost: bool,
 }
 
 /// One member's knowledge of the record `state/<id>`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(in crate::node) struct Replica {
+pub(crate) struct Replica {
     /// The stamp of the record that the backend is known to have.
     stamp: Option<Stamp>,
     /// The stored entry, or the copy that must replace the stored record.
@@ -59,36 +59,36 @@ pub(in crate::node) struct Replica {
     /// The number of holders that have crashed since `head` was written.
     pub(super) failovers: u8,
     /// The size of the stored record, for flow control.
-    pub(in crate::node) stored_bytes: usize,
+    pub(crate) stored_bytes: usize,
 }
 
 impl Replica {
-    pub(in crate::node) const fn stamp(&self) -> Option<Stamp> {
+    pub(crate) const fn stamp(&self) -> Option<Stamp> {
         self.stamp
     }
 
     /// Returns the newest entry, unless it belongs to a life before `life`.
-    pub(in crate::node) fn head(&self, life: Life) -> Option<&Entry> {
+    pub(crate) fn head(&self, life: Life) -> Option<&Entry> {
         self.head.as_ref().filter(|it| !life.excludes(it.history.life))
     }
 
     /// Returns the end of a life, if the stored record is the tombstone of one.
-    pub(in crate::node) fn deleted_until(&self) -> Option<SpecPosition> {
+    pub(crate) fn deleted_until(&self) -> Option<SpecPosition> {
         deleted_until(self.stamp?.version)
     }
 
     /// Returns whether the backend may have state of any life for the child.
-    pub(in crate::node) fn has_state(&self) -> bool {
+    pub(crate) fn has_state(&self) -> bool {
         self.head.as_ref().is_some_and(Entry::has_state) || self.awaited().is_some()
     }
 
     /// Returns whether this member has the value of the newest entry.
-    pub(in crate::node) fn has_copy(&self) -> bool {
+    pub(crate) fn has_copy(&self) -> bool {
         self.head.as_ref().is_some_and(|it| it.value.is_some())
     }
 
     /// Returns whether this member needs the value of the stored `entry`: to inherit it, or to retain it if it loses.
-    pub(in crate::node) fn needs_value(&self, entry: &Entry, observer: Observer) -> bool {
+    pub(crate) fn needs_value(&self, entry: &Entry, observer: Observer) -> bool {
         match self.head(observer.life) {
             Some(head) if head.history.contains(&entry.history) => false,
             Some(head) if head.is_complete() && !entry.history.replaces(&head.history) => true,
@@ -97,7 +97,7 @@ impl Replica {
     }
 
     /// Applies a record from the backend. `entry` is `None` for a tombstone. Returns an entry that must be retained.
-    pub(in crate::node) fn observe(
+    pub(crate) fn observe(
         &mut self,
         stamp: Stamp,
         entry: Option<Entry>,
@@ -124,11 +124,7 @@ impl Replica {
 
     /// Applies an entry of this member, which the backend may already have replaced or may not have yet. Returns an entry
     /// that must be retained.
-    pub(in crate::node) fn observe_own(
-        &mut self,
-        entry: Entry,
-        observer: Observer,
-    ) -> Option<Entry> {
+    pub(crate) fn observe_own(&mut self, entry: Entry, observer: Observer) -> Option<Entry> {
         self.contest(entry, Observer { keeps_value: true, ..observer }, false)
     }
 
@@ -190,12 +186,12 @@ impl Replica {
     }
 
     /// Forgets the stored stamp, because the backend may have gone back to an older record.
-    pub(in crate::node) const fn roll_back(&mut self) {
+    pub(crate) const fn roll_back(&mut self) {
         self.stamp = None;
     }
 
     /// Records that the backend has no record, although the child has not ended.
-    pub(in crate::node) fn observe_absence(&mut self) {
+    pub(crate) fn observe_absence(&mut self) {
         self.stamp = None;
         let head = self.head.take_if(|it| !(it.is_complete() && it.is_significant()));
         let is_lost = |it: &Entry| matches!(it.content, Content::Checkpoint | Content::Missing);
@@ -203,12 +199,12 @@ impl Replica {
     }
 
     /// Returns whether the known entry was written under the child's latest start, so that no stop can have deleted it.
-    pub(in crate::node) fn is_of_latest_start(&self, life: Life) -> bool {
+    pub(crate) fn is_of_latest_start(&self, life: Life) -> bool {
         self.head(life).or(self.lost.as_deref()).is_some_and(|it| life.continues(it.history.life))
     }
 
     /// Returns the write that repairs the backend: the copy, or else a marker that a checkpoint is missing.
-    pub(in crate::node) fn repair(&self, life: Life, has_cas: bool) -> Option<(Record, Expect)> {
+    pub(crate) fn repair(&self, life: Life, has_cas: bool) -> Option<(Record, Expect)> {
         let stored = self.stamp.map(|it| it.version);
         let mut entry = match self.head(life) {
             Some(head) if Some(head.version) == stored => return None,
@@ -223,7 +219,7 @@ impl Replica {
 
     /// Returns the tombstone that deletes the stored entry, if the entry belongs to a life before `life`. If the child
     /// `has_ended`, that includes the record of an older release.
-    pub(in crate::node) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
+    pub(crate) fn deletion(&self, life: Life, has_ended: bool) -> Option<Record> {
         let is_over = |it: &&Entry| {
             it.is_significant()
                 && (life.excludes(it.history.life) || (has_ended && it.history.is_legacy()))
@@ -241,7 +237,7 @@ impl Replica {
     }
 
     /// Discards what was known about the lives before `life`.
-    pub(in crate::node) fn end_life(&mut self, life: Life) {
+    pub(crate) fn end_life(&mut self, life: Life) {
         self.announced = 0;
         self.waived = 0;
         self.lost = None;
@@ -251,30 +247,30 @@ impl Replica {
     }
 
     /// Drops the value of the head, so that this member no longer writes it back.
-    pub(in crate::node) fn discard_copy(&mut self) {
+    pub(crate) fn discard_copy(&mut self) {
         if let Some(head) = &mut self.head {
             head.value = None;
         }
     }
 
-    pub(in crate::node) const fn note_failover(&mut self) {
+    pub(crate) const fn note_failover(&mut self) {
         self.failovers = self.failovers.saturating_add(1);
     }
 
     /// Records that an entry was written, even if it has not arrived yet.
-    pub(in crate::node) fn announce(&mut self, sequence: StateSequence) {
+    pub(crate) fn announce(&mut self, sequence: StateSequence) {
         self.announced = self.announced.max(sequence.get());
         self.highest = self.highest.max(self.announced);
     }
 
     /// Stops waiting for the entries that have not been found, because a run is ready without them.
-    pub(in crate::node) fn waive(&mut self) {
+    pub(crate) fn waive(&mut self) {
         self.waived = self.waived.max(self.announced);
         self.lost = None;
     }
 
     /// Stops waiting for an entry that has lost to the head, although an idle mark may announce it. Returns whether it has.
-    pub(in crate::node) fn waive_fork(&mut self, fork: &History) -> bool {
+    pub(crate) fn waive_fork(&mut self, fork: &History) -> bool {
         let has_lost = self.head.as_ref().is_some_and(|it| it.history.is_sibling_of(fork));
         if has_lost {
             self.waived = self.waived.max(fork.position.sequence);
@@ -288,7 +284,7 @@ impl Replica {
     }
 
     /// Returns whether a start would have to wait for the entry `sequence` if it were announced.
-    pub(in crate::node) fn lacks(&self, sequence: StateSequence) -> bool {
+    pub(crate) fn lacks(&self, sequence: StateSequence) -> bool {
         let found = self.head.as_ref().map_or(0, |it| it.history.position.sequence);
         sequence.get() > found.max(self.waived)
     }
@@ -298,24 +294,24 @@ impl Replica {
     }
 
     /// Returns the sequence number of the newest entry that a start should inherit, even if it has not been found.
-    pub(in crate::node) fn available(&self, life: Life) -> Option<StateSequence> {
+    pub(crate) fn available(&self, life: Life) -> Option<StateSequence> {
         let head = self.head(life).filter(|it| it.is_significant() && !it.history.is_completion);
         self.awaited().or_else(|| Some(head?.history.sequence()))
     }
 
     /// Returns whether a start must read the record, because this member lacks its value.
-    pub(in crate::node) fn lacks_value(&self, life: Life) -> bool {
+    pub(crate) fn lacks_value(&self, life: Life) -> bool {
         self.head(life).is_some_and(|it| it.has_state() && it.value.is_none())
     }
 
     /// Returns whether the backend has lost the latest checkpoint of a child of this kind.
-    pub(in crate::node) fn is_lost(&self, life: Life, kind: &Kind) -> bool {
+    pub(crate) fn is_lost(&self, life: Life, kind: &Kind) -> bool {
         let marker = self.head(life).filter(|it| it.content == Content::Missing);
         self.lost(life).into_iter().chain(marker).any(|it| it.kind == *kind)
     }
 
     /// Returns what a start of `kind` would inherit now.
-    pub(in crate::node) fn inheritance(&self, life: Life, kind: &Kind) -> Inheritance {
+    pub(crate) fn inheritance(&self, life: Life, kind: &Kind) -> Inheritance {
         let head = self.head(life);
         let usable = head.filter(|it| it.kind == *kind);
         let is_lost = self.is_lost(life, kind);

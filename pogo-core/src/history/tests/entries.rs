@@ -8,7 +8,7 @@ use super::{
     *,
 };
 use crate::{
-    node::wire::{StateSummary, state_key},
+    history::{StateSummary, state_key},
     record::Record,
     time::WallTime,
 };

@@ -14,33 +14,33 @@ const MAX_FORWARDINGS: u32 = 4;
 
 /// How far a fork has been handled. A later step replaces the record of an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::node) struct Delivery(u32);
+pub(crate) struct Delivery(u32);
 
 impl Delivery {
     /// A backend retained the entry during a merge, and no member has reported that yet.
-    pub(in crate::node) const UNREPORTED: Self = Self(0);
+    pub(crate) const UNREPORTED: Self = Self(0);
     /// A member has reported the loss.
-    pub(in crate::node) const REPORTED: Self = Self(1);
+    pub(crate) const REPORTED: Self = Self(1);
     /// The record names a member whose instance should merge the state. Each forwarding is a further step.
-    pub(in crate::node) const ADDRESSED: Self = Self(2);
+    pub(crate) const ADDRESSED: Self = Self(2);
     const DELETED: Self = Self(u32::MAX);
 
-    pub(in crate::node) fn of(stamp: Stamp) -> Self {
+    pub(crate) fn of(stamp: Stamp) -> Self {
         Self(u32::try_from(stamp.version.author.bits() >> 64).unwrap_or(u32::MAX))
     }
 
     /// Returns the step that forwards the state to another member. Outdated reports could otherwise pass it around for ever.
-    pub(in crate::node) fn forwarded(self) -> Option<Self> {
+    pub(crate) fn forwarded(self) -> Option<Self> {
         (self.0 < Self::ADDRESSED.0 + MAX_FORWARDINGS).then(|| Self(self.0 + 1))
     }
 
     /// Returns the wall time at which a fork record was written. It only determines when the record expires.
-    pub(in crate::node) fn written_at(stamp: Stamp) -> u64 {
+    pub(crate) fn written_at(stamp: Stamp) -> u64 {
         u64::try_from(stamp.version.author.bits() & u128::from(u64::MAX)).unwrap_or_default()
     }
 
     /// Returns the record that retains `loser`, or `None` if its value was not kept.
-    pub(in crate::node) fn record(
+    pub(crate) fn record(
         self,
         loser: &Entry,
         recipient: Option<BootId>,
@@ -52,7 +52,7 @@ impl Delivery {
     }
 
     /// Returns the tombstone of the fork record `stored`. A later entry of the same branch replaces it.
-    pub(in crate::node) fn deletion(stored: Stamp, now: WallTime) -> Record {
+    pub(crate) fn deletion(stored: Stamp, now: WallTime) -> Record {
         let version = Version::of(stored.version.hlc, Self::DELETED.author(now), None);
         Record { stamp: live(version), value: None }
     }

@@ -10,8 +10,8 @@ use std::{
 
 use super::*;
 use crate::{
+    history::state_key,
     membership::Expect,
-    node::wire::state_key,
     record::{Record, Stamp},
     time::WallTime,
 };

@@ -15,12 +15,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Branch, History, Life, SpecPosition,
+    Branch, History, Life, SpecPosition, StateRecord, StateSummary, is_state_key,
     order::{Origin, Position},
 };
 use crate::{
     id::{BootId, Kind},
-    node::wire::{RecordError, StateRecord, StateSummary, is_state_key},
+    packed::RecordError,
     record::{Key, Record, Stage, Stamp, Version},
     time::WallTime,
 };
@@ -33,7 +33,7 @@ const NO_RECIPIENT: BootId = BootId::from_random(0);
 
 /// What an entry holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::node) enum Content {
+pub(crate) enum Content {
     /// State that every start inherits.
     Checkpoint,
     /// State that starts inherit until one of them is ready.
@@ -46,11 +46,11 @@ pub(in crate::node) enum Content {
 
 /// A child's alarm as of one entry (R35).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::node) struct Alarm {
+pub(crate) struct Alarm {
     /// The due time, or `None` if no alarm is set.
-    pub(in crate::node) at: Option<WallTime>,
+    pub(crate) at: Option<WallTime>,
     /// The hybrid clock time of the latest change, or 0 if there was none. It identifies the alarm.
-    pub(in crate::node) changed: u64,
+    pub(crate) changed: u64,
 }
 
 /// The second trailer of a record.
@@ -63,14 +63,14 @@ struct Extension {
 
 /// One write of a child's state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(in crate::node) struct Entry {
-    pub(in crate::node) version: Version,
+pub(crate) struct Entry {
+    pub(crate) version: Version,
     /// The kind that wrote the state. A child of another kind does not inherit it.
-    pub(in crate::node) kind: Kind,
-    pub(in crate::node) content: Content,
-    pub(in crate::node) history: History,
+    pub(crate) kind: Kind,
+    pub(crate) content: Content,
+    pub(crate) history: History,
     /// `None` if the writer did not know the alarm, as in 0.3.0. The record `alarm/<id>` then decides.
-    pub(in crate::node) alarm: Option<Alarm>,
+    pub(crate) alarm: Option<Alarm>,
     /// The stored bytes. Only members that may need the state keep them.
     pub(super) value: Option<Bytes>,
 }
@@ -93,7 +93,7 @@ impl Entry {
     }
 
     /// Decodes a record, and also returns the member whose instance should merge the state.
-    pub(in crate::node) fn decode(
+    pub(crate) fn decode(
         version: Version,
         value: &Bytes,
     ) -> Result<(Self, Option<BootId>), RecordError> {
@@ -112,18 +112,18 @@ impl Entry {
     }
 
     /// Decodes a summary into an entry without a value.
-    pub(in crate::node) fn of_summary(summary: &StateSummary) -> Result<Self, RecordError> {
+    pub(crate) fn of_summary(summary: &StateSummary) -> Result<Self, RecordError> {
         let (entry, _) = Self::decode(summary.stamp().version, &summary.value_with(&[]))?;
         Ok(Self { value: None, ..entry })
     }
 
     /// Decodes a record. Returns `None` if it is a tombstone or invalid.
-    pub(in crate::node) fn read(record: &Record) -> Option<Self> {
+    pub(crate) fn read(record: &Record) -> Option<Self> {
         Some(Self::decode(record.stamp.version, record.value.as_ref()?).ok()?.0)
     }
 
     /// Decodes the state that a superseded instance of an older release has addressed to the surviving one.
-    pub(in crate::node) fn read_addressed(record: &Record) -> Option<Self> {
+    pub(crate) fn read_addressed(record: &Record) -> Option<Self> {
         let entry = Self::read(record)?;
         Some(if entry.has_state() { entry } else { Self { content: Content::Handover, ..entry } })
     }
@@ -141,7 +141,7 @@ impl Entry {
     }
 
     /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
-    pub(in crate::node) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
+    pub(crate) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
         let value = self.state_record(self.state()?, Some(recipient)).pack().ok()?;
         Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))
     }
@@ -161,28 +161,28 @@ impl Entry {
         self.value = Some(value);
     }
 
-    pub(in crate::node) const fn has_state(&self) -> bool {
+    pub(crate) const fn has_state(&self) -> bool {
         matches!(self.content, Content::Checkpoint | Content::Handover)
     }
 
     /// Returns whether a run in this history has set or removed the alarm. A completion removes it.
-    pub(in crate::node) fn has_alarm_change(&self) -> bool {
+    pub(crate) fn has_alarm_change(&self) -> bool {
         self.alarm.is_some_and(|it| it.changed > 0)
     }
 
     /// Returns whether a start would lose something without this entry.
-    pub(in crate::node) fn is_significant(&self) -> bool {
+    pub(crate) fn is_significant(&self) -> bool {
         self.has_state() || self.has_alarm_change()
     }
 
     /// Returns the application's state, if the entry has one and its bytes were kept.
-    pub(in crate::node) fn state(&self) -> Option<Bytes> {
+    pub(crate) fn state(&self) -> Option<Bytes> {
         let value = self.value.as_ref().filter(|_| self.has_state())?;
         Some(StateRecord::unpack(value).ok()?.state)
     }
 
     /// Returns the size of the value, if this member has it.
-    pub(in crate::node) fn value_bytes(&self) -> Option<usize> {
+    pub(crate) fn value_bytes(&self) -> Option<usize> {
         self.value.as_ref().map(Bytes::len)
     }
 
@@ -191,7 +191,7 @@ impl Entry {
         self.value.is_some() || !(self.has_state() || self.history.is_legacy())
     }
 
-    pub(in crate::node) fn to_record(&self) -> Option<Record> {
+    pub(crate) fn to_record(&self) -> Option<Record> {
         let encoded = || self.encode(Bytes::new(), None).ok().filter(|_| self.is_complete());
         Some(record_of(self.version, self.value.clone().or_else(encoded)?))
     }

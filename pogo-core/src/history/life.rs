@@ -13,7 +13,7 @@ use crate::record::Version;
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
-pub(in crate::node) struct SpecPosition(
+pub(crate) struct SpecPosition(
     /// The clock value of the start or stop.
     pub(super) u64,
     /// The clock value of the latest update, if there is one, and otherwise the same value.
@@ -21,33 +21,33 @@ pub(in crate::node) struct SpecPosition(
 );
 
 impl SpecPosition {
-    pub(in crate::node) fn of(version: Version) -> Self {
+    pub(crate) fn of(version: Version) -> Self {
         Self(version.hlc, version.written_at())
     }
 }
 
 /// Places a spec version, or an entry that was written under it, in a life.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::node) struct Life {
+pub(crate) struct Life {
     /// The record that ended the previous life, if one is known.
-    pub(in crate::node) after: Option<SpecPosition>,
+    pub(crate) after: Option<SpecPosition>,
     /// The spec version.
-    pub(in crate::node) at: SpecPosition,
+    pub(crate) at: SpecPosition,
 }
 
 impl Life {
     /// Returns whether the spec version at `position` belongs to an earlier life.
-    pub(in crate::node) fn has_outlived(self, position: SpecPosition) -> bool {
+    pub(crate) fn has_outlived(self, position: SpecPosition) -> bool {
         Some(position) <= self.after
     }
 
     /// Returns this life after a stop of its spec version.
-    pub(in crate::node) const fn ended(self) -> Self {
+    pub(crate) const fn ended(self) -> Self {
         Self { after: Some(self.at), ..self }
     }
 
     /// Returns whether `other` is an earlier life.
-    pub(in crate::node) fn excludes(self, other: Self) -> bool {
+    pub(crate) fn excludes(self, other: Self) -> bool {
         self.has_outlived(other.at)
     }
 

@@ -14,21 +14,21 @@ const REMEMBERED_BRANCHES: usize = 16;
 
 /// Identifies a chain of entries that one process wrote, in which each entry descends from the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(in crate::node) struct Branch(pub(super) u32);
+pub(crate) struct Branch(pub(super) u32);
 
 impl Branch {
     /// The branch of every marker of a missing checkpoint.
     pub(super) const OF_MARKER: Self = Self(0);
 
     /// Derives a branch from its writer and numbers that the writer has not used together for this child.
-    pub(in crate::node) fn new(writer: BootId, numbers: &[u64]) -> Self {
+    pub(crate) fn new(writer: BootId, numbers: &[u64]) -> Self {
         let writer = writer.bits().to_le_bytes();
         let hash = numbers.iter().fold(0, |hash, it| xxh3_64_with_seed(&writer, hash ^ it));
         Self(u32::try_from(hash >> 32).unwrap_or_default())
     }
 
     /// Parses the form that `Display` produces.
-    pub(in crate::node) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         u32::from_str_radix(text, 16).ok().filter(|_| text.len() == 8).map(Self)
     }
 }
@@ -67,10 +67,10 @@ pub(super) enum Origin {
 
 /// The place of an entry in its child's history.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(in crate::node) struct History {
-    pub(in crate::node) life: Life,
+pub(crate) struct History {
+    pub(crate) life: Life,
     pub(super) position: Position,
-    pub(in crate::node) branch: Branch,
+    pub(crate) branch: Branch,
     pub(super) origin: Origin,
     /// The sequence number of the last ancestor on each other branch, oldest first.
     pub(super) ancestors: Vec<(Branch, u64)>,
@@ -78,7 +78,7 @@ pub(in crate::node) struct History {
     pub(super) last_legacy: u64,
     /// Whether the entry completes the child. It is stored in the entry's second trailer.
     #[serde(skip)]
-    pub(in crate::node) is_completion: bool,
+    pub(crate) is_completion: bool,
 }
 
 impl History {
@@ -114,18 +114,18 @@ impl History {
         next
     }
 
-    pub(in crate::node) const fn sequence(&self) -> StateSequence {
+    pub(crate) const fn sequence(&self) -> StateSequence {
         StateSequence::new(self.position.sequence)
     }
 
     #[cfg(feature = "runtime")]
-    pub(in crate::node) const fn checkpoints(&self) -> u64 {
+    pub(crate) const fn checkpoints(&self) -> u64 {
         self.position.checkpoints
     }
 
     /// Returns whether an operator has chosen the state since `other` was current.
     #[cfg(feature = "runtime")]
-    pub(in crate::node) const fn has_overruled(&self, other: &Self) -> bool {
+    pub(crate) const fn has_overruled(&self, other: &Self) -> bool {
         self.position.decisions > other.position.decisions
     }
 
@@ -140,12 +140,12 @@ impl History {
     }
 
     /// Returns whether this entry is known to be `other` or its descendant.
-    pub(in crate::node) fn descends_from(&self, other: &Self) -> bool {
+    pub(crate) fn descends_from(&self, other: &Self) -> bool {
         self.reaches(other.branch, other.position.sequence)
     }
 
     /// Like [`descends_from`](Self::descends_from), but presumes the ancestry that older releases do not record.
-    pub(in crate::node) fn contains(&self, other: &Self) -> bool {
+    pub(crate) fn contains(&self, other: &Self) -> bool {
         let sequence = other.position.sequence;
         // Older releases give a descendant a higher sequence number, and record nothing else.
         let is_presumed = if self.is_legacy() {
@@ -209,7 +209,7 @@ impl History {
     }
 
     /// Returns whether this entry continues a branch that `completion` has not seen, and wins against it.
-    pub(in crate::node) fn survives(&self, completion: &Self) -> bool {
+    pub(crate) fn survives(&self, completion: &Self) -> bool {
         !self.is_completion
             && !self.contains(completion)
             && self.replaces(&Self { is_completion: true, ..completion.clone() })
@@ -224,7 +224,7 @@ impl History {
     }
 
     /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.
-    pub(in crate::node) fn has_diverged_from(&self, loser: &Self) -> bool {
+    pub(crate) fn has_diverged_from(&self, loser: &Self) -> bool {
         !self.contains(loser) && !self.life.excludes(loser.life)
     }
 }

@@ -1,8 +1,10 @@
 //! Applies the order of histories to a backend that merges replicas by stamp.
 
-use super::{Delivery, Entry, SpecPosition, entry::deleted_until, replica::is_fork};
+use super::{
+    Delivery, Entry, SpecPosition, entry::deleted_until, fork_key, keys::child_of_state,
+    replica::is_fork,
+};
 use crate::{
-    node::wire::{SharedKey, fork_key},
     record::{Key, Record},
     time::WallTime,
 };
@@ -44,7 +46,7 @@ pub fn after_state_merge(
     let Some(old) = old.filter(|it| is_fork(it, &new)) else {
         return if new.learn_end(end) { write_back(new) } else { None };
     };
-    let SharedKey::State(id) = SharedKey::parse(key).ok()? else { return None };
+    let id = child_of_state(key)?;
     Some((fork_key(&id, old.history.branch), Delivery::UNREPORTED.record(&old, None, now)?))
 }
 

@@ -5,7 +5,7 @@ use crate::{id::BootId, record::Record};
 
 /// What a restore does with a child's saved state.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::node) enum Restore {
+pub(crate) enum Restore {
     /// The cluster has this state or a descendant.
     Unchanged,
     /// The saved state wins. The cluster's own state is retained if it has diverged.
@@ -15,7 +15,7 @@ pub(in crate::node) enum Restore {
 }
 
 /// Merges the record `saved` into `stored`, the state of a child that exists in `life`.
-pub(in crate::node) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Restore {
+pub(crate) fn restore(saved: &Record, stored: Option<&Record>, life: Life) -> Restore {
     let Some(mut entry) = Entry::read(saved).filter(|it| !life.excludes(it.history.life)) else {
         return Restore::Unchanged;
     };
@@ -39,11 +39,7 @@ pub(in crate::node) fn restore(saved: &Record, stored: Option<&Record>, life: Li
 }
 
 /// Returns the record with which a restore creates a child in `life`. Whatever is `stored` under its id is left over.
-pub(in crate::node) fn restore_new(
-    saved: &Record,
-    stored: Option<&Record>,
-    life: Life,
-) -> Option<Record> {
+pub(crate) fn restore_new(saved: &Record, stored: Option<&Record>, life: Life) -> Option<Record> {
     let mut entry =
         Entry::read(saved).filter(|_| stored.is_none_or(|it| it.value != saved.value))?;
     let stamp = stored.map(|it| it.stamp);
