@@ -50,7 +50,7 @@ pub(crate) use self::{
     fork::Delivery,
     keys::{claim_of_state, fork_key, state_key},
     life::{Life, SpecPosition},
-    operator::decide,
+    operator::{Target, decide},
     order::{Branch, History},
     replica::{Inheritance, Observer, Replica},
     restore::{Restore, restore, restore_new},

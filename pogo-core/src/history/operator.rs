@@ -23,13 +23,20 @@ pub(crate) struct Decision<'a> {
     pub(crate) min_rank: u32,
 }
 
+/// The state record that a decision replaces.
+#[derive(Debug)]
+pub(crate) struct Target<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) life: Life,
+    /// The stamp of the record, which may be a tombstone.
+    pub(crate) stored: Option<Stamp>,
+    pub(crate) current: Option<&'a Entry>,
+    /// The highest sequence number that a member has announced. The decision gets a higher one.
+    pub(crate) announced: u64,
+}
+
 /// Returns the entry with which an operator replaces the stored entry: the state of `chosen`, or no state.
-pub(crate) fn decide(
-    chosen: Option<&Entry>,
-    stored: (Option<Stamp>, Option<&Entry>),
-    child: (Kind, Life),
-    author: (BootId, u64),
-) -> Option<Record> {
+pub(crate) fn decide(chosen: Option<&Entry>, target: Target<'_>, author: BootId) -> Option<Record> {
     let decision = Decision {
         parent: chosen,
         content: chosen.map_or(Content::Empty, |it| it.content),
@@ -37,18 +44,13 @@ pub(crate) fn decide(
         alarm: chosen.and_then(|it| it.alarm),
         min_rank: 0,
     };
-    decision.into_record(stored, child, author)
+    decision.into_record(target, author)
 }
 
 impl Decision<'_> {
-    /// Returns the entry that replaces `current`. It outranks every history that does not descend from it. Its sequence
-    /// number is above `announced`.
-    pub(crate) fn into_record(
-        self,
-        (stored, current): (Option<Stamp>, Option<&Entry>),
-        (kind, life): (Kind, Life),
-        (author, announced): (BootId, u64),
-    ) -> Option<Record> {
+    /// Returns the entry that replaces the target's. It outranks every history that does not descend from it.
+    pub(crate) fn into_record(self, target: Target<'_>, author: BootId) -> Option<Record> {
+        let Target { kind, life, stored, current, announced } = target;
         let [ours, theirs] =
             [self.parent, current].map(|it| it.map(|it| it.history.position).unwrap_or_default());
         // A child that only hands over must not begin to inherit old state after a crash.

@@ -1,6 +1,6 @@
 //! Merges the state in a snapshot into the stored state.
 
-use super::{Entry, Life, decide, entry::deletion_of, replica::is_fork};
+use super::{Entry, Life, Target, decide, entry::deletion_of, replica::is_fork};
 use crate::{id::BootId, record::Record};
 
 /// What a restore does with a child's saved state.
@@ -47,8 +47,9 @@ pub(crate) fn restore_new(saved: &Record, stored: Option<&Record>, life: Life) -
         stored.and_then(Entry::read).filter(|it| it.history.replaces(&entry.history))
     {
         // A replica that has the left-over state would otherwise write it back.
-        let author = (BootId::from_random(0), 0);
-        return decide(Some(&entry), (stamp, Some(&left)), (entry.kind.clone(), life), author);
+        let kind = entry.kind.clone();
+        let target = Target { kind, life, stored: stamp, current: Some(&left), announced: 0 };
+        return decide(Some(&entry), target, BootId::from_random(0));
     }
     entry.raise_above(stamp.map(|it| it.version));
     entry.to_record()

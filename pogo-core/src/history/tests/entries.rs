@@ -14,7 +14,7 @@ use crate::{
 };
 
 const HANDOVER: Step = Step::Final(Content::Handover);
-const OPERATOR: (BootId, u64) = (BootId::from_random(3), 0);
+const OPERATOR: BootId = BootId::from_random(3);
 const NOW: WallTime = WallTime::from_millis(12_345);
 
 fn tombstone(version: Version) -> Record {
@@ -22,8 +22,7 @@ fn tombstone(version: Version) -> Record {
 }
 
 fn chosen_over(chosen: &Entry, current: &Entry) -> Entry {
-    let stored = (Some(live(current.version)), Some(current));
-    Entry::read(&decide(Some(chosen), stored, (kind(), FIRST_LIFE), OPERATOR).unwrap()).unwrap()
+    Entry::read(&decide(Some(chosen), target(current), OPERATOR).unwrap()).unwrap()
 }
 
 #[test]
@@ -151,7 +150,7 @@ fn restore_outranks_the_deletion_of_an_ended_life() {
 fn restore_leaves_a_later_tombstone_alone() {
     let saved = run(None, 1, &[Step::Checkpoint; 5]).to_record().unwrap();
     let over =
-        |hlc| restore(&saved, Some(&tombstone(Version::of(hlc, OPERATOR.0, None))), FIRST_LIFE);
+        |hlc| restore(&saved, Some(&tombstone(Version::of(hlc, OPERATOR, None))), FIRST_LIFE);
     assert_eq!(over(6), Restore::Unchanged);
     assert_eq!(over(4), Restore::Replace { record: saved.clone(), loser: None });
 }
@@ -197,7 +196,7 @@ fn first_quorum_checkpoint_takes_three_writes() {
 #[test]
 fn entry_names_the_life_that_a_stored_tombstone_has_ended() {
     let after = |end| {
-        let stored = Some(live(Version::of(end, OPERATOR.0, None)));
+        let stored = Some(live(Version::of(end, OPERATOR, None)));
         let entry =
             Writer::default().append(&mut Replica::default(), draft(HANDOVER), author(1), stored);
         entry.unwrap().history.life.after

@@ -19,6 +19,11 @@ const SECOND_LIFE: Life = Life { after: Some(SpecPosition(101, 101)), at: SpecPo
 const OBSERVER: Observer =
     Observer { life: FIRST_LIFE, is_live: true, keeps_value: true, defers_to_store: false };
 
+fn target(current: &Entry) -> Target<'_> {
+    let stored = Some(entry::live(current.version));
+    Target { kind: kind(), life: FIRST_LIFE, stored, current: Some(current), announced: 0 }
+}
+
 fn kind() -> Kind {
     Kind::new("k").unwrap()
 }
@@ -168,13 +173,8 @@ fn member_without_a_copy_marks_a_lost_checkpoint_for_later_members() {
 fn decision_outranks_a_longer_history() {
     let short = run(None, 1, &[Step::Checkpoint]);
     let long = run(None, 2, &[Step::Checkpoint; 5]);
-    let author = (BootId::from_random(3), 0);
-    let record = decide(
-        Some(&short),
-        (Some(entry::live(long.version)), Some(&long)),
-        (kind(), FIRST_LIFE),
-        author,
-    );
+    let author = BootId::from_random(3);
+    let record = decide(Some(&short), target(&long), author);
     let chosen = Entry::read(&record.unwrap()).unwrap();
     assert_wins(&chosen, &run(Some(&long), 2, &[Step::Checkpoint; 50]));
     assert!(chosen.history.contains(&short.history));

@@ -97,13 +97,14 @@ pub(in crate::node) fn on_refused(
     }
 }
 
-/// Returns whether the write must be retried. `failure` is the error, and whether the write may have been applied.
+/// Returns whether the write must be retried.
 pub(in crate::node) fn on_state_failed(
     view: &mut ChildView<'_>,
     sequence: StateSequence,
-    failure: (&str, bool),
+    error: &str,
+    may_have_applied: bool,
 ) -> bool {
-    match state::on_failed(view, sequence, failure) {
+    match state::on_failed(view, sequence, error, may_have_applied) {
         Retry::Needed => true,
         Retry::Obsolete => false,
         Retry::Abandoned(export) => {

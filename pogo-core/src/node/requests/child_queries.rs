@@ -2,7 +2,7 @@
 
 use super::listing::Inspect;
 use crate::{
-    history::decide,
+    history::{Target, decide},
     id::{BootId, ChildId},
     membership::{Expect, Put},
     node::{
@@ -34,13 +34,14 @@ impl Inspect<'_> {
             .local()
             .filter(|it| it.state.awaits_operator() && child.inheritance(it).is_behind)?;
         let stored = child.stored().stamp();
-        let author = (self.node().boot, child.unused_state().unwrap_or_default().get());
-        let record = decide(
-            None,
-            (stored, child.state_head()),
-            (local.spec().kind.clone(), child.life()),
-            author,
-        )?;
+        let target = Target {
+            kind: local.spec().kind.clone(),
+            life: child.life(),
+            stored,
+            current: child.state_head(),
+            announced: child.unused_state().unwrap_or_default().get(),
+        };
+        let record = decide(None, target, self.node().boot)?;
         Some(Put {
             key: state_key(id),
             record,

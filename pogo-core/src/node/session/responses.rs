@@ -80,7 +80,7 @@ impl Node {
         }
         match outcome {
             PutOutcome::Ambiguous
-                if !self.note_put_failure(&purpose, ("its outcome is unknown", true)) => {}
+                if !self.note_put_failure(&purpose, "its outcome is unknown", true) => {}
             PutOutcome::Ambiguous => {
                 self.note_change_failure(&purpose, None);
                 self.send_queue.failed.puts.push(Write { put, purpose, since });
@@ -119,11 +119,12 @@ impl Node {
     }
 
     /// Records a write's error, and whether it may have been applied. Returns whether its result is still awaited.
-    fn note_put_failure(&mut self, purpose: &Purpose, failure: (&str, bool)) -> bool {
-        self.send_queue.note_failure(purpose, failure.0);
+    fn note_put_failure(&mut self, purpose: &Purpose, error: &str, may_have_applied: bool) -> bool {
+        self.send_queue.note_failure(purpose, error);
         if let Purpose::Child(id, ChildWrite::State { sequence, .. }) = purpose {
-            return self
-                .with_child(id, |view| responses::on_state_failed(view, *sequence, failure));
+            return self.with_child(id, |view| {
+                responses::on_state_failed(view, *sequence, error, may_have_applied)
+            });
         }
         self.is_awaited(purpose.request())
     }
@@ -172,7 +173,7 @@ impl Node {
                 for Write { put, purpose, since } in batch {
                     let is_ambiguous =
                         retryable && !matches!(error, MembershipError::Unavailable { .. });
-                    if !self.note_put_failure(&purpose, (&reason, is_ambiguous)) {
+                    if !self.note_put_failure(&purpose, &reason, is_ambiguous) {
                         continue;
                     }
                     if !retryable && let Purpose::Child(id, ChildWrite::Repair) = &purpose {

@@ -202,7 +202,7 @@ impl FoundStates {
             min_rank: seconds.min(MAX_CLOCK_RANK),
         };
         let mut puts = self.apply(decision, now)?;
-        puts.extend(fork.map(|it| self.deletion(it, now)));
+        puts.extend(fork.map(|(record, entry)| self.deletion(record, entry, now)));
         Ok(puts)
     }
 }

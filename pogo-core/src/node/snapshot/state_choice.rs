@@ -9,7 +9,7 @@ use super::super::{
     wire::{fork_key, state_key},
 };
 use crate::{
-    history::{self, Branch, Content, Decision, Delivery, Entry, Life},
+    history::{self, Branch, Content, Decision, Delivery, Entry, Life, Target},
     id::{BootId, ChildId, Kind},
     membership::{Expect, Put},
     record::{Key, Record, Stamp},
@@ -193,7 +193,7 @@ impl FoundStates {
                     .to_owned(),
             );
         }
-        let deletions = self.forks.iter().map(|it| self.deletion(it, now));
+        let deletions = self.forks.iter().map(|(record, entry)| self.deletion(record, entry, now));
         Ok(self.accept_rollback().into_iter().chain(deletions).collect())
     }
 
@@ -223,13 +223,15 @@ impl FoundStates {
     /// Returns the writes that retain the current state as a fork, and then replace it.
     pub(super) fn apply(&self, decision: Decision<'_>, now: WallTime) -> Result<Vec<Put>, String> {
         let StateQuery { id, kind, life, boot, announced, .. } = &self.query;
-        let record = decision
-            .into_record(
-                (self.stored, self.current.as_ref()),
-                (kind.clone(), *life),
-                (*boot, *announced),
-            )
-            .ok_or("the chosen state cannot be encoded")?;
+        let target = Target {
+            kind: kind.clone(),
+            life: *life,
+            stored: self.stored,
+            current: self.current.as_ref(),
+            announced: *announced,
+        };
+        let record =
+            decision.into_record(target, *boot).ok_or("the chosen state cannot be encoded")?;
         let expect = self.stored.map_or(Expect::Absent, Expect::Exactly);
         let replacement = Put { key: state_key(id), record, expect };
         Ok(self.retention(now).into_iter().chain([replacement]).collect())
@@ -248,7 +250,7 @@ impl FoundStates {
         Some(Put { key: fork_key(&self.query.id, branch), record, expect: Expect::Newer })
     }
 
-    pub(super) fn deletion(&self, (record, entry): &(Record, Entry), now: WallTime) -> Put {
+    pub(super) fn deletion(&self, record: &Record, entry: &Entry, now: WallTime) -> Put {
         let key = fork_key(&self.query.id, entry.history.branch);
         Put { key, record: Delivery::deletion(record.stamp, now), expect: Expect::Newer }
     }

@@ -156,7 +156,8 @@ fn repeat(view: &mut ChildView<'_>, write: Write, stored: Option<Stamp>) -> Opti
 pub(in crate::node::child) fn on_failed(
     view: &mut ChildView<'_>,
     sequence: StateSequence,
-    (error, may_have_applied): (&str, bool),
+    error: &str,
+    may_have_applied: bool,
 ) -> Retry {
     let commits_wait = view.child.local().is_none_or(|it| view.member.waits_for_store(it.spec()));
     let failure = Failure { sequence, may_have_applied, commits_wait, now: view.member.now.mono };

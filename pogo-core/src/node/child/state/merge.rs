@@ -49,7 +49,7 @@ pub(in crate::node::child) fn merge(
 ) -> Option<Fenced> {
     let Received { record, entry, recipient } = received;
     let bytes = record.value.as_ref().map_or(0, bytes::Bytes::len);
-    if !observe_stored(view, record.stamp, (entry, bytes), recipient.is_some()) {
+    if !observe_stored(view, record.stamp, entry, bytes, recipient.is_some()) {
         return None;
     }
     if recipient == Some(view.member.boot) {
@@ -63,7 +63,8 @@ pub(in crate::node::child) fn merge(
 pub(super) fn observe_stored(
     view: &mut ChildView<'_>,
     stamp: Stamp,
-    (entry, bytes): (Option<Entry>, usize),
+    entry: Option<Entry>,
+    bytes: usize,
     is_addressed: bool,
 ) -> bool {
     // Every member sees every checkpoint, so those of a running child must not cause events.

@@ -54,7 +54,7 @@ pub(in crate::node::child) fn merge_summary(
         && !replica.needs_value(&entry, Observer { keeps_value: false, ..observer });
     if !must_read || is_urgent {
         view.generators.observe_stamp(stamp);
-        observe_stored(view, stamp, (Some(entry), summary.bytes()), false);
+        observe_stored(view, stamp, Some(entry), summary.bytes(), false);
         after.fenced = fence_if_outdated(view);
     }
     if must_read {

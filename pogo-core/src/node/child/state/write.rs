@@ -34,7 +34,7 @@ pub(super) fn send_over(view: &mut ChildView<'_>, mut write: Write, stored: Opti
     // An unranked checkpoint has the same position in the history as an alarm change.
     let is_unranked = write.step == Step::Checkpoint && !write.is_ranked;
     let step = if is_unranked { Step::Alarm(Content::Checkpoint) } else { write.step };
-    let entry = append(view, (write.state.clone(), write.alarm), (step, quorum.is_some()), stored);
+    let entry = append(view, write.state.clone(), write.alarm, step, quorum.is_some(), stored);
     let Some(entry) = entry else { return };
     let record = match write.legacy_recipient {
         None => entry.to_record(),
@@ -80,15 +80,17 @@ pub(super) fn append_unawaited(
     } else {
         writing.writer().alarm()
     };
-    append(view, (state, alarm), (step, false), None)
+    append(view, state, alarm, step, false, None)
 }
 
 /// Issues the local instance's next entry, with a stamp above the known record and `found`. Without `alarm`, the entry
 /// keeps the stored one.
 fn append(
     view: &mut ChildView<'_>,
-    (state, alarm): (Bytes, Option<Alarm>),
-    (step, needs_quorum): (Step, bool),
+    state: Bytes,
+    alarm: Option<Alarm>,
+    step: Step,
+    needs_quorum: bool,
     found: Option<Stamp>,
 ) -> Option<Entry> {
     let member = view.member;

@@ -80,7 +80,7 @@ fn refusal_after_an_ambiguous_attempt_is_an_unknown_outcome() {
         panic!("no write")
     };
     assert!(matches!(
-        it.with(|view| state::on_failed(view, sequence, ("timeout", true))),
+        it.with(|view| state::on_failed(view, sequence, "timeout", true)),
         state::Retry::Needed
     ));
     it.with(|view| state::on_refused(view, sequence, "denied"));
@@ -93,8 +93,7 @@ fn final_state_that_keeps_failing_goes_to_the_next_attempt() {
     it.with(|view| run::request_stop(view, StopCause::Moving { to: PEER }));
     it.exit(run, ExitReason::Normal, Some("1"));
     let Some((_, ChildWrite::State { sequence, .. })) = it.write() else { panic!("no write") };
-    let fail =
-        |view: &mut ChildView<'_>| responses::on_state_failed(view, sequence, ("full", false));
+    let fail = |view: &mut ChildView<'_>| responses::on_state_failed(view, sequence, "full", false);
     assert!(it.with(fail));
     it.now.mono = it.now.mono + Duration::from_secs(1);
     assert!(!it.with(fail));
