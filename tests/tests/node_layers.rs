@@ -8,6 +8,7 @@ use crate::imports::{imports, paths_in, root};
 const LAYERS: &[&[&str]] = &[
     &["wire"],
     &["cluster"],
+    &["takeover"],
     &["register"],
     &["send_queue"],
     &["disruption"],
@@ -52,7 +53,16 @@ fn state_and_stop_call_no_other_machine() {
 
 #[test]
 fn files_of_state_import_each_other_without_a_cycle() {
-    let all = imports("node", "child::state");
+    assert_no_cycle("child::state");
+}
+
+#[test]
+fn files_of_decision_import_each_other_without_a_cycle() {
+    assert_no_cycle("decision");
+}
+
+fn assert_no_cycle(directory: &str) {
+    let all = imports("node", directory);
     let modules: BTreeSet<&str> = all.iter().map(|(module, _)| module.as_str()).collect();
     // An import of a re-exported item counts as one of the module that exports it.
     let module_of = |path: &str| {
@@ -64,7 +74,7 @@ fn files_of_state_import_each_other_without_a_cycle() {
         .filter_map(|(module, path)| Some((module.as_str(), module_of(&format!("{path}::"))?)))
         .filter(|(from, to)| from != to)
         .collect();
-    assert!(edges.contains(&("child::state::acknowledge", "child::state::write")), "{edges:?}");
+    assert!(edges.len() > 3, "the imports were not recognized: {edges:?}");
     // Remove the imports of modules that import nothing, until only cycles remain.
     loop {
         let importers: BTreeSet<&str> = edges.iter().map(|(from, _)| *from).collect();

@@ -5,7 +5,7 @@ use std::{
     num::NonZeroU32,
 };
 
-use super::{Config, Inspect, Node, cluster::Session, decision::Voters};
+use super::{Config, Inspect, Node, cluster::Session, takeover::Voters};
 #[cfg(feature = "runtime")]
 use crate::{
     history::Entry,
@@ -36,14 +36,14 @@ pub(super) fn own_modes(config: &Config, session: &Session) -> BTreeMap<Kind, Ex
 pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
     let published = node.members.voters().filter_map(|it| it.record.as_ref()?.quorum);
     let size = published.min().or_else(|| node.session.configured_quorum())?;
-    let voters = Voters { live: node.members.voters().count(), ..node.losses.voters.clone() };
-    let in_use = node.validity.quorum_sizes().max();
+    let voters = Voters { live: node.members.voters().count(), ..node.takeover.voters().clone() };
+    let in_use = node.takeover.quorum_sizes().max();
     if voters.live < size.get() as usize && in_use.is_some_and(|it| it < size) {
         // The last voter with the smaller size is being restarted.
         return in_use;
     }
-    let larger = node.validity.quorum_sizes().filter(|it| *it > size);
-    Some([size].into_iter().chain(larger).find(|it| voters.gate(*it).is_none()).unwrap_or(size))
+    let larger = node.takeover.quorum_sizes().filter(|it| *it > size);
+    Some([size].into_iter().chain(larger).find(|it| voters.obstacle(*it).is_none()).unwrap_or(size))
 }
 
 impl Inspect<'_> {

@@ -198,7 +198,7 @@ impl Node {
             return true;
         }
         // The other side of a partition may still use the child.
-        let lost = self.losses.names(self.now.mono).chain(self.losses.non_voters(self.now.mono));
+        let lost = self.takeover.lost().names(self.now.mono);
         let lost = lost.filter(|it| self.members.by_name(it).is_none());
         let lost: BTreeSet<_> = lost.filter(|it| !self.members.forgotten().contains(*it)).collect();
         lost.len() < self.members.iter().count() && !self.with_child(id, state::delete_completed)

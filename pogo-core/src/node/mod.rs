@@ -48,6 +48,7 @@ mod signals;
 pub(crate) mod snapshot;
 mod status_json;
 mod table;
+mod takeover;
 mod timers;
 mod updates;
 mod wire;
@@ -61,19 +62,20 @@ use self::{
     balance::Balancer,
     child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
-    decision::{Gates, LostMembers, Moves, Validity},
+    decision::{Gates, Moves},
     disruption::Disruptions,
     garbage_collection::Collector,
     requests::{Departure, Requests},
     send_queue::SendQueue,
     session::Publisher,
     table::{Children, ForkTable},
+    takeover::Takeover,
     timers::{Timer, Timers},
     updates::MemberFailures,
 };
 pub use self::{
     child::AlarmChange,
-    cluster::{AllowList, AllowListError, is_long_enough_a_lease, lease_margin},
+    cluster::{AllowList, AllowListError},
     config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
@@ -90,12 +92,14 @@ pub use self::{
     },
     requests::Inspect,
     signals::Signal,
+    takeover::{is_long_enough_a_lease, lease_margin},
     updates::CrashSuspects,
 };
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
     child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
-    cluster::{grace, http_text},
+    cluster::http_text,
+    takeover::grace,
     wire::{alarm_key, fuzz as record_fuzz},
 };
 #[doc(hidden)]
@@ -144,8 +148,7 @@ pub struct Node {
     collector: Collector,
     sets: sets::Sets,
     timers: Timers,
-    validity: Validity,
-    losses: LostMembers,
+    takeover: Takeover,
     /// The buffer for the effects of a child. It is empty outside `with_child`.
     effects: Vec<Effect>,
     /// The start conditions that subscribers were last notified of.
@@ -192,8 +195,7 @@ impl Node {
             collector: Collector::default(),
             sets: sets::Sets::new(),
             timers,
-            validity: Validity::default(),
-            losses: LostMembers::default(),
+            takeover: Takeover::default(),
             effects: Vec::new(),
             notified_gates: Gates::default(),
             outputs: VecDeque::new(),

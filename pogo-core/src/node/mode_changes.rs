@@ -100,7 +100,7 @@ impl Inspect<'_> {
     /// Returns the number of voters, including failed ones, if each has its own replica.
     pub(crate) fn replicating_voters(self) -> Option<NonZeroU32> {
         let count = u32::try_from(
-            self.node().members.voters().count() + self.node().losses.voters.failed.len(),
+            self.node().members.voters().count() + self.node().takeover.voters().failed.len(),
         )
         .ok();
         count.filter(|_| !self.has_store()).and_then(NonZeroU32::new)
@@ -196,11 +196,11 @@ fn obstacle(node: &Node, old: Exclusivity, new: Exclusivity) -> Option<String> {
     if voters < complete {
         return Some(format!("{complete} voters must be live, but there are {voters}"));
     }
-    let non_voters = node.losses.non_voters(node.now.mono).filter(|it| {
+    let non_voters = node.takeover.lost().non_voters(node.now.mono).filter(|it| {
         old == Exclusivity::Available
             && members.by_name(it).is_none()
             && !members.forgotten().contains(*it)
     });
-    let failed = node.losses.voters.failed.iter().chain(non_voters).next()?;
+    let failed = node.takeover.voters().failed.iter().chain(non_voters).next()?;
     Some(format!("the failed member {failed} may still run them: restart it, or use `pogo forget`"))
 }

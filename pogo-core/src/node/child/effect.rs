@@ -6,9 +6,9 @@ use super::{Evidence, state::RecordWrite};
 use crate::{
     node::{
         Output,
-        cluster::Requirement,
         disruption::{Condition, StopProgress},
         send_queue::Lookup,
+        takeover::Requirement,
     },
     record::{Key, Record},
     spec::ChildSpec,

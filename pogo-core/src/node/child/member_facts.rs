@@ -7,9 +7,10 @@ use crate::{
     membership::Health,
     node::{
         Config, Feature,
-        cluster::{Leaving, Liveness, Members, Pools, Requirement, Session, grace, requirement},
+        cluster::{Leaving, Members, Pools, Session},
         disruption::Disruptions,
         send_queue::SendQueue,
+        takeover::{Liveness, Requirement, grace, requirement},
     },
     spec::{ChildSpec, Exclusivity, Shutdown, limits::STATE_BYTES},
     time::{Now, Timestamp},

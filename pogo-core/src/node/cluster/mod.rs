@@ -1,4 +1,4 @@
-//! What this member knows about the cluster as a whole: the members, its session, and its lease or quorum.
+//! What this member knows about the cluster as a whole: the members and its session.
 //!
 //! This is data with its indexes. `updates` and `session` change it.
 
@@ -6,22 +6,16 @@ mod allow_list;
 mod crash_attribution;
 mod eligible_members;
 mod features;
-mod liveness;
 mod members;
 mod session;
 pub(in crate::node) mod suspicion;
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::allow_list::http_text;
-pub(crate) use self::liveness::grace;
-pub use self::{
-    allow_list::{AllowList, AllowListError},
-    liveness::{is_long_enough_a_lease, lease_margin},
-};
+pub use self::allow_list::{AllowList, AllowListError};
 pub(in crate::node) use self::{
     crash_attribution::{Crashes, MAX_EXTRA_DELAYS},
     eligible_members::{PoolId, Pools},
-    liveness::{Liveness, Requirement, requirement},
     members::{Member, Members, ViewChange},
     session::{Leaving, Session, SessionState},
 };

@@ -1,15 +1,7 @@
 //! The read-only context in which a child's next step is planned.
 
-use std::{num::NonZeroU32, time::Duration};
+use std::time::Duration;
 
-use super::{
-    lease_validity::Validity,
-    lost_members::{LostMembers, Wait},
-};
-
-/// The shortest wait for the report of a member that may have taken a child. A `view_settle` of zero only disables the
-/// wait for equal views (R7).
-const SHORTEST_REPORT_WAIT: Duration = Duration::from_millis(250);
 use crate::{
     id::BootId,
     membership::MemberStatus,
@@ -17,11 +9,16 @@ use crate::{
         Config, Node, PendingReason,
         balance::Balancer,
         child::{Child, Local, Needs, Phase, RemoteReport},
-        cluster::{Leaving, Members, Requirement, Session, requirement},
+        cluster::{Leaving, Members, Session},
+        takeover::{Facts, Obstacle, Requirement, Takeover, disagreement, requirement},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
+
+/// The shortest wait for the report of a member that may have taken a child. A `view_settle` of zero only disables the
+/// wait for equal views (R7).
+const SHORTEST_REPORT_WAIT: Duration = Duration::from_millis(250);
 
 /// The member-wide inputs to planning.
 #[derive(Debug)]
@@ -37,8 +34,8 @@ pub(in crate::node) struct PlanContext<'a> {
     /// Why this member cannot take over any child, if there is a reason.
     pub(in crate::node) takeover_gate: Option<PendingReason>,
     balancer: &'a Balancer,
-    validity: &'a Validity,
-    losses: &'a LostMembers,
+    takeover: &'a Takeover,
+    facts: Facts<'a>,
     /// How long a membership change may take to reach every member (R6).
     view_settle: Duration,
     pub(super) leaving: Leaving,
@@ -52,7 +49,7 @@ pub(in crate::node) struct PlanContext<'a> {
 
 impl PlanContext<'_> {
     fn requirement(&self, spec: &ChildSpec) -> Option<Requirement> {
-        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.validity.liveness.ttl)
+        requirement(self.config.exclusivity_of(spec), spec.shutdown, self.takeover.liveness().ttl)
     }
 
     /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a
@@ -80,7 +77,7 @@ impl PlanContext<'_> {
     /// Returns whether the lease or quorum that `spec` requires has expired (R16, R17).
     pub(super) fn is_validity_expired(&self, spec: &ChildSpec) -> bool {
         self.requirement(spec).is_some_and(|requirement| {
-            self.validity.liveness.is_over(requirement, self.now, self.members)
+            self.takeover.liveness().is_over(requirement, self.now, self.members)
         })
     }
 
@@ -93,36 +90,35 @@ impl PlanContext<'_> {
         let is_in_vain = || {
             matches!(local.phase(), Phase::Preparing(_)) && self.is_validity_expired(local.spec())
         };
-        needs_quorum && (local.returns() != self.validity.returns() || is_in_vain())
+        needs_quorum && (self.takeover.was_interrupted_since(local.returns()) || is_in_vain())
     }
 
     /// Returns whether accepting the release of a quorum child is unsafe. Another member may have
     /// started the child, or may do so before it sees this member's report (R17).
-    pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &RemoteReport) -> bool {
-        let Some(Requirement::Quorum { .. }) = self.requirement(spec) else { return false };
-        // Peers do not wait for a member that lost its quorum or whose view differs from theirs.
-        let is_not_awaited =
-            released.since < self.validity.returned() || self.settling_gate(spec).is_some();
-        let runs_out = released.since + self.handover_timeout(spec) / 2 <= self.now;
-        is_not_awaited || runs_out || !self.wait_for_lost(spec).is_over(self.now)
+    pub(super) fn is_release_void(
+        &self,
+        child: &Child,
+        spec: &ChildSpec,
+        released: &RemoteReport,
+    ) -> bool {
+        let Some(child) = child.as_quorum_child(self.config) else { return false };
+        let timeout = self.handover_timeout(spec);
+        self.settling_gate(spec).is_some()
+            || !self.takeover.is_release_valid(&child, released.since, timeout, self.facts)
     }
 
-    /// Returns how long the move of a quorum child must wait for lost members. One that still has a
-    /// quorum could see only the old report disappear and start a duplicate (R17).
-    pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
-        let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
-        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        self.losses.wait_for_lost(size, shutdown, self.validity.liveness.window, &[])
+    pub(super) fn wait_for_lost(&self, child: &Child) -> Option<Obstacle> {
+        self.takeover.wait_before_move(&child.as_quorum_child(self.config)?, self.now)
     }
 
     pub(super) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
-        self.validity.liveness.handover_timeout(self.config, spec)
+        self.takeover.liveness().handover_timeout(self.config, spec)
     }
 
     /// Returns how long to wait for the receiver's report after a release has been withdrawn.
     pub(super) fn wait_for_taker(&self, spec: &ChildSpec) -> Duration {
         let wait = self.view_settle.max(SHORTEST_REPORT_WAIT);
-        self.validity.liveness.outlasting_a_report(self.config.exclusivity_of(spec), wait)
+        self.takeover.liveness().outlasting_a_report(self.config.exclusivity_of(spec), wait)
     }
 
     /// Returns why the lease or quorum does not allow a run of `spec` to start, if there is a
@@ -131,13 +127,15 @@ impl PlanContext<'_> {
         let requirement = self.requirement(spec)?;
         // An exclusive child must not start before this member has read a current snapshot.
         let apart = self.takeover_gate.clone();
-        apart.or_else(|| self.validity.gate(&spec.id, requirement, self.now, self.members))
+        apart.or_else(|| {
+            Some(self.takeover.validity_obstacle(&spec.id, requirement, self.facts)?.reason())
+        })
     }
 
     /// Returns a blocking reason if the spec's quorum size is not a majority of the cluster (R17).
     pub(in crate::node) fn quorum_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return None };
-        self.losses.voters.gate(size)
+        Some(self.takeover.voters().obstacle(size)?.reason())
     }
 
     /// Returns a blocking reason while membership views settle. A quorum child waits for actual
@@ -147,57 +145,20 @@ impl PlanContext<'_> {
         let gate = self.orphan_gate.clone();
         if !matches!(self.requirement(spec), Some(Requirement::Quorum { .. })) {
             gate
-        } else if self.members.have_voters_agreed() {
+        } else {
             // The views of non-voters do not affect a quorum child.
             gate.filter(|it| *it != PendingReason::ViewSettling)
-        } else {
-            gate.or_else(|| {
-                (!self.members.are_many_voters()).then_some(PendingReason::ViewSettling)
-            })
+                .or_else(|| Some(disagreement(self.members)?.reason()))
         }
-    }
-
-    /// Returns whether no member forwards or offers children with this spec (R21).
-    pub(super) fn is_placed_by_hash(&self, spec: &ChildSpec) -> bool {
-        !self.balancer.applies_to(spec)
     }
 
     /// Returns a blocking reason if a lost member may still be running the child.
-    pub(in crate::node) fn losses_gate(
-        &self,
-        child: &Child,
-        spec: &ChildSpec,
-    ) -> Option<PendingReason> {
-        match self.wait_for_losses(child, spec) {
-            Wait::Blocked(reason) => Some(reason),
-            Wait::Until(at) if at > self.now => Some(PendingReason::HolderStops),
-            Wait::None | Wait::Until(_) => None,
-        }
+    pub(in crate::node) fn losses_gate(&self, child: &Child) -> Option<PendingReason> {
+        Some(self.wait_for_losses(child)?.reason())
     }
 
-    /// Returns how long to wait for members that may still be running a quorum child.
-    pub(super) fn wait_for_losses(&self, child: &Child, spec: &ChildSpec) -> Wait {
-        let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
-        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
-        let harmless = self.losses.exemptions.harmless_for(child, self.session.cordons);
-        self.losses.wait(
-            size,
-            shutdown,
-            self.validity.liveness.window,
-            harmless,
-            self.are_all_here(size),
-        )
-    }
-
-    /// Returns whether the cluster has the maximum size for this quorum and every member responds, so that the view is
-    /// current. Joining members do not count, because their children are not known yet.
-    pub(super) fn are_all_here(&self, size: NonZeroU32) -> bool {
-        let all = size.saturating_add(size.get() - 1);
-        self.members.have_voters_agreed()
-            && self.members.active().filter(|it| self.members.is_voter(it.info.id.boot)).count()
-                >= all.get() as usize
-            && self.validity.liveness.until(Requirement::Quorum { size: all }, self.members)
-                > self.now
+    pub(super) fn wait_for_losses(&self, child: &Child) -> Option<Obstacle> {
+        self.takeover.wait_before_start(&child.as_quorum_child(self.config)?, self.facts)
     }
 }
 
@@ -214,8 +175,8 @@ impl Node {
             orphan_gate: takeover_gate.clone().or_else(|| self.orphan_gate()),
             takeover_gate,
             balancer: &self.balancer,
-            validity: &self.validity,
-            losses: &self.losses,
+            takeover: &self.takeover,
+            facts: self.takeover_facts(),
             view_settle: self.view_settle().unwrap_or_default(),
             leaving: self.departure.leaving(),
             name_taken: self.session.is_displaced,

@@ -5,7 +5,7 @@
 
 use std::{borrow::Cow, time::Duration};
 
-use super::{context::PlanContext, lost_members::Wait, survivor::yields_to};
+use super::{context::PlanContext, survivor::yields_to};
 use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
@@ -14,6 +14,7 @@ use crate::{
         child::{Check, Child, DropReason, Local, Move, Phase, RemoteReport, StopCause},
         cluster::{Leaving, Member},
         register::Desired,
+        takeover::Obstacle,
         wire::{Offer, ReportPhase, Suspension, Suspicion},
     },
     record::Version,
@@ -521,9 +522,7 @@ fn plan_non_owned(
         },
         RemoteStatus::Orphan => {
             let settling = context.settling_gate(spec).map(Step::Blocked);
-            settling
-                .or_else(|| waiting(context.wait_for_lost(spec), context))
-                .unwrap_or(Step::Nothing)
+            settling.or_else(|| waiting(context.wait_for_lost(child))).unwrap_or(Step::Nothing)
         }
         RemoteStatus::ReleasedElsewhere(until) => Step::WaitUntil(until),
         RemoteStatus::Held(_) | RemoteStatus::Completing => Step::Nothing,
@@ -553,7 +552,7 @@ fn remote_status<'a>(
             ReportPhase::Done => {}
             ReportPhase::Released { to, .. } if *to == context.me => {
                 let is_used = child.rare().passed_on.is_some_and(|(member, _)| member == seen.by);
-                if !is_used && !context.is_release_void(spec, &seen) {
+                if !is_used && !context.is_release_void(child, spec, &seen) {
                     remote_status = RemoteStatus::ReleasedToMe;
                 }
             }
@@ -611,7 +610,7 @@ fn plan_held(
     if let Some(gate) = &context.orphan_gate {
         return Step::Blocked(gate.clone());
     }
-    if let Some(step) = waiting(context.wait_for_lost(spec), context) {
+    if let Some(step) = waiting(context.wait_for_lost(child)) {
         return step;
     }
     match child.detail().check {
@@ -636,7 +635,7 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> St
     if let Some(gate) = context.settling_gate(spec) {
         return Step::Blocked(gate);
     }
-    if let Some(step) = waiting(context.wait_for_losses(child, spec), context) {
+    if let Some(step) = waiting(context.wait_for_losses(child)) {
         return step;
     }
     match child.rare().not_before {
@@ -647,12 +646,12 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> St
 }
 
 /// Converts a wait for lost members into a step. Returns `None` if the wait is over.
-fn waiting(wait: Wait, context: &PlanContext<'_>) -> Option<Step> {
-    match wait {
-        Wait::Until(at) if at > context.now => Some(Step::WaitUntil(at)),
-        Wait::Blocked(reason) => Some(Step::Blocked(reason)),
-        Wait::None | Wait::Until(_) => None,
+fn waiting(obstacle: Option<Obstacle>) -> Option<Step> {
+    let obstacle = obstacle?;
+    if let Obstacle::TakeoverWait { until } = obstacle {
+        return Some(Step::WaitUntil(until));
     }
+    Some(Step::Blocked(obstacle.reason()))
 }
 
 /// Prepares the child unless another member is known to hold its claim.

@@ -7,6 +7,7 @@ use crate::{
         Event, Node, PendingReason,
         child::{Child, Move, run, state, stop},
         cluster::Leaving,
+        takeover,
     },
 };
 
@@ -132,7 +133,7 @@ impl Node {
             self.with_child(id, |view| view.wait_until(Some(at)));
         }
         if matches!(gate, PendingReason::LeaseLapsed | PendingReason::NoQuorum { .. }) {
-            self.await_validity();
+            self.notify_takeover(takeover::Event::StartAwaitsContact);
         }
     }
 

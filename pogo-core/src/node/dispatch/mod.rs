@@ -1,10 +1,12 @@
 //! Lends one child to its state machines, and applies the effects that they record.
 
 mod loops;
+mod takeover;
 
 use super::{
     Event, Node, RunEnd,
     child::{ChildView, Effect, MemberFacts, run},
+    takeover::Event::{RunEnded, RunStarted},
     timers::Timer,
     wire::state_key,
 };
@@ -23,8 +25,8 @@ macro_rules! member_facts {
             members: &$node.members,
             pools: $pools,
             session: &$node.session,
-            liveness: &$node.validity.liveness,
-            quorum_gains: $node.validity.returns(),
+            liveness: $node.takeover.liveness(),
+            quorum_gains: $node.takeover.gains(),
             leaving: $node.departure.leaving(),
             send_queue: &$node.send_queue,
             disruptions: &$node.disruptions,
@@ -88,12 +90,8 @@ impl Node {
             Effect::KeepRecord(key) => self.session.diff.observe_answered(&key),
             Effect::AcquireClaim => self.send_queue.acquire(id.clone()),
             Effect::ReleaseClaim => self.send_queue.release(id.clone()),
-            Effect::WatchValidity(requirement) => {
-                if let Some(deadline) = self.validity.watch(requirement, &self.members) {
-                    self.timers.arm_by(Timer::Validity, deadline);
-                }
-            }
-            Effect::UnwatchValidity(requirement) => self.validity.unwatch(requirement),
+            Effect::WatchValidity(requirement) => self.notify_takeover(RunStarted(requirement)),
+            Effect::UnwatchValidity(requirement) => self.notify_takeover(RunEnded(requirement)),
             Effect::Stop(progress) => self.disruptions.apply(id, progress),
             Effect::AskHolders(round) => self.ask_holders(id, round),
             Effect::GroupCondition(condition) => {

@@ -249,7 +249,7 @@ impl Node {
             time,
             lists_child: self.requests.initial.contains(child) || is_declared,
             is_outranked: open.found.is_some_and(|Found(found)| found > known),
-            prior_grace: spec.and_then(|spec| self.prior_grace(child, Some(spec))),
+            prior_grace: spec.and_then(|spec| self.prior_grace(child, spec)),
             previous_end: entry.and_then(|it| self.previous_end(it)),
         };
         let intent = intent_of(&open.change, spec);

@@ -76,7 +76,7 @@ impl Node {
         let names = |matches: fn(&Member) -> bool| -> Vec<MemberName> {
             self.members.iter().filter(|it| matches(it)).map(|it| it.info.id.name.clone()).collect()
         };
-        let failed = self.losses.voters.failed.iter().filter(|_| is_quorum);
+        let failed = self.takeover.voters().failed.iter().filter(|_| is_quorum);
         let delayed = self.delayed_stop(child);
         let busy = delayed.filter(|(_, it)| matches!(it, StopDelay::Busy | StopDelay::Request));
         Some(Explanation {

@@ -158,7 +158,7 @@ impl<'a> Inspect<'a> {
             _ if self.has_store() => None,
             _ if self.is_lone_client() => Some("this client cannot reach any member".to_owned()),
             Health::Healthy | Health::Degraded { .. } => {
-                let size = self.0.validity.missing_quorum(self.0.now.mono)?;
+                let size = self.0.takeover.missing_quorum(self.0.now.mono)?;
                 Some(PendingReason::NoQuorum { size }.to_string())
             }
         }
@@ -168,7 +168,7 @@ impl<'a> Inspect<'a> {
     /// partition. An unknown child has no spec, so this follows from the default mode and the quorums in use.
     #[cfg(feature = "runtime")]
     pub(crate) fn mode_of_unknown_children(self) -> Option<crate::spec::Exclusivity> {
-        let quorum = self.0.validity.quorum_sizes().next();
+        let quorum = self.0.takeover.quorum_sizes().next();
         let mode = quorum
             .map_or(self.0.config.exclusivity, |size| crate::spec::Exclusivity::Quorum { size });
         self.0.session.capabilities.as_ref()?.quorum_records.then_some(mode)
@@ -210,7 +210,7 @@ impl<'a> Inspect<'a> {
     #[cfg(feature = "runtime")]
     pub(crate) fn quorum_out_of_reach(self) -> Option<std::num::NonZeroU32> {
         let votes = self.0.members.own_role() == crate::membership::Role::Voter;
-        self.0.validity.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
+        self.0.takeover.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
     }
 
     /// Returns a member of an older release that would count this non-voter towards its quorum. On a store, a quorum
@@ -468,7 +468,7 @@ impl Node {
             if let Some(gate) = context.settling_gate(spec) {
                 return gate;
             }
-            if let Some(gate) = context.losses_gate(child, spec) {
+            if let Some(gate) = context.losses_gate(child) {
                 return gate;
             }
             if child.rare().not_before.is_some_and(|at| at > self.now.mono) {

@@ -76,11 +76,11 @@ impl Inspect<'_> {
     pub(crate) fn dump_plan(self) -> DumpPlan {
         let node = self.node();
         let entity = EntityMode { consistency: Consistency::Deployment, exclusivity: None };
-        let size = self.quorum_of(entity).or_else(|| node.validity.quorum_sizes().min());
+        let size = self.quorum_of(entity).or_else(|| node.takeover.quorum_sizes().min());
         // A member replicates its writes before it leaves, so the last one has them all.
         let is_last = |size: &NonZeroU32| {
             node.members.iter().nth(1).is_none()
-                && !node.losses.voters.is_any_missing
+                && !node.takeover.voters().is_any_missing
                 && node.members.most_seen() > size.get() as usize
         };
         DumpPlan {

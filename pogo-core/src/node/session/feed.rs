@@ -7,6 +7,7 @@ use crate::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
+        takeover,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -14,7 +15,10 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_joined(&mut self, me: MemberId, capabilities: Capabilities) {
         self.session.me = Some(me);
-        self.reset_validity(&capabilities);
+        self.notify_takeover(takeover::Event::SessionBegan {
+            ttl: capabilities.lease_ttl,
+            window: capabilities.detection,
+        });
         self.session.capabilities = Some(capabilities);
         self.session.state = SessionState::Reading;
         self.session.is_read_only = false;
@@ -69,7 +73,7 @@ impl Node {
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
             membership::Event::StrangerLost => {
                 self.session.may_be_apart = true;
-                self.losses.note_unknown_loss();
+                self.notify_takeover(takeover::Event::UnidentifiedLoss);
             }
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => {
@@ -123,11 +127,10 @@ impl Node {
             self.publisher.signals_changed();
         }
         self.track_cluster_quorum();
-        self.losses.is_newcomer = !self.session.settled_once;
+        let is_first = !self.session.settled_once;
         self.begin_settling(Role::Voter);
         self.try_settle();
-        self.losses.reset_agreement();
-        self.recount_losses();
+        self.notify_takeover(takeover::Event::SnapshotRead { is_first });
         let is_affected =
             |id: &ChildId, child: &Child| !child.is_dormant() || self.balancer.counts(id);
         for id in self.children.ids_where(is_affected) {

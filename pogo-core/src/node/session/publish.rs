@@ -191,7 +191,7 @@ impl Node {
             OwnedKey::Signals => to_json(&self.published_signals()?).ok(),
             OwnedKey::View => {
                 let mut view = self.members.view(self.session.cordons);
-                view.quorum.awaits_nobody = self.losses.awaits_nobody;
+                view.quorum.awaits_nobody = self.takeover.awaits_nobody();
                 view.pack().ok()
             }
             OwnedKey::Want(id) => self

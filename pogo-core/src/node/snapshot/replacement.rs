@@ -124,14 +124,14 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
             .validity_gate(spec)
             .or_else(|| context.quorum_gate(spec))
             .or_else(|| context.settling_gate(spec))
-            .or_else(|| context.losses_gate(child, spec))?;
+            .or_else(|| context.losses_gate(child))?;
         return Some(Obstacle::Transient(reason.to_string()));
     }
     if node.inspect().has_never_reached_cluster() || node.inspect().is_lone_client() {
         return Some(Obstacle::Permanent("this member has not reached its cluster".to_owned()));
     }
     let members = &node.members;
-    let mut lost = node.losses.names(node.now.mono).chain(node.losses.non_voters(node.now.mono));
+    let mut lost = node.takeover.lost().names(node.now.mono);
     let name =
         lost.find(|it| members.by_name(it).is_none() && !members.forgotten().contains(*it))?;
     Some(Obstacle::Permanent(format!(

@@ -83,9 +83,9 @@ fn quorum_is_regained_while_no_child_waits_for_it() {
         solo.leaves(child.as_str(), b"1");
     }
     solo.hear_for(TAKEOVER_WAIT, &[]);
-    assert!(solo.node.validity.missing_quorum(solo.now.mono).is_some());
+    assert!(solo.node.takeover.missing_quorum(solo.now.mono).is_some());
     solo.hear_for(TAKEOVER_WAIT, &PEERS);
-    assert_eq!(solo.node.validity.missing_quorum(solo.now.mono), None);
+    assert_eq!(solo.node.takeover.missing_quorum(solo.now.mono), None);
 }
 
 /// Returns a node whose own children are idle, just after the voter `c` has failed, with the ids of those children.

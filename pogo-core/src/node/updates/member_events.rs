@@ -8,7 +8,7 @@ use crate::{
         Event, Feature, Node,
         child::run,
         cluster::{Member, ViewChange},
-        decision::exemptions,
+        takeover,
         wire::ViewRecord,
     },
 };
@@ -16,8 +16,7 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
-        // The member may be about to drain.
-        self.update_waits();
+        self.notify_takeover(takeover::Event::MemberChanging);
         // A snapshot lists a name's new process before it reveals that the old one is gone. Remove
         // the old one now, or both would own the same children (R13). If the clock went backwards,
         // the new process may have the lower incarnation.
@@ -48,19 +47,14 @@ impl Node {
             && self.members.get(boot).is_some_and(has_joined)
         {
             // The member is rejoining, and this member missed the end of its previous session.
-            self.note_lost(&info.id, info.metadata.role(), DownReason::Failed);
+            let role = info.metadata.role();
+            self.notify_takeover(takeover::Event::LossLearned { id: &info.id, role });
         }
         let kept = self.members.keeps(boot);
         let change = self.members.upsert(info);
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
-        self.note_if_found(boot);
-        if is_new {
-            if self.validity.uses_quorum() {
-                self.publisher.view_changed();
-            }
-            self.check_changed_quorums();
-        }
+        self.notify_takeover(takeover::Event::MemberChanged { boot, is_new });
     }
 
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {
@@ -88,8 +82,7 @@ impl Node {
             self.after_member_change(boot, change);
         }
         self.after_cordon_change(boot, kept);
-        self.note_if_found(boot);
-        self.recount_losses();
+        self.notify_takeover(takeover::Event::ViewRead(boot));
     }
 
     pub(super) fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
@@ -128,12 +121,9 @@ impl Node {
             return;
         }
         if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
-            exemptions::before_loss(self, boot);
+            self.before_voter_fails(boot);
         }
         let Some(member) = self.members.remove(boot) else { return };
-        if reason == DownReason::Left {
-            self.losses.note_leave(boot);
-        }
         if member.role == Role::Client {
             self.session.members_when_degraded =
                 self.session.members_when_degraded.saturating_sub(1);
@@ -165,8 +155,8 @@ impl Node {
             self.set_rejection(child, boot, None);
         }
         self.publisher.view_changed();
-        self.check_changed_quorums();
-        self.note_lost(&member.info.id, member.role, reason);
+        let role = member.role;
+        self.notify_takeover(takeover::Event::MemberGone { id: &member.info.id, role, reason });
         if is_mutated("observers miss a departure") {
             return;
         }

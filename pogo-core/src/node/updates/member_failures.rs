@@ -1,16 +1,14 @@
 //! Shares what each member knows about failed members, and derives from it which members count
 //! towards a quorum (R11, R17).
 
-use std::collections::BTreeSet;
-
 use super::{
     crash_suspects::LastCrash,
     probation::{CrashHistory, Probation},
 };
 use crate::{
     id::{BootId, MemberName},
-    membership::{Guarantee, Role},
-    node::{Event, Node, cluster::Member, decision::Voters, wire::FailuresRecord},
+    membership::Guarantee,
+    node::{Event, Node, takeover, wire::FailuresRecord},
 };
 
 /// This member's knowledge of crash loops.
@@ -55,12 +53,11 @@ impl Node {
         self.update_probation();
         self.publish_failures();
         self.update_voters();
-        self.update_waits();
         self.failures.is_stale = false;
     }
 
     fn publish_failures(&mut self) {
-        let lost = self.validity.uses_quorum().then(|| self.losses.names(self.now.mono));
+        let lost = self.takeover.uses_quorum().then(|| self.takeover.lost().voters(self.now.mono));
         let missing = lost.into_iter().flatten().filter(|it| self.members.by_name(it).is_none());
         let forgotten = self.session.member_records.iter().filter(|(_, (_, it))| it.forgotten);
         let record = FailuresRecord {
@@ -76,45 +73,24 @@ impl Node {
     }
 
     fn update_voters(&mut self) {
-        let forgotten = self.reported_names(|member| &member.failures.forgotten);
-        let mut failed = self.reported_names(|member| &member.failures.missing);
-        failed.retain(|name| self.members.by_name(name).is_none());
-        let is_any_missing = !failed.is_empty();
-        // A member that a linearizable store does not list cannot be part of any quorum.
-        let has_one_member_list = self.session.capabilities.as_ref().is_some_and(|it| {
-            it.lease_ttl.is_some() && it.compare_and_set == Guarantee::Linearizable
-        });
-        failed.retain(|name| !has_one_member_list && !forgotten.contains(name));
+        let forgotten = takeover::forgotten_names(&self.members);
         if forgotten != *self.members.forgotten() {
             for view in self.members.set_forgotten(forgotten) {
                 self.emit_event(Event::Member(view));
             }
-            self.losses.restart_waits();
-            self.losses.is_newcomer &= !self.session.settled_once;
-            self.check_changed_quorums();
-            self.recount_losses();
+            let has_settled = self.session.settled_once;
+            self.notify_takeover(takeover::Event::ForgottenChanged { has_settled });
         }
-        let voters = Voters { live: self.members.voters().count(), failed, is_any_missing };
-        if self.validity.uses_quorum() && self.losses.voters != voters {
-            self.losses.voters = voters;
-            self.children.unblock();
-            self.children.notify_pending();
-        }
-    }
-
-    /// Returns the union of a set of names over all live voters.
-    fn reported_names(&self, names: fn(&Member) -> &BTreeSet<MemberName>) -> BTreeSet<MemberName> {
-        // A non-voter may have missed a voter's graceful leave, and its view is part of no takeover.
-        let voters = self.members.iter().filter(|it| it.role == Role::Voter);
-        let names: BTreeSet<_> = voters.flat_map(names).collect();
-        names.into_iter().cloned().collect()
+        let has_one_member_list = self.session.capabilities.as_ref().is_some_and(|it| {
+            it.lease_ttl.is_some() && it.compare_and_set == Guarantee::Linearizable
+        });
+        self.notify_takeover(takeover::Event::FailuresRead { has_one_member_list });
     }
 
     /// Returns whether a member with this name is known to have failed.
     pub(in crate::node) fn has_failed(&self, name: &MemberName) -> bool {
         self.members.forgotten().contains(name)
-            || self.losses.names(self.now.mono).any(|lost| lost == name)
-            || self.losses.non_voters(self.now.mono).any(|lost| lost == name)
+            || self.takeover.lost().names(self.now.mono).any(|lost| lost == name)
             || self.members.iter().any(|member| member.failures.missing.contains(name))
     }
 }

@@ -6,6 +6,7 @@ mod member_failures;
 mod metadata;
 mod peer_records;
 mod probation;
+mod quorum_children;
 mod rejections;
 mod shared_records;
 mod state_records;

@@ -4,12 +4,13 @@ use std::borrow::Cow;
 
 use crate::{
     id::{BootId, ChildId, MemberId},
-    membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
+    membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate, Role},
     mutant::is_mutated,
     node::{
         Event, Node,
         child::{FailureHistory, RemoteReport, state},
         table::PREFETCH_BATCH,
+        takeover,
         wire::{
             DrainRecord, FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report,
             ReportPhase, ViewRecord, from_json, from_packed,
@@ -158,7 +159,7 @@ impl Node {
         let view =
             updates.iter().find(is_view).and_then(|it| ViewRecord::unpack(it.value.as_ref()?).ok());
         if view.is_none_or(|it| !it.quorum.non_voters.contains(&member.boot)) {
-            self.note_lost(member, crate::membership::Role::Voter, DownReason::Failed);
+            self.notify_takeover(takeover::Event::LossLearned { id: member, role: Role::Voter });
         }
     }
 

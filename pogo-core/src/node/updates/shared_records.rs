@@ -11,7 +11,7 @@ use crate::{
         Event, Node,
         child::{Child, FormerSpec, run, state},
         register::{self, Desired},
-        sets,
+        sets, takeover,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, Suspension,
             crashes_key, from_json, member_key, set_key, spec_key, state_key, to_json,
@@ -214,7 +214,7 @@ impl Node {
             Ok(SharedKey::Spec(id)) => {
                 if self.children.get(&id).is_some_and(|child| child.desired().is_some()) {
                     self.children.set_desired(&id, None, &self.members);
-                    self.validity.prior_graces.forget(&id);
+                    self.notify_takeover(takeover::Event::EarlierVersionsEnded(&id));
                 }
             }
             Ok(SharedKey::State(id)) => {

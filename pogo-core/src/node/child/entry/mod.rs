@@ -16,12 +16,14 @@ use super::{Local, Phase, state::StoredState};
 use crate::{
     id::{BootId, RunId},
     node::{
+        Config,
         cluster::{Members, PoolId},
         register::Desired,
+        takeover::{QuorumChild, grace},
         wire::{Activation, Suspension},
     },
     record::{Record, Stage, Version},
-    spec::{ChildSpec, Restart},
+    spec::{ChildSpec, Exclusivity, Restart},
     time::Timestamp,
 };
 
@@ -148,6 +150,19 @@ impl Child {
 
     pub(super) fn local_mut(&mut self) -> Option<&mut Local> {
         self.detail_if_any()?.local.as_deref_mut()
+    }
+
+    /// Describes the child for the takeover, if its spec has quorum mode.
+    pub(in crate::node) fn as_quorum_child(&self, config: &Config) -> Option<QuorumChild> {
+        let desired = self.desired()?;
+        let spec = desired.written_spec()?;
+        let Exclusivity::Quorum { size } = config.exclusivity_of(spec) else { return None };
+        Some(QuorumChild {
+            id: spec.id.clone(),
+            version: desired.version,
+            size,
+            grace: grace(spec.shutdown),
+        })
     }
 
     pub(in crate::node) fn rare(&self) -> &Rare {

@@ -15,10 +15,11 @@ use crate::{
     membership::{Capabilities, ClaimOutcome, Guarantee, Put},
     node::{
         Config, ExitReason, Output, RunEnd,
-        cluster::{Leaving, Liveness, Members, Pools, Session, SessionState},
+        cluster::{Leaving, Members, Pools, Session, SessionState},
         disruption::Disruptions,
         register::Desired,
         send_queue::{ChildWrite, Purpose, SendQueue},
+        takeover::Liveness,
         wire::{SpecRecord, to_json},
     },
     record::Record,

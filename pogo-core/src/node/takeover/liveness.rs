@@ -1,13 +1,12 @@
-//! This member's last known lease and probe results, and the deadlines that follow from them (R16, R17).
+//! Rule 1: this member's last known lease and probe results, and the deadlines that follow from them (R16, R17).
 
 use std::{cmp::Reverse, num::NonZeroU32, time::Duration};
 
-use super::members::Members;
 use crate::{
     id::BootId,
     membership::Role,
     mutant::is_mutated,
-    node::{Config, Contact},
+    node::{Config, Contact, cluster::Members},
     spec::{ChildSpec, Exclusivity, Shutdown},
     time::Timestamp,
 };
@@ -19,7 +18,7 @@ const KILL: Duration = Duration::from_millis(100);
 const LEAST_MARGIN: Duration = Duration::from_millis(250);
 
 /// The condition that must hold for a strict or quorum run to continue.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::node) enum Requirement {
     /// The lease must have enough time left to stop the run.
     Lease {
@@ -34,7 +33,7 @@ pub(in crate::node) enum Requirement {
 }
 
 /// The lease and probe results that were read last.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Hash)]
 pub(in crate::node) struct Liveness {
     pub(in crate::node) lease: Option<Timestamp>,
     /// Send time of the last answered probe for each member, newest first.
@@ -68,21 +67,31 @@ impl Liveness {
     }
 
     fn quorum_until(&self, size: usize, members: &Members) -> Timestamp {
-        if members.is_self_forgotten() {
+        // The other voters no longer count a forgotten member when they decide on a takeover.
+        if members.is_self_forgotten() && !is_mutated("forgotten member keeps its quorum") {
             return Timestamp::ZERO;
         }
+        // A store has no probes. A renewal proves that the store still listed this member when the renewal was sent.
         if let Some(ttl) = self.ttl {
-            let renewed = self
-                .lease
-                .filter(|_| members.voters().take(size).count() == size)
-                .map(|it| it.earlier_by(ttl));
-            return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
+            let Some(lease) = self.lease else { return Timestamp::ZERO };
+            if members.voters().take(size).count() < size {
+                return Timestamp::ZERO;
+            }
+            let renewal_sent = lease.earlier_by(ttl);
+            return renewal_sent + self.window;
         }
         let size = if is_mutated("quorum of one less") { size - 1 } else { size };
         let own_votes = usize::from(members.own_role() == Role::Voter);
-        let Some(others) = size.checked_sub(own_votes + 1) else { return Timestamp::MAX };
-        let mut counted = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
-        counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
+        let answers_needed = size.saturating_sub(own_votes);
+        if answers_needed == 0 {
+            return Timestamp::MAX;
+        }
+        // The quorum ends when the oldest answer that it needs becomes too old.
+        let mut newest_first = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
+        let Some((probe_sent, _)) = newest_first.nth(answers_needed - 1) else {
+            return Timestamp::ZERO;
+        };
+        *probe_sent + self.window
     }
 
     /// Returns whether the probe results lack a voter other than `me`. A store has no probes.

@@ -1,0 +1,44 @@
+//! Rule 5: connected voters agree on which of them may start a child.
+//!
+//! That voter is the owner, which each member computes from its view, or the recipient of a *release*. A holder publishes a
+//! release after it has stopped the child. The other voters then wait for the recipient until the release times out.
+
+use std::time::Duration;
+
+use super::{Facts, Obstacle, QuorumChild, Takeover};
+use crate::{mutant::is_mutated, node::cluster::Members, time::Timestamp};
+
+/// Returns an obstacle unless the views of the voters have been equal since a voter last became eligible for children.
+///
+/// This wait has no timeout, because two voters with different views could each consider themselves the owner.
+pub(in crate::node) fn disagreement(members: &Members) -> Option<Obstacle> {
+    // The views of very many voters are not compared. They get the time to settle instead (R6).
+    let is_settled =
+        members.have_voters_agreed() || (members.are_many_voters() && !members.is_settling());
+    if is_settled || is_mutated("voters need not agree") {
+        return None;
+    }
+    Some(Obstacle::VotersDisagree)
+}
+
+impl Takeover {
+    /// Returns whether the other voters still wait for this member to take a child, whose release it read at `read_at`.
+    pub(in crate::node) fn is_release_valid(
+        &self,
+        child: &QuorumChild,
+        read_at: Timestamp,
+        timeout: Duration,
+        facts: Facts<'_>,
+    ) -> bool {
+        // The other voters may have taken over while this member had no quorum.
+        if read_at < self.gained_at && !is_mutated("release outlives the quorum") {
+            return false;
+        }
+        // The second half of the timeout is reserved for this member's report to reach them.
+        if read_at + timeout / 2 <= facts.now && !is_mutated("late release is accepted") {
+            return false;
+        }
+        // A voter that does not see this member does not wait for it.
+        disagreement(facts.members).is_none() && self.wait_before_move(child, facts.now).is_none()
+    }
+}

@@ -1,0 +1,154 @@
+//! Decides whether this member may start or keep a quorum child (R17).
+//!
+//! # Why two instances cannot overlap
+//!
+//! Only *voters* run quorum children. Each voter publishes a report of every child that it runs, and its *view*: the
+//! members that it sees. Its peers read these records in order. A voter is *lost* if it disappears without a graceful
+//! leave. It may have crashed, or it may still run its children behind a network partition.
+//!
+//! Let H hold a child, and let O want to start it. `size` is the child's quorum size, `grace` is the time that the child may
+//! take to stop, and `window` is the failure detection window.
+//!
+//! 1. **A holder fences itself** ([`liveness`], [`validity`]). H has a quorum while `size - 1` other voters have answered a
+//!    probe that H sent within the last `window`. Without a quorum, H starts nothing and stops its children within `grace`.
+//! 2. **A takeover leaves too few voters for a second quorum** ([`voters`]). A voter that has dropped H from its view no
+//!    longer gives H answers that count. O needs so many of these voters that the rest, including H, are fewer than `size`.
+//! 3. **A successor waits for lost voters** ([`lost_members`], [`waits`]). Once O has read that many views without H, H
+//!    cannot renew its quorum. By rule 1, its instance ends within `window + grace`. O waits that long: the *takeover wait*.
+//! 4. **A successor also waits for voters that it may have missed** ([`unknown_voters`]). H may have joined while O was
+//!    absent or had no quorum. O therefore observes the same wait whenever it gains a quorum.
+//! 5. **Connected voters agree on one owner** ([`agreement`]). If O does see H, it waits until their views are equal. O has
+//!    then read H's reports, and both compute the same owner. A child that H reports moves only after H has stopped it.
+//!
+//! ```text
+//!      last answered probe     quorum ends     instance has ended
+//! H ───┼─────── window ────────┼──── grace ────┤
+//! O ────────┼─────────── window + grace + 1 % ────────┼───►
+//!           enough views lack H                       O starts the child
+//! ```
+//!
+//! On etcd and Redis, a renewal of H's lease replaces the probes. The store removes H from the views only after its last
+//! renewal, so the same wait suffices. The argument assumes that clocks run at nearly the same rate, and that H is not paused.
+//!
+//! [`waivers`] lists the cases that need no wait. [`prior_grace`] handles a `grace` that changes during a partition.
+//!
+//! # Interface
+//!
+//! [`Takeover`] is pure. Only [`Takeover::handle`] changes it: an [`Event`] goes in, and [`Effect`]s come out. Its queries
+//! return an [`Obstacle`]. It also watches the lease of strict children (R16), because one reading renews both deadlines.
+
+mod agreement;
+mod event;
+mod exemptions;
+mod liveness;
+mod lost_members;
+mod obstacle;
+mod prior_grace;
+mod unknown_voters;
+mod validity;
+mod voters;
+mod waits;
+mod waivers;
+
+use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+
+pub(crate) use self::liveness::grace;
+pub use self::liveness::{is_long_enough_a_lease, lease_margin};
+pub(super) use self::{
+    agreement::disagreement,
+    event::{Effect, Event, Facts, QuorumChild},
+    liveness::{Liveness, Requirement, requirement},
+    obstacle::Obstacle,
+    prior_grace::GraceChange,
+    voters::{Voters, forgotten_names},
+};
+use self::{
+    exemptions::Exemptions, lost_members::LostMembers, prior_grace::PriorGraces,
+    unknown_voters::UnknownVoters,
+};
+use crate::time::Timestamp;
+
+/// What one member knows about its own quorum, and about the voters that may run children out of its sight.
+#[derive(Debug, Clone, Default, Hash)]
+pub(super) struct Takeover {
+    liveness: Liveness,
+    /// The number of local runs that depend on each lease or quorum.
+    runs: BTreeMap<Requirement, usize>,
+    /// Each quorum size in use, with the time until which this member is known to have that quorum.
+    quorums: BTreeMap<NonZeroU32, Timestamp>,
+    /// How often this member has gained a quorum.
+    gains: u64,
+    gained_at: Timestamp,
+    /// When this member last saw a member join or disappear, including itself.
+    members_changed_at: Timestamp,
+    /// Whether a start waits for the next reading of the lease and the probes.
+    is_reading_awaited: bool,
+    voters: Voters,
+    lost: LostMembers,
+    unknown: UnknownVoters,
+    exemptions: Exemptions,
+    prior_graces: PriorGraces,
+    /// The longest grace period of any quorum child that this member has seen.
+    longest_grace: Duration,
+    awaits_nobody: bool,
+    /// Whether this process is in its first takeover wait.
+    is_newcomer: bool,
+    /// The effects of the current event.
+    effects: Vec<Effect>,
+}
+
+impl Takeover {
+    /// Applies an event, and returns the effects that the caller must execute in order.
+    pub(super) fn handle(&mut self, event: Event<'_>, facts: Facts<'_>) -> Vec<Effect> {
+        match event {
+            Event::SessionBegan { ttl, window } => self.on_session_began(ttl, window, facts.now),
+            Event::SnapshotRead { is_first } => self.on_snapshot_read(is_first, facts),
+            Event::ContactRead(contact) => self.on_contact_read(contact, facts),
+            Event::StartAwaitsContact => self.request_reading(facts.now),
+            Event::RunStarted(requirement) => self.on_run_started(requirement, facts),
+            Event::RunEnded(requirement) => self.on_run_ended(requirement),
+
+            Event::ChildDeclared { id, size, grace } => {
+                self.on_child_declared(id, size, grace, facts);
+            }
+            Event::QuorumUsed(size) => self.track_quorum(size, facts),
+            Event::QuorumUnused(size) => self.untrack_quorum(size),
+            Event::SpecChanging(id, change) => self.on_spec_changing(id, change, facts.now),
+            Event::EarlierVersionsEnded(id) => self.prior_graces.forget(id),
+
+            Event::MemberChanging => self.update_waits(facts),
+            Event::MemberChanged { boot, is_new } => self.on_member_changed(boot, is_new, facts),
+            Event::ViewRead(boot) => self.on_view_read(boot, facts),
+            Event::VoterFailing { boot, only_here } => self.exempt(boot, only_here, facts),
+            Event::MemberGone { id, role, reason } => self.on_member_gone(id, role, reason, facts),
+            Event::LossLearned { id, role } => self.on_loss(id, role, facts),
+            Event::UnidentifiedLoss => self.lost.add_unidentified(),
+            Event::ForgottenChanged { has_settled } => self.restart_waits(has_settled, facts),
+            Event::FailuresRead { has_one_member_list } => {
+                self.count_voters(has_one_member_list, facts);
+            }
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    pub(super) const fn liveness(&self) -> &Liveness {
+        &self.liveness
+    }
+
+    pub(super) const fn voters(&self) -> &Voters {
+        &self.voters
+    }
+
+    pub(super) const fn lost(&self) -> &LostMembers {
+        &self.lost
+    }
+
+    pub(super) const fn prior_graces(&self) -> &PriorGraces {
+        &self.prior_graces
+    }
+
+    /// Returns whether every takeover wait has ended. This member publishes that in its view.
+    pub(super) const fn awaits_nobody(&self) -> bool {
+        self.awaits_nobody
+    }
+}

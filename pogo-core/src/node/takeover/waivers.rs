@@ -1,0 +1,101 @@
+//! The cases that need no takeover wait. A waiver only saves time: safety does not depend on any of them.
+//!
+//! | Waiver | Skips the wait for | Code |
+//! |---|---|---|
+//! | Graceful leave | The voter that left | [`Takeover::on_member_gone`] |
+//! | Finished wait | Lost voters that no view has listed since | [`Takeover::update_waits`] |
+//! | Exemption | A lost voter, for the children that it cannot have started | [`Takeover::exempt`] |
+//! | Joiner | An unknown voter that has since reported its children here | [`super::unknown_voters`] |
+//! | All voters present | Unknown voters | [`Takeover::are_all_voters_present`] |
+//! | Peers have waited | Unknown voters | [`Takeover::have_peers_waited`] |
+//! | Growing quorum | Unknown voters | [`Takeover::is_growing_to`] |
+//! | Another majority | Unknown voters | [`Takeover::has_kept_another_majority`] |
+
+use std::num::NonZeroU32;
+
+use super::{Facts, QuorumChild, Requirement, Takeover};
+use crate::{id::BootId, mutant::is_mutated};
+
+impl Takeover {
+    /// Exempts children from the wait for the voter `failing`, which is still a member. See [`super::exemptions`].
+    pub(super) fn exempt(
+        &mut self,
+        failing: BootId,
+        mut only_here: Vec<QuorumChild>,
+        facts: Facts<'_>,
+    ) {
+        let Some(member) = facts.members.get(failing) else { return };
+        let Some(view) = &member.view else { return };
+        // A voter that has not seen this member may consider itself the owner of this member's children.
+        let knew_the_owner = facts.members.have_voters_agreed() && view.names(facts.me);
+        if !knew_the_owner || is_mutated("no child is exempt") {
+            return;
+        }
+        // The new exemptions also apply to the voters that were lost earlier.
+        only_here.retain(|child| self.wait_before_start(child, facts).is_none());
+        self.exemptions.add(failing, only_here, facts.cordons);
+    }
+
+    /// Returns whether a waiver of the wait for unknown voters applies to every quorum in use.
+    pub(super) fn are_unknown_voters_ruled_out(&self, facts: Facts<'_>) -> bool {
+        self.quorum_sizes().all(|size| {
+            self.is_growing_to(size, facts)
+                || self.are_all_voters_present(size, facts)
+                || self.have_peers_waited(size, facts)
+        })
+    }
+
+    /// Returns whether the most voters that rule 2 allows are present, which leaves no room for an unknown one.
+    pub(super) fn are_all_voters_present(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
+        let members = facts.members;
+        // A present voter may have replaced a missing one that is only isolated.
+        let is_any_missing = self.lost.has_unidentified() || self.voters.is_any_missing;
+        if is_any_missing && !is_mutated("replaced voter is overlooked") {
+            return false;
+        }
+        if !members.have_voters_agreed() || is_mutated("complete cluster waits") {
+            return false;
+        }
+        let most = size.saturating_add(size.get() - 1);
+        // A joining voter does not count, because it has not reported its children yet.
+        let active = members.active().filter(|it| members.is_voter(it.info.id.boot)).count();
+        // The list of members is current only if all of them answer.
+        let all_answer_until = self.liveness.until(Requirement::Quorum { size: most }, members);
+        active >= most.get() as usize && all_answer_until > facts.now
+    }
+
+    /// Returns whether enough peers have waited for every voter that was lost before this process joined.
+    fn have_peers_waited(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
+        // A view that lists a new process is recent. After a break in its quorum, such a view could predate the break.
+        let is_first_quorum = self.is_newcomer && self.gains == 1;
+        if !is_first_quorum || !facts.members.have_voters_agreed() {
+            return false;
+        }
+        let views = facts.members.voters().filter_map(|it| it.view.as_ref());
+        let finished = views.filter(|it| it.quorum.awaits_nobody && it.names(facts.me)).count();
+        let peers_needed = (self.voters.needed_for_takeover(size) - 1).max(1);
+        finished >= peers_needed && !is_mutated("newcomer repeats the wait")
+    }
+
+    /// Returns whether the configured quorum is growing by one to `size`, and the former size is still a majority (R39).
+    ///
+    /// The additional voters have not joined yet, so a waiver for the former size covers the new one.
+    fn is_growing_to(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
+        if facts.configured_quorum != Some(size) || is_mutated("growing quorum waits") {
+            return false;
+        }
+        let Some(former) = NonZeroU32::new(size.get() - 1) else { return false };
+        former.get() > 1 && self.quorums.contains_key(&former) && self.voters.is_majority(former)
+    }
+
+    /// Returns whether this member still has the majority that the configured `size` replaces (R39).
+    ///
+    /// No other majority can have formed without this member, so it has missed no voter while it lacked a quorum of `size`.
+    pub(super) fn has_kept_another_majority(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
+        if facts.configured_quorum != Some(size) || is_mutated("new size interrupts the quorum") {
+            return false;
+        }
+        self.quorum_deadlines()
+            .any(|(other, until)| until > facts.now && self.voters.is_majority(other))
+    }
+}
