@@ -6,7 +6,7 @@ use crate::{
     id::{BootId, ChildId},
     node::{
         Node,
-        child::{Child, run},
+        child::{Child, StartHold, run},
     },
     spec::Exclusivity,
 };
@@ -26,17 +26,14 @@ impl Node {
         });
         if may_be_idle && let Some(child) = self.children.get_mut(id) {
             let until = self.now.mono + IDLE_MARK_DELAY;
-            child.delay_start(until.max(child.rare().not_before.unwrap_or_default()));
+            child.hold_start(StartHold::IdleMark { until });
         }
     }
 
     /// Prepares a local instance, unless the child is a balanced orphan that belongs elsewhere.
     pub(in crate::node) fn prepare_or_forward(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        if self.awaits_view_barrier(child) {
-            self.balancer.awaits_views = true;
-            self.children.block(id);
-        } else if let Some(to) = self.forwarding_target(id, child) {
+        if let Some(to) = self.forwarding_target(id, child) {
             self.balancer.mark_forwarded(id);
             self.with_child(id, |view| run::forward(view, to));
         } else {
@@ -58,18 +55,6 @@ impl Node {
             self.balancer.applies_to(spec)
                 && matches!(self.config.exclusivity_of(spec), Exclusivity::Quorum { .. })
         })
-    }
-
-    /// Returns whether a quorum orphan must wait until all views are equal.
-    ///
-    /// A balanced child moves without its hash owner, which may see the old report disappear before
-    /// the new one arrives. The old holder changes every view when it withdraws its release, leaves
-    /// or fails. The new holder's next view then follows its report (R17).
-    fn awaits_view_barrier(&self, child: &Child) -> bool {
-        self.is_balanced_quorum_child(child)
-            && !child.releases().any(|report| report.released_to() == Some(self.boot))
-            && !self.members.are_many_voters()
-            && !self.members.voters_agree()
     }
 
     /// Retries the starts that wait for equal views, if the views are equal now.

@@ -26,7 +26,7 @@ mod view;
 pub use self::state::AlarmChange;
 pub(super) use self::{
     effect::{DrainNote, Effect},
-    entry::{Child, FormerSpec, RemoteReport},
+    entry::{Child, FormerSpec, RemoteReport, StartHold},
     member_facts::MemberFacts,
     run::{
         AfterExport, Check, DropReason, Evidence, FailureHistory, Local, Needs, Phase, StopCause,

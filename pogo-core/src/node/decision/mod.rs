@@ -1,12 +1,16 @@
 //! Reconciliation: decides and executes the next step for each child.
 
+mod blocker;
 mod context;
 mod delayed_stops;
 mod move_limit;
 mod outages;
 mod plan;
-mod start_conditions;
+mod settling;
+mod start_blocker;
 mod steps;
 mod survivor;
+#[cfg(test)]
+mod tests;
 
-pub(in crate::node) use self::{move_limit::Moves, start_conditions::Gates};
+pub(in crate::node) use self::{move_limit::Moves, settling::Gates};

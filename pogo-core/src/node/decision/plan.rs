@@ -3,21 +3,19 @@
 //! Planning is pure and level-triggered: the result depends on the current cluster state, not on
 //! the events that led to it.
 
-use std::{borrow::Cow, time::Duration};
+use std::time::Duration;
 
-use super::{context::PlanContext, survivor::yields_to};
+use super::{blocker::StartBlocker, context::PlanContext, survivor::yields_to};
 use crate::{
     id::{BootId, ChildId},
     mutant::is_mutated,
     node::{
-        MissingState, PendingReason, StopDelay,
+        MissingState, StopDelay,
         child::{Check, Child, DropReason, Local, Move, Phase, RemoteReport, StopCause},
         cluster::{Leaving, Member},
         register::Desired,
-        takeover::Obstacle,
-        wire::{Offer, ReportPhase, Suspension, Suspicion},
+        wire::{Offer, Suspension, Suspicion},
     },
-    record::Version,
     spec::{ChildSpec, Handover, Restart},
     time::Timestamp,
 };
@@ -34,7 +32,7 @@ pub(super) enum Step {
     /// Reconcile again at this time.
     WaitUntil(Timestamp),
     /// Reconcile again when the blocking condition changes.
-    Blocked(PendingReason),
+    Blocked(StartBlocker),
     /// Create a local instance.
     Prepare,
     /// Start the run of the prepared instance.
@@ -88,7 +86,7 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
             plan_other_version(child, local, context)
         }
         (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, context),
-        (Some((spec, version)), None) => plan_absent(child, spec, version, context),
+        (Some((spec, _)), None) => plan_absent(child, spec, context),
     }
 }
 
@@ -219,7 +217,7 @@ fn plan_local(
     if context.leaving == Leaving::Now {
         return plan_leave(local);
     }
-    if context.name_taken {
+    if context.name_taken && !is_mutated("displaced member keeps its children") {
         return plan_name_taken(local, context);
     }
     let spent_by = child.desired().and_then(Desired::spent_by);
@@ -358,7 +356,8 @@ fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
 /// changed, because it would be stopped again at once. A draining member starts only temporary
 /// children, whose single start is already reserved (R23), and those whose stop was undone (R30).
 fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
-    if local.attempt() == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
+    let is_ending_elsewhere = child.reports().any(|seen| seen.is_ending() || seen.is_stuck());
+    if local.attempt() == 0 && is_ending_elsewhere && !is_mutated("stopping instance is ignored") {
         return false;
     }
     let is_temporary = local.spec().restart == Restart::Temporary;
@@ -387,7 +386,7 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
             return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }
     }
-    context.validity_gate(local.spec()).map_or(Step::Launch, Step::Blocked)
+    context.launch_blocker(local.spec()).map_or(Step::Launch, Step::Blocked)
 }
 
 /// Plans the launch, timeouts and retries of an instance that stays on this member.
@@ -460,158 +459,45 @@ fn plan_recovery(
 }
 
 /// Plans for a desired child that has no local instance.
-fn plan_absent(
-    child: &Child,
-    spec: &ChildSpec,
-    version: Version,
-    context: &PlanContext<'_>,
-) -> Step {
-    if let Some(boot) = child.desired().and_then(Desired::spent_by)
-        && spec.restart == Restart::Temporary
-    {
-        let ended_here = boot == context.me && !child.is_held_elsewhere();
-        return if ended_here { Step::MarkDone } else { Step::Nothing };
-    }
-    if context.leaving != Leaving::No && !is_mutated("leaver takes children") {
-        return Step::Nothing;
-    }
-    if child.owner() != Some(context.me) {
-        return plan_non_owned(child, spec, version, context);
-    }
-    if let Some(gate) = gate(spec, context) {
-        return Step::Blocked(gate);
-    }
-    match remote_status(child, spec, version, context) {
-        RemoteStatus::Held(holder) => plan_held(child, spec, &holder, context),
-        RemoteStatus::Completing => Step::Nothing,
-        RemoteStatus::ReleasedElsewhere(until) => Step::WaitUntil(until),
-        RemoteStatus::ReleasedToMe => plan_claim(child),
-        RemoteStatus::Orphan => plan_orphan(child, spec, context),
-    }
-}
-
-/// Returns why this member cannot take over a child with this spec, if there is a reason.
-fn gate(spec: &ChildSpec, context: &PlanContext<'_>) -> Option<PendingReason> {
-    let gate = context.takeover_gate.clone();
-    gate.or_else(|| context.validity_gate(spec)).or_else(|| context.quorum_gate(spec))
-}
-
-/// Plans for a child owned by another member, which is started here only if it was released to this
-/// member. This is the common case, so it avoids reading the spec.
-fn plan_non_owned(
-    child: &Child,
-    spec: &ChildSpec,
-    version: Version,
-    context: &PlanContext<'_>,
-) -> Step {
-    let is_offered = child.releases().any(|report| report.released_to() == Some(context.me));
-    // Since the release, the spec may have been replaced by one that cannot run here.
-    if !is_offered || !context.can_run(context.me, child) {
-        return Step::Nothing;
-    }
-    if let Some(gate) = gate(spec, context) {
-        return Step::Blocked(gate);
-    }
-    // The duplicate to which this member has yielded may have been a late report, followed by a late release. The owner
-    // has then found an orphan, and its report is on its way.
-    let owner_reports_by = child.rare().yielded_at.map(|at| at + context.wait_for_taker(spec));
-    match remote_status(child, spec, version, context) {
-        RemoteStatus::ReleasedToMe => match owner_reports_by {
-            Some(at) if at > context.now => Step::WaitUntil(at),
-            Some(_) | None => plan_claim(child),
-        },
-        RemoteStatus::Orphan => {
-            let settling = context.settling_gate(spec).map(Step::Blocked);
-            settling.or_else(|| waiting(context.wait_for_lost(child))).unwrap_or(Step::Nothing)
+fn plan_absent(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> Step {
+    match context.start_blocker(child, spec) {
+        None => Step::Prepare,
+        Some(StartBlocker::StartUsed { by }) if by == context.me && !child.is_held_elsewhere() => {
+            Step::MarkDone
         }
-        RemoteStatus::ReleasedElsewhere(until) => Step::WaitUntil(until),
-        RemoteStatus::Held(_) | RemoteStatus::Completing => Step::Nothing,
-    }
-}
-
-/// The status of a child with no local instance, according to other members' reports.
-enum RemoteStatus<'a> {
-    Held(Cow<'a, RemoteReport>),
-    Completing,
-    ReleasedElsewhere(Timestamp),
-    ReleasedToMe,
-    Orphan,
-}
-
-fn remote_status<'a>(
-    child: &'a Child,
-    spec: &ChildSpec,
-    version: Version,
-    context: &PlanContext<'_>,
-) -> RemoteStatus<'a> {
-    let mut remote_status = RemoteStatus::Orphan;
-    for seen in child.reports() {
-        match &seen.report.phase {
-            ReportPhase::Done if seen.report.version == version => return RemoteStatus::Completing,
-            // The completion of another spec version is irrelevant.
-            ReportPhase::Done => {}
-            ReportPhase::Released { to, .. } if *to == context.me => {
-                let is_used = child.rare().passed_on.is_some_and(|(member, _)| member == seen.by);
-                if !is_used && !context.is_release_void(child, spec, &seen) {
-                    remote_status = RemoteStatus::ReleasedToMe;
-                }
-            }
-            ReportPhase::Released { to, .. } => {
-                let until = seen.since + context.handover_timeout(spec);
-                if context.members.is_live(*to) && until > context.now {
-                    return RemoteStatus::ReleasedElsewhere(until);
-                }
-            }
-            ReportPhase::Starting
-            | ReportPhase::Running
-            | ReportPhase::Stopping
-            | ReportPhase::Moving { .. }
-            | ReportPhase::Backoff { .. }
-            | ReportPhase::Quarantined { .. }
-            | ReportPhase::Stuck
-                if is_mutated("start without waiting for the holder") => {}
-            ReportPhase::Starting
-            | ReportPhase::Running
-            | ReportPhase::Stopping
-            | ReportPhase::Moving { .. }
-            | ReportPhase::Backoff { .. }
-            | ReportPhase::Quarantined { .. }
-            | ReportPhase::Stuck => return RemoteStatus::Held(seen),
+        Some(StartBlocker::Held { by }) if child.owner() == Some(context.me) => {
+            plan_held(child, spec, by, context)
         }
-    }
-    match child.rare().passed_on.as_ref() {
-        // The release is gone, so its receiver probably took over. That member's report may still
-        // be in flight.
-        Some((to, since))
-            if matches!(remote_status, RemoteStatus::Orphan)
-                && *to != context.me
-                && context.members.is_active(*to)
-                && *since + context.wait_for_taker(spec) > context.now =>
-        {
-            RemoteStatus::ReleasedElsewhere(*since + context.wait_for_taker(spec))
-        }
-        Some(_) | None => remote_status,
+        // The child is reconciled whenever its spec, its owner or one of its reports changes.
+        Some(
+            StartBlocker::StartUsed { .. }
+            | StartBlocker::Held { .. }
+            | StartBlocker::Completing
+            | StartBlocker::NotOwner
+            | StartBlocker::Leaving,
+        ) => Step::Nothing,
+        Some(blocker) => wait_for(blocker),
     }
 }
 
-fn plan_held(
-    child: &Child,
-    spec: &ChildSpec,
-    holder: &RemoteReport,
-    context: &PlanContext<'_>,
-) -> Step {
-    let keeps = context.members.get(holder.by).is_some_and(Member::keeps);
+fn wait_for(blocker: StartBlocker) -> Step {
+    match blocker.deadline() {
+        Some(deadline) => Step::WaitUntil(deadline),
+        None => Step::Blocked(blocker),
+    }
+}
+
+/// Plans the move of a child that this member owns, and that the member `by` holds.
+fn plan_held(child: &Child, spec: &ChildSpec, by: BootId, context: &PlanContext<'_>) -> Step {
+    let Some(holder) = child.report_by(by) else { return Step::Nothing };
+    let keeps = context.members.keeps(by);
     // Never start next to a stuck instance, whichever member holds the child.
     let stuck = child.reports().any(|seen| seen.is_stuck());
     if keeps || stuck || spec.restart == Restart::Temporary {
         return Step::Nothing;
     }
-    // Moves usually follow a join, so they wait for views to settle just as starts do.
-    if let Some(gate) = &context.orphan_gate {
-        return Step::Blocked(gate.clone());
-    }
-    if let Some(step) = waiting(context.wait_for_lost(child)) {
-        return step;
+    if let Some(blocker) = context.move_blocker(child) {
+        return wait_for(blocker);
     }
     match child.detail().check {
         Check::Needed if context.config.check_moves => return Step::Check,
@@ -628,36 +514,5 @@ fn plan_held(
             Step::StartFirst
         }
         _ => Step::Want,
-    }
-}
-
-fn plan_orphan(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> Step {
-    if let Some(gate) = context.settling_gate(spec) {
-        return Step::Blocked(gate);
-    }
-    if let Some(step) = waiting(context.wait_for_losses(child)) {
-        return step;
-    }
-    match child.rare().not_before {
-        Some(at) if at > context.now => return Step::WaitUntil(at),
-        _ => {}
-    }
-    plan_claim(child)
-}
-
-/// Converts a wait for lost members into a step. Returns `None` if the wait is over.
-fn waiting(obstacle: Option<Obstacle>) -> Option<Step> {
-    let obstacle = obstacle?;
-    if let Obstacle::TakeoverWait { until } = obstacle {
-        return Some(Step::WaitUntil(until));
-    }
-    Some(Step::Blocked(obstacle.reason()))
-}
-
-/// Prepares the child unless another member is known to hold its claim.
-fn plan_claim(child: &Child) -> Step {
-    match child.detail().claim.other_holder() {
-        Some(by) => Step::Blocked(PendingReason::ClaimHeld { by: by.clone() }),
-        None => Step::Prepare,
     }
 }

@@ -1,13 +1,16 @@
 //! The reconcile loop, which executes planned steps.
 
-use super::plan::{Step, plan, plan_stay};
+use super::{
+    blocker::StartBlocker,
+    plan::{Step, plan, plan_stay},
+};
 use crate::{
     id::ChildId,
     node::{
-        Event, Node, PendingReason,
+        Event, Node,
         child::{Child, Move, run, state, stop},
         cluster::Leaving,
-        takeover,
+        takeover::{self, Obstacle},
     },
 };
 
@@ -29,8 +32,8 @@ impl Node {
             self.limit_idle_state(&id);
             self.departure.track_successor(&id, &self.children);
             if self.children.get(&id).is_some_and(Child::has_alarm_or_completion) {
-                let may_start =
-                    self.departure.leaving() == Leaving::No && self.takeover_gate().is_none();
+                let may_start = self.departure.leaving() == Leaving::No
+                    && self.context().member_blocker().is_none();
                 self.with_child(&id, |view| state::reconcile(view, may_start));
             }
             let Some(child) = self.children.get(&id) else { continue };
@@ -99,7 +102,7 @@ impl Node {
             Step::WithdrawRejection => self.with_child(id, run::withdraw_rejection),
             Step::Move(mv) => self.try_move(id, mv),
             Step::WaitUntil(at) => self.with_child(id, |view| view.wait_until(Some(at))),
-            Step::Blocked(reason) => self.wait_for_gate(id, &reason),
+            Step::Blocked(blocker) => self.park(id, &blocker),
             Step::StartFirst if !self.moves.is_arriving(id) => {}
             Step::Prepare | Step::StartFirst => self.prepare_or_forward(id),
             Step::Launch => self.with_child(id, run::launch),
@@ -125,14 +128,19 @@ impl Node {
 
     /// Parks a blocked child. If its claim is held elsewhere, also sets a timer in case the feed
     /// misses `ClaimFree`.
-    fn wait_for_gate(&mut self, id: &ChildId, gate: &PendingReason) {
+    fn park(&mut self, id: &ChildId, blocker: &StartBlocker) {
         self.children.block(id);
         let waits = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
-        if !waits && matches!(gate, PendingReason::ClaimHeld { .. }) {
+        if !waits && matches!(blocker, StartBlocker::ClaimHeld { .. }) {
             let at = self.now.mono + self.config.sync_interval;
             self.with_child(id, |view| view.wait_until(Some(at)));
         }
-        if matches!(gate, PendingReason::LeaseLapsed | PendingReason::NoQuorum { .. }) {
+        let StartBlocker::Takeover(obstacle) = blocker else { return };
+        self.balancer.awaits_views |= *obstacle == Obstacle::ViewBarrier;
+        if matches!(
+            obstacle,
+            Obstacle::LeaseLapsed | Obstacle::NoQuorum { .. } | Obstacle::UnknownVoter { .. }
+        ) {
             self.notify_takeover(takeover::Event::StartAwaitsContact);
         }
     }
@@ -141,7 +149,7 @@ impl Node {
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         child.on_timer();
-        if child.detail().claim.other_holder().is_none() && child.rare().not_before.is_none() {
+        if child.detail().claim.other_holder().is_none() && !child.is_pending() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {
             // Request a denied claim again. `edit` also notifies subscribers that the wait has

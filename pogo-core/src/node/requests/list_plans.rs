@@ -40,7 +40,7 @@ impl Inspect<'_> {
     ) -> Option<Agreement> {
         let node = self.node();
         let is_complete =
-            self.is_ready() && !node.is_leaving() && node.context().orphan_gate.is_none();
+            self.is_ready() && !node.is_leaving() && node.context().view_blocker().is_none();
         node.stored().agreement(node.boot, set, digest, ours).filter(|_| is_complete)
     }
 

@@ -44,7 +44,7 @@ impl<'a> Inspect<'a> {
     /// Returns whether the first snapshot was read, `min_members` was reached, and views have
     /// settled once.
     pub fn is_ready(&self) -> bool {
-        self.0.session.settled_once && self.0.context().takeover_gate.is_none()
+        self.0.session.settled_once && self.0.context().member_blocker().is_none()
     }
 
     /// Returns the backend's health.
@@ -453,34 +453,28 @@ impl Node {
     /// Returns why a child has no instance yet.
     fn pending_reason(&self, child: &Child, spec: &ChildSpec) -> PendingReason {
         let context = self.context();
-        if let Some(gate) = context.takeover_gate {
-            return gate;
+        if let Some(reason) = context.member_blocker().and_then(|it| it.reason()) {
+            return reason;
         }
         let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
-        let owner = self.balance().expected_starter(&spec.id).unwrap_or(owner);
-        if owner == self.boot {
-            if let Some(gate) = context.validity_gate(spec).or_else(|| context.quorum_gate(spec)) {
-                return gate;
+        let mut starter = child.local_release();
+        if starter.is_none()
+            && let Some(blocker) = context.start_blocker(child, spec)
+        {
+            if let Some(reason) = blocker.reason() {
+                return reason;
             }
-            if let Some(by) = child.detail().claim.other_holder() {
-                return PendingReason::ClaimHeld { by: by.clone() };
-            }
-            if let Some(gate) = context.settling_gate(spec) {
-                return gate;
-            }
-            if let Some(gate) = context.losses_gate(child) {
-                return gate;
-            }
-            if child.rare().not_before.is_some_and(|at| at > self.now.mono) {
-                return PendingReason::FailoverDelay;
-            }
-        } else if let Some(gate) = context.quorum_gate(spec) {
-            return gate;
+            starter = blocker.expected_starter();
         }
-        let owner: Option<MemberName> = self.members.name(owner).cloned();
-        owner.map_or(PendingReason::NoMemberAvailable, |owner| PendingReason::OwnerStarting {
-            owner,
-        })
+        // Of the blockers on another member, only this one is known here.
+        if let Some(reason) = context.quorum_size_blocker(spec).and_then(|it| it.reason()) {
+            return reason;
+        }
+        let starters = [starter, self.balance().expected_starter(&spec.id), Some(owner)];
+        match starters.into_iter().find_map(|it| self.members.name(it?)) {
+            Some(name) => PendingReason::OwnerStarting { owner: name.clone() },
+            None => PendingReason::NoMemberAvailable,
+        }
     }
 
     pub(in crate::node) fn unplaceable_reason(&self, spec: &ChildSpec) -> PendingReason {

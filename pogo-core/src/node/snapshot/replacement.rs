@@ -120,11 +120,8 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
     if node.member_facts().state_quorum(spec).is_some() && node.members.own_role() == Role::Voter {
         // If this member could take the child over, no unreachable member runs it (R17).
         let context = node.context();
-        let reason = context
-            .validity_gate(spec)
-            .or_else(|| context.quorum_gate(spec))
-            .or_else(|| context.settling_gate(spec))
-            .or_else(|| context.losses_gate(child))?;
+        let reason =
+            context.launch_blocker(spec).or_else(|| context.orphan_blocker(child))?.reason()?;
         return Some(Obstacle::Transient(reason.to_string()));
     }
     if node.inspect().has_never_reached_cluster() || node.inspect().is_lone_client() {

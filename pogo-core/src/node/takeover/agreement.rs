@@ -21,6 +21,17 @@ pub(in crate::node) fn disagreement(members: &Members) -> Option<Obstacle> {
     Some(Obstacle::VotersDisagree)
 }
 
+/// Returns an obstacle to the start of a balanced child (R21), unless the views of the voters are equal now.
+///
+/// Such a child moves without its owner, which may see the old report disappear before the new one arrives. The old holder
+/// therefore makes every voter publish a new view when it withdraws its release. The new holder's view follows its report.
+pub(in crate::node) fn view_barrier(members: &Members) -> Option<Obstacle> {
+    if members.are_many_voters() || members.voters_agree() || is_mutated("view barrier is open") {
+        return None;
+    }
+    Some(Obstacle::ViewBarrier)
+}
+
 impl Takeover {
     /// Returns whether the other voters still wait for this member to take a child, whose release it read at `read_at`.
     pub(in crate::node) fn is_release_valid(

@@ -44,6 +44,8 @@ mod liveness;
 mod lost_members;
 mod obstacle;
 mod prior_grace;
+#[cfg(test)]
+pub(super) mod tests;
 mod unknown_voters;
 mod validity;
 mod voters;
@@ -55,7 +57,7 @@ use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 pub(crate) use self::liveness::grace;
 pub use self::liveness::{is_long_enough_a_lease, lease_margin};
 pub(super) use self::{
-    agreement::disagreement,
+    agreement::{disagreement, view_barrier},
     event::{Effect, Event, Facts, QuorumChild},
     liveness::{Liveness, Requirement, requirement},
     obstacle::Obstacle,
@@ -98,6 +100,14 @@ pub(super) struct Takeover {
 }
 
 impl Takeover {
+    /// Applies all five rules to a child that this member owns, and that no live member reports.
+    pub(super) fn start_obstacle(&self, child: &QuorumChild, facts: Facts<'_>) -> Option<Obstacle> {
+        self.validity_obstacle(&child.id, Requirement::Quorum { size: child.size }, facts)
+            .or_else(|| self.voters.obstacle(child.size))
+            .or_else(|| disagreement(facts.members))
+            .or_else(|| self.wait_before_start(child, facts))
+    }
+
     /// Applies an event, and returns the effects that the caller must execute in order.
     pub(super) fn handle(&mut self, event: Event<'_>, facts: Facts<'_>) -> Vec<Effect> {
         match event {

@@ -21,6 +21,8 @@ pub(in crate::node) enum Obstacle {
     TakeoverWait { until: Timestamp },
     /// Two voters could each consider themselves the owner (rule 5).
     VotersDisagree,
+    /// The report of a balanced child's new holder may be on its way (rule 5).
+    ViewBarrier,
 }
 
 impl Obstacle {
@@ -38,7 +40,7 @@ impl Obstacle {
                 PendingReason::HolderMayRun { member: member.clone() }
             }
             Self::TakeoverWait { .. } => PendingReason::HolderStops,
-            Self::VotersDisagree => PendingReason::ViewSettling,
+            Self::VotersDisagree | Self::ViewBarrier => PendingReason::ViewSettling,
         }
     }
 }

@@ -25,7 +25,7 @@ struct Scope<'a> {
 
 impl Takeover {
     /// Returns an obstacle if a lost or unknown voter may still run a child that no live member reports.
-    pub(in crate::node) fn wait_before_start(
+    pub(super) fn wait_before_start(
         &self,
         child: &QuorumChild,
         facts: Facts<'_>,

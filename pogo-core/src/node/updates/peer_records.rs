@@ -8,7 +8,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Node,
-        child::{FailureHistory, RemoteReport, state},
+        child::{FailureHistory, RemoteReport, StartHold, state},
         table::PREFETCH_BATCH,
         takeover,
         wire::{
@@ -170,8 +170,8 @@ impl Node {
         let mut is_blamed = false;
         let mut is_behind = false;
         let crashed = reason != DownReason::Left;
-        // After a store has lost data, a member that is late to rejoin still has its children's state (R15).
-        let delay = self.config.failover_delay.max(self.session.recovers_until.since(now));
+        let delay = self.config.failover_delay;
+        let recovers_until = self.session.recovers_until;
         if let Some(child) = self.children.edit(id) {
             let report = child.report_by(boot).map(Cow::into_owned);
             match &report {
@@ -189,7 +189,10 @@ impl Node {
             }
             child.on_reporter_down(boot, crashed);
             if crashed && !delay.is_zero() {
-                child.delay_start(now + delay);
+                child.hold_start(StartHold::FailoverDelay { until: now + delay });
+            }
+            if crashed && recovers_until > now {
+                child.hold_start(StartHold::DataRecovery { until: recovers_until });
             }
         }
         if !crashed {

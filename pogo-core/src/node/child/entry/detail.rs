@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::RemoteReport;
+use super::{RemoteReport, StartHold};
 use crate::{
     id::BootId,
     node::{
@@ -116,13 +116,8 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) terminated: Option<Arc<ChildSpec>>,
     /// The failure history that the next local instance inherits.
     pub(in crate::node) former: Option<Box<FailureHistory>>,
-    /// The end of the failover delay after the child's member crashed (R14), or of the wait for its idle mark (R32).
-    pub(in crate::node) not_before: Option<Timestamp>,
-    /// The receiver of the last withdrawn release, or the author of a release that this member has used, and since when
-    /// that member may have the child (R7).
-    pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
-    /// When this member last gave up an available child in favour of a duplicate (R8).
-    pub(in crate::node) yielded_at: Option<Timestamp>,
+    /// The reasons to delay a start, some of which may have expired.
+    pub(in crate::node) holds: Vec<StartHold>,
     /// The members that cannot run the child, with their reasons (R31).
     pub(in crate::node) rejections: Vec<(BootId, String)>,
     pub(in crate::node::child) alarm: Option<Box<AlarmTracker>>,
@@ -132,25 +127,14 @@ impl Rare {
     pub(super) const NONE: Self = Self {
         terminated: None,
         former: None,
-        not_before: None,
-        passed_on: None,
-        yielded_at: None,
+        holds: Vec::new(),
         rejections: Vec::new(),
         alarm: None,
     };
 
     pub(super) const fn is_empty(&self) -> bool {
-        matches!(
-            self,
-            Self {
-                terminated: None,
-                former: None,
-                not_before: None,
-                passed_on: None,
-                yielded_at: None,
-                alarm: None,
-                ..
-            }
-        ) && self.rejections.is_empty()
+        matches!(self, Self { terminated: None, former: None, alarm: None, .. })
+            && self.holds.is_empty()
+            && self.rejections.is_empty()
     }
 }

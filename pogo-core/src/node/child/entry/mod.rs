@@ -2,9 +2,12 @@
 
 mod detail;
 mod reports;
+mod start_holds;
 mod transitions;
 
-pub(in crate::node) use self::{reports::RemoteReport, transitions::FormerSpec};
+pub(in crate::node) use self::{
+    reports::RemoteReport, start_holds::StartHold, transitions::FormerSpec,
+};
 
 use std::sync::Arc;
 
@@ -129,7 +132,7 @@ impl Child {
             self.change_rare(|it| {
                 it.terminated = None;
                 it.former = None;
-                it.yielded_at = None;
+                it.holds.retain(|hold| !matches!(hold, StartHold::Yielded { .. }));
             });
         }
         self.extension.take_if(|it| {

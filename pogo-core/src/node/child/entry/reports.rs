@@ -9,7 +9,7 @@ use crate::{
     id::BootId,
     node::{
         Status,
-        child::Child,
+        child::{Child, StartHold},
         wire::{Report, ReportPhase},
     },
     time::Timestamp,
@@ -223,9 +223,9 @@ impl Child {
             && to != by
             && self.report_by(to).is_none()
         {
-            self.change_rare(|it| it.passed_on = Some((to, now)));
-        } else if has_changed && self.rare().passed_on.is_some_and(|it| it.0 == by) {
-            self.change_rare(|it| it.passed_on = None);
+            self.hold_start(StartHold::WithdrawnRelease { recipient: to, at: now });
+        } else if has_changed && self.awaits_report_by(by) {
+            self.change_rare(|it| it.holds.retain(|hold| hold.awaited_member() != Some(by)));
         }
         let Some(report) = report else {
             self.fold_list();

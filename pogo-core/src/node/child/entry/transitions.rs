@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
-use super::Child;
+use super::{Child, StartHold};
 use crate::{
     id::BootId,
     node::{child::FailureHistory, cluster::Crashes},
     spec::ChildSpec,
-    time::{Timestamp, WallTime},
+    time::WallTime,
 };
 
 /// What a child was before its spec record changed.
@@ -49,9 +49,18 @@ impl Child {
         }
     }
 
-    /// Keeps this member from starting the child as an orphan before `at`.
-    pub(in crate::node) fn delay_start(&mut self, at: Timestamp) {
-        self.change_rare(|it| it.not_before = Some(at));
+    /// Delays this member's next start of the child.
+    pub(in crate::node) fn hold_start(&mut self, hold: StartHold) {
+        self.change_rare(|it| {
+            it.holds.retain(|earlier| !hold.replaces(*earlier));
+            it.holds.reserve_exact(1);
+            it.holds.push(hold);
+        });
+    }
+
+    /// Returns whether `member` may have taken the child since the last change of its report.
+    pub(in crate::node) fn awaits_report_by(&self, member: BootId) -> bool {
+        self.rare().holds.iter().any(|hold| hold.awaited_member() == Some(member))
     }
 
     /// Sets the failures that the next local instance inherits.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use super::{FailureHistory, Local, Phase, pass_on};
+use super::{FailureHistory, Phase, pass_on};
 use crate::{
     id::BootId,
     node::{
-        child::{ChildView, DrainNote, Effect, state},
-        wire::{Report, Suspension},
+        child::{Child, ChildView, DrainNote, Effect, Local, StartHold, state},
+        wire::Suspension,
     },
     spec::Exclusivity,
+    time::Timestamp,
 };
 
 /// The reason for removing a local instance.
@@ -118,19 +119,35 @@ fn guard_release(view: &mut ChildView<'_>) {
             view.push(Effect::QuorumReleaseEnded(Arc::clone(spec)));
         }
         Exclusivity::Available => {
-            // The recipient's report may be in transit, or unread because this process was suspended.
-            let is_unseen = |to: &BootId| !child.report_by(*to).is_some_and(|it| it.is_holder());
-            // The author of a release that this member has used may have withdrawn it, and may start the child.
-            let is_used = |it: &Report| local.attempt > 0 && it.released_to() == Some(member.boot);
-            let author = || Some(child.reports().find(|it| is_used(&it.report))?.by);
-            let awaited = child.local_release().filter(is_unseen).or_else(author);
+            let at = member.now.mono;
+            let hold = hold_after_release(child, local, member.boot, at);
             if local.is_instance() && child.is_held_elsewhere() {
-                view.child.change_rare(|it| it.yielded_at = Some(member.now.mono));
+                view.child.hold_start(StartHold::Yielded { at });
             }
-            if let Some(awaited) = awaited {
-                view.child.change_rare(|it| it.passed_on = Some((awaited, member.now.mono)));
+            if let Some(hold) = hold {
+                view.child.hold_start(hold);
             }
         }
         Exclusivity::Quorum { .. } | Exclusivity::Strict => {}
     }
+}
+
+fn hold_after_release(
+    child: &Child,
+    local: &Local,
+    me: BootId,
+    at: Timestamp,
+) -> Option<StartHold> {
+    if let Some(recipient) = child.local_release() {
+        // The recipient's report may be in transit, or unread because this process was suspended.
+        let has_reported = child.report_by(recipient).is_some_and(|it| it.is_holder());
+        if !has_reported {
+            return Some(StartHold::WithdrawnRelease { recipient, at });
+        }
+    }
+    if local.attempt == 0 {
+        return None;
+    }
+    let release = child.reports().find(|it| it.report.released_to() == Some(me))?;
+    Some(StartHold::UsedRelease { author: release.by, at })
 }

@@ -58,10 +58,8 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
         waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
     }
     let waits = crashes::delay(view, &mut local, waits);
-    view.child.change_rare(|it| {
-        it.not_before = None;
-        it.yielded_at = None;
-    });
+    // A used release must stay unusable until its author's report changes.
+    view.child.change_rare(|it| it.holds.retain(|hold| hold.awaited_member().is_some()));
     view.child.forget_claim_denial();
     if !view.child.is_rejected_by(member.boot) {
         view.child.detail_mut().check = Check::Needed;

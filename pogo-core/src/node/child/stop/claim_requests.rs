@@ -1,6 +1,7 @@
 //! Acquires, confirms and releases claims through the backend (R18, R25).
 
 use crate::{
+    id::MemberName,
     membership::ClaimOutcome,
     mutant::is_mutated,
     node::{
@@ -10,6 +11,11 @@ use crate::{
 };
 
 impl Child {
+    /// Records that another member holds the claim.
+    pub(in crate::node) fn record_claim_denial(&mut self, holder: MemberName) {
+        self.detail_mut().claim.record_denial(holder);
+    }
+
     /// Forgets the last denial of the claim, so that the claim is requested again.
     pub(in crate::node) fn forget_claim_denial(&mut self) {
         if let Some(detail) = self.detail_if_any() {
@@ -67,7 +73,7 @@ pub(in crate::node::child) fn apply_claim_outcome(
             lose_claim(view);
             // If another request is queued, the claim may have become free since this denial.
             if !view.member.send_queue.will_acquire(view.id) {
-                view.child.detail_mut().claim.record_denial(owner.name);
+                view.child.record_claim_denial(owner.name);
             }
             Some(ClaimChange::Denied { was_held: held.is_some() })
         }

@@ -1,40 +1,18 @@
-//! Member-wide conditions that block starts: joining, too few members, a mass loss or unsettled
-//! membership views (R6, R12, R22).
+//! Tracks whether the membership views have settled (R6).
 
 use std::time::Duration;
 
+use super::blocker::StartBlocker;
 use crate::{
     membership::Role,
-    node::{Node, PendingReason, timers::Timer},
+    node::{Node, timers::Timer},
 };
 
 /// The reason that blocks all takeovers, the reason that blocks starts of children without a
 /// holder, the membership change counter, and whether the voters agree while other members do not.
-pub(in crate::node) type Gates = (Option<PendingReason>, Option<PendingReason>, u64, bool);
+pub(in crate::node) type Gates = (Option<StartBlocker>, Option<StartBlocker>, u64, bool);
 
 impl Node {
-    pub(super) fn takeover_gate(&self) -> Option<PendingReason> {
-        if !self.session.is_live() {
-            return Some(PendingReason::Joining);
-        }
-        let want = self.config.min_members.get();
-        if self.members.most_seen() < want as usize {
-            let have = u32::try_from(self.members.serving().count()).unwrap_or(u32::MAX);
-            return Some(PendingReason::WaitingForMembers { have, want });
-        }
-        None
-    }
-
-    pub(super) fn orphan_gate(&self) -> Option<PendingReason> {
-        if self.session.mass_loss {
-            Some(PendingReason::MassLoss)
-        } else if self.members.is_settling() {
-            Some(PendingReason::ViewSettling)
-        } else {
-            None
-        }
-    }
-
     /// Returns how long a membership change may take to reach every member, or `None` if that is
     /// not known yet.
     pub(in crate::node) fn view_settle(&self) -> Option<Duration> {
@@ -67,6 +45,7 @@ impl Node {
     /// changes too.
     pub(in crate::node) fn gates(&self) -> Gates {
         let only_voters = self.members.have_voters_agreed() && !self.members.have_agreed();
-        (self.takeover_gate(), self.orphan_gate(), self.members.changes(), only_voters)
+        let context = self.context();
+        (context.member_blocker(), context.view_blocker(), self.members.changes(), only_voters)
     }
 }
