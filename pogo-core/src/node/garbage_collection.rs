@@ -11,12 +11,12 @@ use std::{
 use super::{
     Feature, MembershipRequest, Node,
     child::{AlarmCopy, Child, state},
-    history::Delivery,
-    outbox::{Lookup, Open},
     register::Desired,
+    send_queue::{Lookup, Open},
     wire::{SharedKey, alarm_key, crashes_key, spec_key, state_key},
 };
 use crate::{
+    history::Delivery,
     id::ChildId,
     membership::Health,
     record::{Key, Record, Stage, Stamp},
@@ -187,7 +187,7 @@ impl Node {
             && !record.stamp.version.is_declared()
         {
             record.stamp.version = record.stamp.version.pinned();
-            self.outbox.put_in_background(spec_key(id), record);
+            self.send_queue.put_in_background(spec_key(id), record);
         }
     }
 
@@ -198,7 +198,7 @@ impl Node {
             return true;
         }
         // The other side of a partition may still use the child.
-        let lost = self.losses.names(self.now.mono).chain(self.losses.non_voters(self.now.mono));
+        let lost = self.takeover.lost().names(self.now.mono);
         let lost = lost.filter(|it| self.members.by_name(it).is_none());
         let lost: BTreeSet<_> = lost.filter(|it| !self.members.forgotten().contains(*it)).collect();
         lost.len() < self.members.iter().count() && !self.with_child(id, state::delete_completed)
@@ -261,7 +261,7 @@ impl Node {
                 && self.age_of(stamp.version.written_at(), None) >= self.config.retention
         };
         match self.child_record(&key).filter(|it| !is_garbage(it)) {
-            Some((_, stamp)) => self.outbox.get(key, Lookup::Gone(stamp)),
+            Some((_, stamp)) => self.send_queue.get(key, Lookup::Gone(stamp)),
             None => self.drop_shared(&key),
         }
     }

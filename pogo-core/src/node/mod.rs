@@ -32,16 +32,15 @@ mod disruption;
 mod entities;
 mod feature;
 mod garbage_collection;
-mod history;
 mod holds;
 mod idle_state;
 mod invariants;
 #[cfg(feature = "runtime")]
 pub(crate) mod mode_changes;
-mod outbox;
 mod register;
 mod requests;
 mod saved_child;
+mod send_queue;
 mod session;
 pub(crate) mod sets;
 mod signals;
@@ -49,6 +48,7 @@ mod signals;
 pub(crate) mod snapshot;
 mod status_json;
 mod table;
+mod takeover;
 mod timers;
 mod updates;
 mod wire;
@@ -58,24 +58,24 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use self::wire::claim_of_state;
 use self::{
     balance::Balancer,
     child::{Effect, Evidence, Generators, run, state, stop},
     cluster::{Members, Session},
-    decision::{Gates, LostMembers, Moves, Validity},
+    decision::{Gates, Moves},
     disruption::Disruptions,
     garbage_collection::Collector,
-    outbox::Outbox,
     requests::{Departure, Requests},
+    send_queue::SendQueue,
     session::Publisher,
     table::{Children, ForkTable},
+    takeover::Takeover,
     timers::{Timer, Timers},
     updates::MemberFailures,
 };
 pub use self::{
     child::AlarmChange,
-    cluster::{AllowList, AllowListError, is_long_enough_a_lease, lease_margin},
+    cluster::{AllowList, AllowListError},
     config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
@@ -92,23 +92,26 @@ pub use self::{
     },
     requests::Inspect,
     signals::Signal,
+    takeover::{is_long_enough_a_lease, lease_margin},
     updates::CrashSuspects,
 };
 #[cfg(feature = "runtime")]
 pub(crate) use self::{
     child::state::{ALARM_OVERDUE, STATE_WAS_LOST},
-    cluster::{grace, http_text},
+    cluster::http_text,
+    takeover::grace,
     wire::{alarm_key, fuzz as record_fuzz},
 };
 #[doc(hidden)]
 pub use self::{
     cluster::AllowList as Only,
     config::EntityMode,
-    history::{after_state_merge, is_commit, is_completion},
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored, state_json},
-    wire::{Declaration, StateSummary, is_state_key},
+    wire::Declaration,
 };
+#[doc(hidden)]
+pub use crate::history::{StateSummary, after_state_merge, is_commit, is_completion, is_state_key};
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{
@@ -139,14 +142,13 @@ pub struct Node {
     publisher: Publisher,
     /// The signals that this member has raised, oldest first.
     signals: Vec<Signal>,
-    outbox: Outbox,
+    send_queue: SendQueue,
     requests: Requests,
     departure: Departure,
     collector: Collector,
     sets: sets::Sets,
     timers: Timers,
-    validity: Validity,
-    losses: LostMembers,
+    takeover: Takeover,
     /// The buffer for the effects of a child. It is empty outside `with_child`.
     effects: Vec<Effect>,
     /// The start conditions that subscribers were last notified of.
@@ -187,14 +189,13 @@ impl Node {
             balancer: Balancer::default(),
             publisher: Publisher::default(),
             signals: Vec::new(),
-            outbox: Outbox::default(),
+            send_queue: SendQueue::default(),
             requests: Requests::default(),
             departure: Departure::default(),
             collector: Collector::default(),
             sets: sets::Sets::new(),
             timers,
-            validity: Validity::default(),
-            losses: LostMembers::default(),
+            takeover: Takeover::default(),
             effects: Vec::new(),
             notified_gates: Gates::default(),
             outputs: VecDeque::new(),
@@ -208,7 +209,7 @@ impl Node {
             self.emit_event(change);
         }
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
-        self.outbox.set_time(self.now.mono);
+        self.send_queue.set_time(self.now.mono);
         self.fire_timers();
         self.on_input(input);
         self.update_failures();
@@ -336,7 +337,7 @@ impl Node {
                 Timer::Probation => self.failures.invalidate(),
                 Timer::MassLoss => self.end_mass_loss(),
                 Timer::Retry => {
-                    self.outbox.retry();
+                    self.send_queue.retry();
                     self.publisher.resume();
                 }
                 Timer::Child(id) => self.on_child_due(&id),

@@ -5,9 +5,10 @@ use super::{
     state::{self, AfterSummary, Export, Fenced, Received, Retry},
 };
 use crate::{
+    history::StateSummary,
     id::StateSequence,
     membership::{MembershipError, Put},
-    node::{StateSummary, outbox::ChildWrite},
+    node::send_queue::ChildWrite,
     record::{Record, Stamp},
 };
 
@@ -96,13 +97,14 @@ pub(in crate::node) fn on_refused(
     }
 }
 
-/// Returns whether the write must be retried. `failure` is the error, and whether the write may have been applied.
+/// Returns whether the write must be retried.
 pub(in crate::node) fn on_state_failed(
     view: &mut ChildView<'_>,
     sequence: StateSequence,
-    failure: (&str, bool),
+    error: &str,
+    may_have_applied: bool,
 ) -> bool {
-    match state::on_failed(view, sequence, failure) {
+    match state::on_failed(view, sequence, error, may_have_applied) {
         Retry::Needed => true,
         Retry::Obsolete => false,
         Retry::Abandoned(export) => {

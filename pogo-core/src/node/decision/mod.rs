@@ -1,21 +1,16 @@
 //! Reconciliation: decides and executes the next step for each child.
 
+mod blocker;
 mod context;
 mod delayed_stops;
-pub(super) mod exemptions;
-mod lease_validity;
-mod lost_members;
 mod move_limit;
 mod outages;
 mod plan;
-mod prior_grace;
-mod start_conditions;
+mod settling;
+mod start_blocker;
 mod steps;
 mod survivor;
-mod unknown_voters;
-mod voters;
+#[cfg(test)]
+mod tests;
 
-pub(in crate::node) use self::{
-    lease_validity::Validity, lost_members::LostMembers, move_limit::Moves,
-    start_conditions::Gates, voters::Voters,
-};
+pub(in crate::node) use self::{move_limit::Moves, settling::Gates};

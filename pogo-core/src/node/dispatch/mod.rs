@@ -1,10 +1,12 @@
 //! Lends one child to its state machines, and applies the effects that they record.
 
 mod loops;
+mod takeover;
 
 use super::{
     Event, Node, RunEnd,
     child::{ChildView, Effect, MemberFacts, run},
+    takeover::Event::{RunEnded, RunStarted},
     timers::Timer,
     wire::state_key,
 };
@@ -23,10 +25,10 @@ macro_rules! member_facts {
             members: &$node.members,
             pools: $pools,
             session: &$node.session,
-            liveness: &$node.validity.liveness,
-            quorum_gains: $node.validity.returns(),
+            liveness: $node.takeover.liveness(),
+            quorum_gains: $node.takeover.gains(),
             leaving: $node.departure.leaving(),
-            outbox: &$node.outbox,
+            send_queue: &$node.send_queue,
             disruptions: &$node.disruptions,
         }
     };
@@ -80,20 +82,16 @@ impl Node {
             Effect::ReportDeferred => self.defer_report(id),
             Effect::Write(write) => {
                 let (put, purpose) = write.into_parts(id);
-                self.outbox.put(put, purpose);
+                self.send_queue.put(put, purpose);
             }
-            Effect::CancelStateWrites => self.outbox.cancel_state_writes(id),
-            Effect::ReadState(lookup) => self.outbox.get(state_key(id), lookup),
+            Effect::CancelStateWrites => self.send_queue.cancel_state_writes(id),
+            Effect::ReadState(lookup) => self.send_queue.get(state_key(id), lookup),
             Effect::Merge(key, record) => self.merge_shared(&key, record),
             Effect::KeepRecord(key) => self.session.diff.observe_answered(&key),
-            Effect::AcquireClaim => self.outbox.acquire(id.clone()),
-            Effect::ReleaseClaim => self.outbox.release(id.clone()),
-            Effect::WatchValidity(requirement) => {
-                if let Some(deadline) = self.validity.watch(requirement, &self.members) {
-                    self.timers.arm_by(Timer::Validity, deadline);
-                }
-            }
-            Effect::UnwatchValidity(requirement) => self.validity.unwatch(requirement),
+            Effect::AcquireClaim => self.send_queue.acquire(id.clone()),
+            Effect::ReleaseClaim => self.send_queue.release(id.clone()),
+            Effect::WatchValidity(requirement) => self.notify_takeover(RunStarted(requirement)),
+            Effect::UnwatchValidity(requirement) => self.notify_takeover(RunEnded(requirement)),
             Effect::Stop(progress) => self.disruptions.apply(id, progress),
             Effect::AskHolders(round) => self.ask_holders(id, round),
             Effect::GroupCondition(condition) => {

@@ -44,7 +44,7 @@ impl<'a> Inspect<'a> {
     /// Returns whether the first snapshot was read, `min_members` was reached, and views have
     /// settled once.
     pub fn is_ready(&self) -> bool {
-        self.0.session.settled_once && self.0.context().takeover_gate.is_none()
+        self.0.session.settled_once && self.0.context().member_blocker().is_none()
     }
 
     /// Returns the backend's health.
@@ -158,7 +158,7 @@ impl<'a> Inspect<'a> {
             _ if self.has_store() => None,
             _ if self.is_lone_client() => Some("this client cannot reach any member".to_owned()),
             Health::Healthy | Health::Degraded { .. } => {
-                let size = self.0.validity.missing_quorum(self.0.now.mono)?;
+                let size = self.0.takeover.missing_quorum(self.0.now.mono)?;
                 Some(PendingReason::NoQuorum { size }.to_string())
             }
         }
@@ -168,7 +168,7 @@ impl<'a> Inspect<'a> {
     /// partition. An unknown child has no spec, so this follows from the default mode and the quorums in use.
     #[cfg(feature = "runtime")]
     pub(crate) fn mode_of_unknown_children(self) -> Option<crate::spec::Exclusivity> {
-        let quorum = self.0.validity.quorum_sizes().next();
+        let quorum = self.0.takeover.quorum_sizes().next();
         let mode = quorum
             .map_or(self.0.config.exclusivity, |size| crate::spec::Exclusivity::Quorum { size });
         self.0.session.capabilities.as_ref()?.quorum_records.then_some(mode)
@@ -210,7 +210,7 @@ impl<'a> Inspect<'a> {
     #[cfg(feature = "runtime")]
     pub(crate) fn quorum_out_of_reach(self) -> Option<std::num::NonZeroU32> {
         let votes = self.0.members.own_role() == crate::membership::Role::Voter;
-        self.0.validity.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
+        self.0.takeover.missing_quorum(self.0.now.mono).filter(|_| !votes && !self.has_store())
     }
 
     /// Returns a member of an older release that would count this non-voter towards its quorum. On a store, a quorum
@@ -317,7 +317,7 @@ impl<'a> Inspect<'a> {
 
     /// Returns the writes that the backend has not acknowledged for 10 s, if there are any.
     pub fn stuck_writes(&self) -> Option<StuckWrites> {
-        self.0.outbox.stuck_writes()
+        self.0.send_queue.stuck_writes()
     }
 
     /// Returns a child's spec unless the child has ended. The child may be idle or paused.
@@ -453,34 +453,28 @@ impl Node {
     /// Returns why a child has no instance yet.
     fn pending_reason(&self, child: &Child, spec: &ChildSpec) -> PendingReason {
         let context = self.context();
-        if let Some(gate) = context.takeover_gate {
-            return gate;
+        if let Some(reason) = context.member_blocker().and_then(|it| it.reason()) {
+            return reason;
         }
         let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
-        let owner = self.balance().expected_starter(&spec.id).unwrap_or(owner);
-        if owner == self.boot {
-            if let Some(gate) = context.validity_gate(spec).or_else(|| context.quorum_gate(spec)) {
-                return gate;
+        let mut starter = child.local_release();
+        if starter.is_none()
+            && let Some(blocker) = context.start_blocker(child, spec)
+        {
+            if let Some(reason) = blocker.reason() {
+                return reason;
             }
-            if let Some(by) = child.detail().claim.other_holder() {
-                return PendingReason::ClaimHeld { by: by.clone() };
-            }
-            if let Some(gate) = context.settling_gate(spec) {
-                return gate;
-            }
-            if let Some(gate) = context.losses_gate(child, spec) {
-                return gate;
-            }
-            if child.rare().not_before.is_some_and(|at| at > self.now.mono) {
-                return PendingReason::FailoverDelay;
-            }
-        } else if let Some(gate) = context.quorum_gate(spec) {
-            return gate;
+            starter = blocker.expected_starter();
         }
-        let owner: Option<MemberName> = self.members.name(owner).cloned();
-        owner.map_or(PendingReason::NoMemberAvailable, |owner| PendingReason::OwnerStarting {
-            owner,
-        })
+        // Of the blockers on another member, only this one is known here.
+        if let Some(reason) = context.quorum_size_blocker(spec).and_then(|it| it.reason()) {
+            return reason;
+        }
+        let starters = [starter, self.balance().expected_starter(&spec.id), Some(owner)];
+        match starters.into_iter().find_map(|it| self.members.name(it?)) {
+            Some(name) => PendingReason::OwnerStarting { owner: name.clone() },
+            None => PendingReason::NoMemberAvailable,
+        }
     }
 
     pub(in crate::node) fn unplaceable_reason(&self, spec: &ChildSpec) -> PendingReason {

@@ -14,7 +14,7 @@ use crate::{
     node::{
         MembershipRequest, Node,
         child::{Phase, run},
-        outbox::Open,
+        send_queue::Open,
         timers::Timer,
         wire::{DrainRecord, OwnedKey, to_json, to_packed},
     },
@@ -191,7 +191,7 @@ impl Node {
             OwnedKey::Signals => to_json(&self.published_signals()?).ok(),
             OwnedKey::View => {
                 let mut view = self.members.view(self.session.cordons);
-                view.quorum.awaits_nobody = self.losses.awaits_nobody;
+                view.quorum.awaits_nobody = self.takeover.awaits_nobody();
                 view.pack().ok()
             }
             OwnedKey::Want(id) => self

@@ -8,13 +8,13 @@ use super::{
     super::{
         Inspect, Node,
         child::{Child, Local},
-        history::{Alarm, Content, Decision, Entry},
         saved_child::entities::CHECKPOINT_PREFIX,
         wire::Suspension,
     },
     state_choice::FoundStates,
 };
 use crate::{
+    history::{Alarm, Content, Decision, Entry},
     id::{ChildId, Kind, MemberName},
     membership::{Put, Role},
     record::Record,
@@ -120,18 +120,15 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
     if node.member_facts().state_quorum(spec).is_some() && node.members.own_role() == Role::Voter {
         // If this member could take the child over, no unreachable member runs it (R17).
         let context = node.context();
-        let reason = context
-            .validity_gate(spec)
-            .or_else(|| context.quorum_gate(spec))
-            .or_else(|| context.settling_gate(spec))
-            .or_else(|| context.losses_gate(child, spec))?;
+        let reason =
+            context.launch_blocker(spec).or_else(|| context.orphan_blocker(child))?.reason()?;
         return Some(Obstacle::Transient(reason.to_string()));
     }
     if node.inspect().has_never_reached_cluster() || node.inspect().is_lone_client() {
         return Some(Obstacle::Permanent("this member has not reached its cluster".to_owned()));
     }
     let members = &node.members;
-    let mut lost = node.losses.names(node.now.mono).chain(node.losses.non_voters(node.now.mono));
+    let mut lost = node.takeover.lost().names(node.now.mono);
     let name =
         lost.find(|it| members.by_name(it).is_none() && !members.forgotten().contains(*it))?;
     Some(Obstacle::Permanent(format!(
@@ -202,7 +199,7 @@ impl FoundStates {
             min_rank: seconds.min(MAX_CLOCK_RANK),
         };
         let mut puts = self.apply(decision, now)?;
-        puts.extend(fork.map(|it| self.deletion(it, now)));
+        puts.extend(fork.map(|(record, entry)| self.deletion(record, entry, now)));
         Ok(puts)
     }
 }

@@ -2,9 +2,12 @@
 
 mod detail;
 mod reports;
+mod start_holds;
 mod transitions;
 
-pub(in crate::node) use self::{reports::RemoteReport, transitions::FormerSpec};
+pub(in crate::node) use self::{
+    reports::RemoteReport, start_holds::StartHold, transitions::FormerSpec,
+};
 
 use std::sync::Arc;
 
@@ -16,12 +19,14 @@ use super::{Local, Phase, state::StoredState};
 use crate::{
     id::{BootId, RunId},
     node::{
+        Config,
         cluster::{Members, PoolId},
         register::Desired,
+        takeover::{QuorumChild, grace},
         wire::{Activation, Suspension},
     },
     record::{Record, Stage, Version},
-    spec::{ChildSpec, Restart},
+    spec::{ChildSpec, Exclusivity, Restart},
     time::Timestamp,
 };
 
@@ -127,7 +132,7 @@ impl Child {
             self.change_rare(|it| {
                 it.terminated = None;
                 it.former = None;
-                it.yielded_at = None;
+                it.holds.retain(|hold| !matches!(hold, StartHold::Yielded { .. }));
             });
         }
         self.extension.take_if(|it| {
@@ -148,6 +153,19 @@ impl Child {
 
     pub(super) fn local_mut(&mut self) -> Option<&mut Local> {
         self.detail_if_any()?.local.as_deref_mut()
+    }
+
+    /// Describes the child for the takeover, if its spec has quorum mode.
+    pub(in crate::node) fn as_quorum_child(&self, config: &Config) -> Option<QuorumChild> {
+        let desired = self.desired()?;
+        let spec = desired.written_spec()?;
+        let Exclusivity::Quorum { size } = config.exclusivity_of(spec) else { return None };
+        Some(QuorumChild {
+            id: spec.id.clone(),
+            version: desired.version,
+            size,
+            grace: grace(spec.shutdown),
+        })
     }
 
     pub(in crate::node) fn rare(&self) -> &Rare {

@@ -12,14 +12,14 @@ use super::{
     write::{append_unawaited, observe_own},
 };
 use crate::{
+    history::{Content, Step, Writer},
     id::RunId,
     mutant::is_mutated,
     node::{
         Output, StateUsage,
         child::{Child, ChildView, Effect, Local, MemberFacts},
         cluster::Session,
-        history::{Content, Step, Writer},
-        outbox::Lookup,
+        send_queue::Lookup,
         wire::state_key,
     },
     record::Record,

@@ -15,10 +15,11 @@ use crate::{
     membership::{Capabilities, ClaimOutcome, Guarantee, Put},
     node::{
         Config, ExitReason, Output, RunEnd,
-        cluster::{Leaving, Liveness, Members, Pools, Session, SessionState},
+        cluster::{Leaving, Members, Pools, Session, SessionState},
         disruption::Disruptions,
-        outbox::{ChildWrite, Outbox, Purpose},
         register::Desired,
+        send_queue::{ChildWrite, Purpose, SendQueue},
+        takeover::Liveness,
         wire::{SpecRecord, to_json},
     },
     record::Record,
@@ -107,7 +108,7 @@ impl Fixture {
             liveness: &Liveness::default(),
             quorum_gains: 0,
             leaving: Leaving::No,
-            outbox: &Outbox::default(),
+            send_queue: &SendQueue::default(),
             disruptions: &Disruptions::default(),
         };
         let Self { id, child, forks, generators, effects, .. } = self;

@@ -8,12 +8,12 @@ use super::{
     alarm_copy::AlarmCopy,
 };
 use crate::{
+    history::Alarm,
     membership::Gone,
     node::{
         Feature,
         child::{Child, ChildView, Effect},
-        history::Alarm,
-        outbox::ChildWrite,
+        send_queue::ChildWrite,
         wire::alarm_key,
     },
     record::Record,

@@ -1,0 +1,299 @@
+//! The stored form of an entry, and its stamp.
+//!
+//! An entry is a state record of 0.2.0 with two trailers, so older releases can still read it. The first has its content
+//! and history. The second, which 0.3.0 ignores, has its alarm and marks a completion. The stamp has these parts:
+//!
+//! | Field | Value |
+//! |---|---|
+//! | `hlc` | The number of checkpoints, plus an offset that descendants inherit |
+//! | `author` | The term (40 bits), the sequence number (48 bits) and the branch (32 bits) |
+//!
+//! The offset starts just above the stop that ended the previous life. It grows only if an entry must replace a stored
+//! record whose stamp is higher. The tombstone that deletes a life has the end of that life in its `author`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{
+    Branch, History, Life, SpecPosition, StateRecord, StateSummary, is_state_key,
+    order::{Origin, Position},
+};
+use crate::{
+    id::{BootId, Kind},
+    packed::RecordError,
+    record::{Key, Record, Stage, Stamp, Version},
+    time::WallTime,
+};
+
+/// The upper 32 bits of a deletion's author. They exceed those of every entry, and are below the tag of an update.
+const DELETION_TAG: u128 = 0xFFFF_FFFE;
+const TIME_MASK: u64 = (1 << 48) - 1;
+/// The recipient of an entry without state. No process has this id, so older releases neither inherit nor merge it.
+const NO_RECIPIENT: BootId = BootId::from_random(0);
+
+/// What an entry holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Content {
+    /// State that every start inherits.
+    Checkpoint,
+    /// State that starts inherit until one of them is ready.
+    Handover,
+    /// No state, because an instance has consumed the handover or has started empty.
+    Empty,
+    /// No state, because the backend has lost a checkpoint. Every other entry of its life replaces this one.
+    Missing,
+}
+
+/// A child's alarm as of one entry (R35).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Alarm {
+    /// The due time, or `None` if no alarm is set.
+    pub(crate) at: Option<WallTime>,
+    /// The hybrid clock time of the latest change, or 0 if there was none. It identifies the alarm.
+    pub(crate) changed: u64,
+}
+
+/// The second trailer of a record.
+#[derive(Serialize, Deserialize)]
+struct Extension {
+    alarm: Alarm,
+    /// The position of a completion. The first trailer has [`History::for_older_releases`] instead.
+    completion: Option<Position>,
+}
+
+/// One write of a child's state.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Entry {
+    pub(crate) version: Version,
+    /// The kind that wrote the state. A child of another kind does not inherit it.
+    pub(crate) kind: Kind,
+    pub(crate) content: Content,
+    pub(crate) history: History,
+    /// `None` if the writer did not know the alarm, as in 0.3.0. The record `alarm/<id>` then decides.
+    pub(crate) alarm: Option<Alarm>,
+    /// The stored bytes. Only members that may need the state keep them.
+    pub(super) value: Option<Bytes>,
+}
+
+impl Entry {
+    /// Creates an entry with the clock value `hlc`.
+    pub(super) fn new(
+        kind: Kind,
+        content: Content,
+        history: History,
+        state: Bytes,
+        alarm: Option<Alarm>,
+        hlc: u64,
+    ) -> Result<Self, RecordError> {
+        let author = author_of(&history);
+        let version = Version::of(hlc, author, None);
+        let mut entry = Self { version, kind, content, history, alarm, value: None };
+        entry.set_value(entry.encode(state, None)?);
+        Ok(entry)
+    }
+
+    /// Decodes a record, and also returns the member whose instance should merge the state.
+    pub(crate) fn decode(
+        version: Version,
+        value: &Bytes,
+    ) -> Result<(Self, Option<BootId>), RecordError> {
+        let (record, mut rest) = StateRecord::split(value)?;
+        let (content, mut history) =
+            take_trailer(&mut rest)?.unwrap_or_else(|| legacy_history(&record, version));
+        let extension: Option<Extension> = take_trailer(&mut rest)?;
+        if let Some(position) = extension.as_ref().and_then(|it| it.completion) {
+            history.position = position;
+            history.is_completion = true;
+        }
+        let alarm = extension.map(|it| it.alarm);
+        let recipient = record.absorb_by.filter(|it| *it != NO_RECIPIENT);
+        let value = Some(value.clone());
+        Ok((Self { version, kind: record.kind, content, history, alarm, value }, recipient))
+    }
+
+    /// Decodes a summary into an entry without a value.
+    pub(crate) fn of_summary(summary: &StateSummary) -> Result<Self, RecordError> {
+        let (entry, _) = Self::decode(summary.stamp().version, &summary.value_with(&[]))?;
+        Ok(Self { value: None, ..entry })
+    }
+
+    /// Decodes a record. Returns `None` if it is a tombstone or invalid.
+    pub(crate) fn read(record: &Record) -> Option<Self> {
+        Some(Self::decode(record.stamp.version, record.value.as_ref()?).ok()?.0)
+    }
+
+    /// Decodes the state that a superseded instance of an older release has addressed to the surviving one.
+    pub(crate) fn read_addressed(record: &Record) -> Option<Self> {
+        let entry = Self::read(record)?;
+        Some(if entry.has_state() { entry } else { Self { content: Content::Handover, ..entry } })
+    }
+
+    pub(super) fn encode(
+        &self,
+        state: Bytes,
+        recipient: Option<BootId>,
+    ) -> Result<Bytes, RecordError> {
+        let record = self.state_record(state, recipient);
+        let first = (self.content, self.history.for_older_releases());
+        let Some(alarm) = self.alarm else { return record.pack_with_trailer(&first) };
+        let completion = self.history.is_completion.then_some(self.history.position);
+        record.pack_with_trailer(&(first, Extension { alarm, completion }))
+    }
+
+    /// Returns the record with which a superseded instance passes this state to a member of 0.2.0 or earlier.
+    pub(crate) fn to_legacy_record(&self, recipient: BootId) -> Option<Record> {
+        let value = self.state_record(self.state()?, Some(recipient)).pack().ok()?;
+        Some(record_of(Version::of(self.version.hlc, self.version.author, Some(&value)), value))
+    }
+
+    fn state_record(&self, state: Bytes, recipient: Option<BootId>) -> StateRecord {
+        StateRecord {
+            kind: self.kind.clone(),
+            lineage: self.history.sequence(),
+            absorb_by: if self.has_state() { recipient } else { Some(NO_RECIPIENT) },
+            state,
+            is_checkpoint: self.content == Content::Checkpoint,
+        }
+    }
+
+    fn set_value(&mut self, value: Bytes) {
+        self.version = Version::of(self.version.hlc, self.version.author, Some(&value));
+        self.value = Some(value);
+    }
+
+    pub(crate) const fn has_state(&self) -> bool {
+        matches!(self.content, Content::Checkpoint | Content::Handover)
+    }
+
+    /// Returns whether a run in this history has set or removed the alarm. A completion removes it.
+    pub(crate) fn has_alarm_change(&self) -> bool {
+        self.alarm.is_some_and(|it| it.changed > 0)
+    }
+
+    /// Returns whether a start would lose something without this entry.
+    pub(crate) fn is_significant(&self) -> bool {
+        self.has_state() || self.has_alarm_change()
+    }
+
+    /// Returns the application's state, if the entry has one and its bytes were kept.
+    pub(crate) fn state(&self) -> Option<Bytes> {
+        let value = self.value.as_ref().filter(|_| self.has_state())?;
+        Some(StateRecord::unpack(value).ok()?.state)
+    }
+
+    /// Returns the size of the value, if this member has it.
+    pub(crate) fn value_bytes(&self) -> Option<usize> {
+        self.value.as_ref().map(Bytes::len)
+    }
+
+    /// Returns whether [`to_record`](Self::to_record) can reproduce the entry.
+    pub(super) fn is_complete(&self) -> bool {
+        self.value.is_some() || !(self.has_state() || self.history.is_legacy())
+    }
+
+    pub(crate) fn to_record(&self) -> Option<Record> {
+        let encoded = || self.encode(Bytes::new(), None).ok().filter(|_| self.is_complete());
+        Some(record_of(self.version, self.value.clone().or_else(encoded)?))
+    }
+
+    /// Records that an earlier life has ended at `end`, if the writer did not know that. Returns whether the entry has changed.
+    pub(super) fn learn_end(&mut self, end: Option<SpecPosition>) -> bool {
+        let life = self.history.life;
+        if end <= life.after
+            || end >= Some(life.at)
+            || !self.is_complete()
+            || self.history.is_legacy()
+        {
+            return false;
+        }
+        self.history.life.after = end;
+        let value = self.encode(self.state().unwrap_or_default(), None);
+        value.map(|it| self.set_value(it)).is_ok()
+    }
+
+    /// Raises the stamp if that is necessary to replace the record with the version `stored`.
+    pub(super) fn raise_above(&mut self, stored: Option<Version>) {
+        if let Some(stored) = stored.filter(|it| *it >= self.version) {
+            self.version.hlc = stored.hlc.saturating_add(1);
+        }
+    }
+
+    /// Returns the part of the clock value that descendants inherit.
+    pub(super) const fn offset(&self) -> u64 {
+        self.version.hlc.saturating_sub(self.history.position.checkpoints)
+    }
+}
+
+/// Returns whether `record` is the entry with which a run completes its child and deletes its state.
+pub fn is_completion(record: &Record) -> bool {
+    Entry::read(record).is_some_and(|it| it.history.is_completion)
+}
+
+/// Returns whether a record is a checkpoint or an alarm change. These must survive a stop of all members, unlike a handover.
+pub fn is_commit(key: &Key, record: &Record) -> bool {
+    let is_durable = |it: Entry| {
+        it.content == Content::Checkpoint || (it.has_alarm_change() && !it.history.is_completion)
+    };
+    is_state_key(key) && Entry::read(record).is_some_and(is_durable)
+}
+
+/// Decodes the next trailer, if there is one.
+fn take_trailer<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<Option<T>, RecordError> {
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    let (trailer, after) =
+        postcard::take_from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))?;
+    *rest = after;
+    Ok(Some(trailer))
+}
+
+/// Returns the version of the tombstone that deletes a record from before `life`, given that record's clock value. The
+/// entries of `life` are stamped above it, so a late deletion cannot remove new state.
+pub(super) fn deletion_of(hlc: u64, life: Life) -> Version {
+    let SpecPosition(start, update) = life.after.unwrap_or_default();
+    let end = u128::from(start.min(TIME_MASK)) << 48 | u128::from(update.min(TIME_MASK));
+    let author = BootId::from_random(DELETION_TAG << 96 | end);
+    Version::of(hlc.max(life.first_clock().saturating_sub(1)), author, None)
+}
+
+/// Returns the end of the life that a tombstone deletes, or `None` if `version` is not a [`deletion_of`].
+pub(super) fn deleted_until(version: Version) -> Option<SpecPosition> {
+    let bits = version.author.bits();
+    let time = |shift: u32| u64::try_from(bits >> shift & u128::from(TIME_MASK)).ok();
+    (bits >> 96 == DELETION_TAG && version.is_of_tombstone())
+        .then_some(SpecPosition(time(48)?, time(0)?))
+}
+
+pub(super) const fn live(version: Version) -> Stamp {
+    Stamp { version, stage: Stage::Live }
+}
+
+const fn record_of(version: Version, value: Bytes) -> Record {
+    Record { stamp: live(version), value: Some(value) }
+}
+
+fn author_of(history: &History) -> BootId {
+    let Position { term, sequence, .. } = history.position;
+    let term = term.min((1 << 40) - 1);
+    let sequence = sequence.min((1 << 48) - 1);
+    let branch = u128::from(history.branch.0);
+    BootId::from_random(u128::from(term) << 80 | u128::from(sequence) << 32 | branch)
+}
+
+/// Derives the content and history of a record that 0.2.0 or an earlier release wrote.
+fn legacy_history(record: &StateRecord, version: Version) -> (Content, History) {
+    let content = match (record.is_checkpoint, record.absorb_by) {
+        (true, _) => Content::Checkpoint,
+        (false, None) => Content::Handover,
+        (false, Some(_)) => Content::Empty,
+    };
+    // The final state of a superseded instance ranks like its predecessor, because it was not acknowledged.
+    let sequence = record.lineage.get().saturating_sub(record.absorb_by.is_some().into());
+    let checkpoints = if record.is_checkpoint { sequence.max(1) } else { 0 };
+    // Its instance was launched after its spec version was written, and before the next start.
+    let life = Life { after: None, at: SpecPosition::of(version) };
+    let position = Position { checkpoints, sequence, ..Position::default() };
+    let branch = Branch::new(version.author, &[version.hash]);
+    (content, History { origin: Origin::Legacy, ..History::root(life, position, branch) })
+}
