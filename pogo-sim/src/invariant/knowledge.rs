@@ -119,7 +119,8 @@ impl Knowledge {
     pub(super) fn must_know(
         &self,
         observer: BootId,
-        (source, at): (BootId, Timestamp),
+        source: BootId,
+        at: Timestamp,
         now: Timestamp,
         picture: &Picture,
     ) -> bool {
@@ -222,8 +223,8 @@ mod tests {
             world.see(fault).unwrap();
         }
         world.at(now);
-        let event = (boot("a"), Timestamp::from_start(Duration::from_secs(10)));
-        world.law.must_know(boot("b"), event, world.now, &world.picture)
+        let at = Timestamp::from_start(Duration::from_secs(10));
+        world.law.must_know(boot("b"), boot("a"), at, world.now, &world.picture)
     }
 
     #[test]

@@ -108,7 +108,9 @@ impl DuplicatesEnd {
         let elsewhere =
             ended.filter(|(boot, _)| !pair.contains(boot)).map(|(boot, at)| (*boot, *at));
         let mut ends = elsewhere.chain(self.failed.get(child).copied());
-        ends.any(|end| pair.iter().any(|it| !self.knowledge.must_know(*it, end, now, picture)))
+        ends.any(|(by, at)| {
+            pair.iter().any(|it| !self.knowledge.must_know(*it, by, at, now, picture))
+        })
     }
 
     fn note_end(&mut self, now: Timestamp, child: &ChildId, one: &Instance) {
@@ -152,7 +154,7 @@ impl DuplicatesEnd {
         let before = self.yielded.insert(child.clone(), (boot, now));
         let may_seem_alive = |(by, ended): (&BootId, &Timestamp)| {
             let retracted = self.knowledge.detected_by(*ended, picture);
-            !self.knowledge.must_know(boot, (*by, retracted), now, picture)
+            !self.knowledge.must_know(boot, *by, retracted, now, picture)
         };
         let had_one = self.were_ready.get(child).is_some_and(|all| all.iter().any(may_seem_alive));
         if !others().any(was_ready) && !had_one {

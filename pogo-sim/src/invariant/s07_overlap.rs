@@ -101,7 +101,7 @@ impl Overlap {
     ) -> bool {
         let is_in_flight = now <= other.since + self.knowledge.delivery(started.boot, now, picture);
         let is_unknown = is_in_flight
-            || !(self.knowledge.must_know(started.boot, (other.boot, other.since), now, picture)
+            || !(self.knowledge.must_know(started.boot, other.boot, other.since, now, picture)
                 || self.knowledge.is_detected(other.since, now, picture));
         let has_timed_out = |release: Release, owner: BootId| {
             let had_fault = !all_reachable(picture) || picture.disturbed >= release.published;
@@ -120,7 +120,7 @@ impl Overlap {
             };
             // A member cannot wait for a release that a partition hides from it.
             let is_hidden = picture.divided
-                && !self.knowledge.must_know(owner, (release.by, release.published), now, picture);
+                && !self.knowledge.must_know(owner, release.by, release.published, now, picture);
             let wait = if is_hidden { Duration::ZERO } else { self.view_settle };
             was_too_short(release.published, self.handover_timeout)
                 || self
@@ -179,8 +179,7 @@ impl Overlap {
         // A fault may delay a start that was decided before the views agreed. Such a start yields
         // only to an instance that is known to run the same or a newer version (R8).
         let decided = now.earlier_by(started.decided);
-        let is_unknown =
-            |at| !self.knowledge.must_know(started.boot, (other.boot, at), now, picture);
+        let is_unknown = |at| !self.knowledge.must_know(started.boot, other.boot, at, now, picture);
         let goes_on = other.ready.is_none_or(is_unknown)
             || other.stamp < started.record.map(|(stamp, _)| stamp);
         let is_held_up = goes_on

@@ -133,7 +133,7 @@ impl HandedOver {
         let late = lag(started.boot, now, picture);
         let may_be_under_way = is_restart || is_second || !late.is_zero();
         let is_known = |by, at| {
-            !may_be_under_way || self.knowledge.must_know(started.boot, (by, at), now, picture)
+            !may_be_under_way || self.knowledge.must_know(started.boot, by, at, now, picture)
         };
         let Some(number) = started.inherited else {
             return match owed.filter(|(_, at, by)| is_known(*by, *at)) {

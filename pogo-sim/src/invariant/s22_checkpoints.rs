@@ -134,7 +134,7 @@ impl Checkpoints {
     ) -> bool {
         let is_replicated = || {
             self.knowledge.has_spread(write, at, picture)
-                && self.knowledge.must_know(reader, (write.by, write.at), at, picture)
+                && self.knowledge.must_know(reader, write.by, write.at, at, picture)
         };
         // A store has one copy, which a partition can make unavailable but not stale.
         write.at < at
@@ -251,7 +251,7 @@ impl Checkpoints {
             let applied = self.knowledge.detected_by(at, picture);
             applied < writer.decided
                 && picture.hosts.values().all(|it| {
-                    self.knowledge.must_know(it.boot, (by, applied), writer.decided, picture)
+                    self.knowledge.must_know(it.boot, by, applied, writer.decided, picture)
                 })
         };
         let is_stored = writer.states.get(state).is_some_and(|at| *at > self.last_loss);

@@ -47,7 +47,7 @@ impl CallRouting {
         let published = self.knowledge.detected_by(*changed, picture);
         only.is_running()
             && self.knowledge.is_stable_since(now, picture)
-            && self.knowledge.must_know(caller, (only.boot, published), now, picture)
+            && self.knowledge.must_know(caller, only.boot, published, now, picture)
     }
 }
 

@@ -98,8 +98,10 @@ impl Replacement {
     fn on_success(
         &mut self,
         child: &ChildId,
-        (state, retained): (u64, Option<u64>),
-        (at, members): (Timestamp, Vec<BootId>),
+        state: u64,
+        retained: Option<u64>,
+        at: Timestamp,
+        members: Vec<BootId>,
     ) -> Result<(), Violation> {
         let history = self.history(child);
         let Some(&sent) = history.sent.get(&state) else { return Ok(()) };
@@ -161,7 +163,7 @@ impl Law for Replacement {
                 self.history(child).sent.insert(*state, now);
             }
             Observation::Replaced { child, state, retained, members } => {
-                return self.on_success(child, (*state, *retained), (now, members.clone()));
+                return self.on_success(child, *state, *retained, now, members.clone());
             }
             Observation::WritesLost => {
                 for history in self.histories.values_mut() {

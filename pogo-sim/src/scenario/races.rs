@@ -76,8 +76,8 @@ fn plan(seed: u64) -> Plan {
         let first = builder.pick(FIRST);
         let second = builder.pick(SECOND);
         if let (Some(first), Some(second), Some(guest)) = (first, second, guests.pop()) {
-            begin(&mut builder, first, (&hosts, &guest), &ids);
-            follow(&mut builder, second, (&hosts, &guest), &ids);
+            begin(&mut builder, first, &hosts, &guest, &ids);
+            follow(&mut builder, second, &hosts, &guest, &ids);
         }
         let failover = builder.failover();
         builder.wait(failover, failover + 2_000);
@@ -99,7 +99,8 @@ fn child_plan(first: First) -> ChildPlan {
 fn begin(
     builder: &mut PlanBuilder,
     first: First,
-    (hosts, guest): (&[MemberName], &MemberName),
+    hosts: &[MemberName],
+    guest: &MemberName,
     ids: &[ChildId],
 ) {
     if matches!(first, First::Drains) {
@@ -133,7 +134,8 @@ fn begin(
 fn follow(
     builder: &mut PlanBuilder,
     second: Second,
-    (hosts, guest): (&[MemberName], &MemberName),
+    hosts: &[MemberName],
+    guest: &MemberName,
     ids: &[ChildId],
 ) {
     builder.wait(0, 100);

@@ -86,7 +86,7 @@ fn plan(seed: u64) -> Plan {
     for at in times {
         builder.now = at;
         if let Some(family) = builder.pick(&families) {
-            schedule(&mut builder, family, (&hosts, &ids), child);
+            schedule(&mut builder, family, &hosts, &ids, child);
         }
     }
     builder.end()
@@ -95,7 +95,8 @@ fn plan(seed: u64) -> Plan {
 fn schedule(
     builder: &mut PlanBuilder,
     family: Family,
-    (hosts, ids): (&[MemberName], &[ChildId]),
+    hosts: &[MemberName],
+    ids: &[ChildId],
     plan: ChildPlan,
 ) {
     let (Some(via), Some(member), Some(child)) =

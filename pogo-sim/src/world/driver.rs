@@ -56,7 +56,7 @@ impl World {
         let (real, handles) = self
             .application
             .as_ref()
-            .map(|it| it.boot(name, &mut config, (clock, ttl), seed))
+            .map(|it| it.boot(name, &mut config, clock, ttl, seed))
             .unzip();
         let node = Node::new(config, boot, seed, clock.read(self.now));
         host.up = Some(RunningProcess {
@@ -474,7 +474,7 @@ impl World {
         request: &MembershipRequest,
     ) {
         let now = self.true_clock();
-        let Some(mut answer) = self.backend.request(now, &process, session, (id, request)) else {
+        let Some(mut answer) = self.backend.request(now, &process, session, id, request) else {
             return;
         };
         let counter = process.start << 32 | id.get();

@@ -61,14 +61,16 @@ impl World {
         &mut self,
         via: &MemberName,
         revision: u32,
-        list: &(Vec<ChildId>, ChildPlan),
+        children: Vec<ChildId>,
+        plan: ChildPlan,
     ) {
+        let list = (children, plan);
         let is_newest = self.lists.newest() < Some(revision);
-        if self.lists.revisions.entry(revision).or_insert_with(|| list.clone()) != list {
+        if *self.lists.revisions.entry(revision).or_insert_with(|| list.clone()) != list {
             return;
         }
         if is_newest {
-            self.lists.children.extend(list.0.iter().cloned());
+            self.lists.children.extend(list.0);
             self.lists.completed.clear();
             self.oracle.declare(self.lists.changes(Some(revision)));
         }
@@ -81,22 +83,27 @@ impl World {
         let (children, plan) = self.lists.revisions.get(&revision)?;
         let spec = |id: &ChildId| self.options.with_rule(plan.spec(id.clone(), kind.clone()));
         let specs: Vec<_> = children.iter().map(spec).collect();
-        let call = (self.process(&host)?.0, revision);
+        let (process, _) = self.process(&host)?;
         // Any member that knows the manifest may prune a child, even if this call writes nothing (R34).
         for (child, _) in self.lists.changes(Some(revision)).into_iter().filter(|it| it.1.is_none())
         {
             self.observe(&Observation::Pruning(child));
         }
-        self.lists.calls.push(call.clone());
+        self.lists.calls.push((process.clone(), revision));
         let apply =
             async move |member: Supervisor<()>| member.apply_set(SET, revision.into(), specs).await;
-        self.run_task(&host, apply, |world, result| world.end_list(call, result));
+        self.run_task(&host, apply, move |world, result| world.end_list(process, revision, result));
         Some(())
     }
 
-    fn end_list(&mut self, call: (Process, u32), result: Result<ApplyReport, ApplyError>) {
-        self.lists.calls.extract_if(.., |it| *it == call).next();
-        let (Ok(report), (process, revision)) = (result, call) else { return };
+    fn end_list(
+        &mut self,
+        process: Process,
+        revision: u32,
+        result: Result<ApplyReport, ApplyError>,
+    ) {
+        self.lists.calls.extract_if(.., |(by, it)| *by == process && *it == revision).next();
+        let Ok(report) = result else { return };
         if report.superseded_by.is_some() {
             self.observe(&Observation::ListSuperseded);
         }

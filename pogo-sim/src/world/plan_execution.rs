@@ -100,7 +100,7 @@ impl World {
             Op::PauseChild { via, child } => self.submit(via, Action::Pause(child)),
             Op::ResumeChild { via, child } => self.submit(via, Action::Resume(child)),
             Op::Apply { via, revision, children, plan } => {
-                self.apply_list(&via, revision, &(children, plan));
+                self.apply_list(&via, revision, children, plan);
             }
             Op::SetState { via, child } => self.set_state(&via, child),
             Op::SaveSnapshot { via } => self.save_snapshot(&via),

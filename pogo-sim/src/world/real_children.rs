@@ -56,7 +56,8 @@ impl Application {
         &self,
         host: &MemberName,
         config: &mut Config,
-        (clock, ttl): (HostClock, Duration),
+        clock: HostClock,
+        ttl: Duration,
         seed: u64,
     ) -> (ChildRunner, Handles) {
         // The test kit has validated the kinds and the lists.

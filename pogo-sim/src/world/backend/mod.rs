@@ -108,16 +108,17 @@ impl Backend {
         now: Now,
         process: &Process,
         session: Session,
-        (id, request): (RequestId, &MembershipRequest),
+        id: RequestId,
+        request: &MembershipRequest,
     ) -> Option<Answer> {
         match self {
             Self::Hub(hub) => Some(hub.request(now, session, request)),
             Self::Gossip(net) => {
-                net.request(now.mono, process, session, (id, request));
+                net.request(now.mono, process, session, id, request);
                 None
             }
             Self::Store(store) => {
-                store.request(now.mono, session, (id, request));
+                store.request(now.mono, session, id, request);
                 None
             }
         }

@@ -67,7 +67,8 @@ impl StoreBackend {
         &mut self,
         now: Timestamp,
         session: Session,
-        (id, request): (RequestId, &MembershipRequest),
+        id: RequestId,
+        request: &MembershipRequest,
     ) {
         self.model.request(now, SessionId(session.0), id, request.clone());
     }

@@ -260,7 +260,8 @@ impl<E: Endpoint> Net<E> {
         now: Timestamp,
         process: &Process,
         session: Session,
-        (id, request): (RequestId, &MembershipRequest),
+        id: RequestId,
+        request: &MembershipRequest,
     ) {
         self.now = now;
         let Some(index) = self.running_at(process) else { return };
