@@ -131,15 +131,18 @@ fn plan_is_shrunk_and_saved_to_the_given_path() {
 }
 
 #[test]
-fn coverage_reports_states_and_the_matrix() {
+fn coverage_reports_states_checks_and_the_matrix() {
     let args = ["--scenario", "chaos", "--backend", "hub", "--seeds", "0..2", "--coverage"];
     let output = sim(&args);
     assert!(output.status.success(), "{output:?}");
     let table = text(&output);
     assert!(table.contains("  two owners at once\n") && table.contains("cells reached"), "{table}");
+    assert!(table.contains("  S16 handover\n"), "{table}");
     let events = events(&sim(&[&args[..], &["--json"]].concat()));
     assert_eq!(events[0]["event"], "coverage");
     assert!(events[0]["seeds"]["handover completed"].is_u64(), "{events:?}");
+    let counts = &events[0]["invariants"]["S13 legal effects"];
+    assert!(counts["checked"].as_u64().unwrap() > counts["excused"].as_u64().unwrap(), "{counts}");
 }
 
 #[test]

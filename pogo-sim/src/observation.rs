@@ -3,7 +3,7 @@
 //! Unlike a [`Fact`](crate::trace_event::Fact), an observation does not change the simulator's model of
 //! the cluster and is not stored in the trace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
@@ -135,6 +135,11 @@ pub enum Observation {
         retained: Option<u64>,
         /// The processes that its member lists.
         members: Vec<BootId>,
+    },
+    /// The backend may have lost state records. This follows each [`Self::WritesLost`].
+    StatesLost {
+        /// The children whose stored state is unchanged.
+        intact: BTreeSet<ChildId>,
     },
 }
 

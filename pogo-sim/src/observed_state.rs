@@ -9,7 +9,7 @@ use pogo_core::{
     id::{BootId, ChildId, FencingToken, MemberName, RequestId, RunId},
     membership::MemberStatus,
     record::Stamp,
-    spec::Exclusivity,
+    spec::{Exclusivity, Restart},
     time::Timestamp,
 };
 
@@ -225,6 +225,16 @@ impl Picture {
             }
             _ => &[],
         }
+    }
+
+    /// Returns the child whose final run ends with this fact, if any (R4).
+    pub(crate) fn completed_by<'a>(&self, fact: &'a Fact) -> Option<&'a ChildId> {
+        let Fact::Exited { host, child, run, how, .. } = fact else { return None };
+        let instance = self.of(child).iter().find(|it| it.host == *host && it.run == *run)?;
+        let has_succeeded = instance.stopping.is_none() && how == "ended normally";
+        let restart = instance.plan.restart;
+        (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded))
+            .then_some(child)
     }
 
     /// Returns the children that have more than one instance.

@@ -47,6 +47,8 @@ pub struct Oracle {
     /// Whether children may stay idle in steady state, because no harness calls them.
     allows_idle: bool,
     quarantines: Vec<(Timestamp, ChildId, String)>,
+    /// The children that may have to wait because they ran at successive crashes (R11).
+    pub(crate) suspects: BTreeSet<ChildId>,
 }
 
 /// One requested change of one child.

@@ -9,6 +9,7 @@ use pogo_core::{
 };
 
 use crate::{
+    invariant::{Allowance, Allowances},
     observed_state::Picture,
     oracle::{Expected, Oracle},
     plan::roles::{is_client, votes},
@@ -132,6 +133,11 @@ impl Rest<'_> {
         })
     }
 
+    /// Returns the reasons why the child need not keep running.
+    pub(crate) fn failure_allowances(&self, child: &ChildId) -> Allowances {
+        failure_allowances(child, self.picture, self.oracle)
+    }
+
     /// Returns whether the child can be expected to run and stay running.
     pub fn is_healthy(&self, child: &ChildId) -> bool {
         is_healthy(child, self.picture, self.oracle)
@@ -141,6 +147,10 @@ impl Rest<'_> {
 /// Returns whether a child is expected to keep running. Every spec that it might have must be
 /// healthy, and it must have too few failures and member crashes to be quarantined (R11).
 pub fn is_healthy(child: &ChildId, picture: &Picture, oracle: &Oracle) -> bool {
+    failure_allowances(child, picture, oracle).is_empty()
+}
+
+fn failure_allowances(child: &ChildId, picture: &Picture, oracle: &Oracle) -> Allowances {
     let struck = picture.strikes.get(child).is_some_and(|boots| boots.len() >= STRIKES);
     let failed = picture.failures.get(child).is_some_and(|count| *count >= FAILURES)
         || picture.has_outlasted_patience(child);
@@ -152,5 +162,7 @@ pub fn is_healthy(child: &ChildId, picture: &Picture, oracle: &Oracle) -> bool {
             plans.all(|plan| plan.is_healthy())
         }
     };
-    by_spec && !struck && !failed
+    Allowance::FailingChild.when(failed || !by_spec)
+        | Allowance::CrashedAtStart.when(struck)
+        | Allowance::CrashSuspect.when(oracle.suspects.contains(child))
 }

@@ -65,7 +65,8 @@ pub struct SimArgs {
     /// Run every seed twice and compare the traces [default: one seed in 100]
     #[arg(long)]
     pub check_determinism: bool,
-    /// Report which tracked states were reached; with 2,000 seeds or more, fail if any was missed
+    /// Report which tracked states were reached, and what each invariant checked and excused; with 2,000 seeds or more, fail if
+    /// a state was missed
     #[arg(long)]
     pub coverage: bool,
     /// Save failing plans without shrinking them

@@ -140,6 +140,7 @@ impl Printer {
             "waiting": waiting,
             "never_reached": missing,
             "cells": cells,
+            "invariants": coverage.checks(),
         });
         writeln!(out, "{line}")
     }

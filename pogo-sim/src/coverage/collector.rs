@@ -12,7 +12,9 @@ use super::{
     Coverage, matrix,
     states::{By, ByFact, ByInput, ByObservation, ByOutput, STATES},
 };
-use crate::{observation::Observation, observed_state::Picture, trace_event::Fact};
+use crate::{
+    invariant::CheckCounts, observation::Observation, observed_state::Picture, trace_event::Fact,
+};
 
 /// Collects the coverage of one run.
 #[derive(Debug)]
@@ -88,8 +90,8 @@ impl Watch {
         watch
     }
 
-    pub(crate) fn into_coverage(self) -> Coverage {
-        self.coverage
+    pub(crate) fn into_coverage(self, checks: Vec<(&'static str, CheckCounts)>) -> Coverage {
+        Coverage { checks: checks.into_iter().collect(), ..self.coverage }
     }
 
     /// Records a fact. `picture` is the cluster state just before it.

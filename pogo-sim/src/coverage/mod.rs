@@ -1,4 +1,4 @@
-//! Counts the interesting states that simulation runs reach.
+//! Counts the interesting states that simulation runs reach, and the checks of the invariants.
 //!
 //! An invariant proves little if no run exercises it. States are detected from facts and from node
 //! inputs and outputs, so the core needs no test hooks. If a large batch misses a state, either the
@@ -15,7 +15,10 @@ pub(crate) use self::{
     collector::Watch,
     states::{KEPT_IN_FULL, REFUTED, RENEWED_LATE, UNCONFIRMED},
 };
-use crate::plan::{BackendKind, Mode};
+use crate::{
+    invariant::CheckCounts,
+    plan::{BackendKind, Mode},
+};
 
 /// The number of seeds that is expected to reach every state.
 pub const ENOUGH: u64 = 2_000;
@@ -32,6 +35,8 @@ pub struct Coverage {
     cells: BTreeMap<(&'static str, &'static str), u64>,
     /// The number of runs, by mode and backend.
     runs: BTreeMap<(Mode, String), u64>,
+    /// The checks of each invariant, by its name.
+    checks: BTreeMap<&'static str, CheckCounts>,
 }
 
 impl Coverage {
@@ -42,6 +47,9 @@ impl Coverage {
         }
         for (cell, inputs) in &other.cells {
             *self.cells.entry(*cell).or_default() += inputs;
+        }
+        for (name, counts) in &other.checks {
+            self.checks.entry(name).or_default().add(counts);
         }
         for (kind, runs) in &other.runs {
             *self.runs.entry(kind.clone()).or_default() += runs;
@@ -83,6 +91,36 @@ impl Coverage {
         self.cells.len()
     }
 
+    /// Returns the checked and excused counts of each invariant, by its id and name.
+    pub const fn checks(&self) -> &BTreeMap<&'static str, CheckCounts> {
+        &self.checks
+    }
+
+    /// Prints one line per invariant, and below it one per allowance that applied.
+    fn write_checks(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "\n   checked    excused   share     needed  invariant and its allowances")?;
+        let mut checks: Vec<_> = self.checks.iter().collect();
+        // A shorter id has a lower number.
+        checks.sort_by_key(|(name, _)| (name.chars().next(), name.find(' ')));
+        for (name, CheckCounts { checked, excused, needed, allowances }) in checks {
+            let share = |part: u64| {
+                let permille = (part * 1_000 + checked / 2) / checked.max(&1);
+                format!("{:>4}.{}%", permille / 10, permille % 10)
+            };
+            writeln!(f, "{checked:>10} {excused:>10} {} {needed:>10}  {name}", share(*excused))?;
+            for (name, it) in allowances {
+                writeln!(
+                    f,
+                    "{:>21} {} {:>10}    {name}",
+                    it.excused,
+                    share(it.excused),
+                    it.needed
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     /// Counts one run with this mode and backend.
     pub(crate) fn count_run(&mut self, mode: Mode, backend: BackendKind) {
         *self.runs.entry((mode, backend.to_string())).or_default() += 1;
@@ -108,7 +146,7 @@ impl Coverage {
     }
 }
 
-/// Prints one line per state, followed by the matrix of statuses and inputs.
+/// Prints one line per state, followed by the checks and the matrix of statuses and inputs.
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>8}  state", "seeds")?;
@@ -118,6 +156,7 @@ impl fmt::Display for Coverage {
                 Err(what) => writeln!(f, "{:>8}  {name} (waits for {what})", "-")?,
             }
         }
+        self.write_checks(f)?;
         writeln!(f, "\nnode inputs, by the status of the child at the time")?;
         write!(f, "{:<16}", "")?;
         for phase in matrix::PHASES {

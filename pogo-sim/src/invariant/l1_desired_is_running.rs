@@ -10,14 +10,16 @@
 
 use pogo_core::{id::ChildId, node::Status, spec::Restart, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::Instance,
     steady_state::{NodeView, Rest},
 };
 
 #[derive(Debug, Default)]
-pub(super) struct DesiredIsRunning;
+pub(super) struct DesiredIsRunning {
+    ledger: Ledger,
+}
 
 impl DesiredIsRunning {
     fn check(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
@@ -25,31 +27,25 @@ impl DesiredIsRunning {
         if instances.len() > 1 {
             return self.broken(Some(child), format_args!("{} instances", instances.len()));
         }
+        let failing = rest.failure_allowances(child);
         match (rest.is_present(child), instances.first()) {
             (None, _) => self
                 .broken(Some(child), format_args!("members disagree on whether the child exists")),
-            (Some(_), _) if !rest.is_healthy(child) => Ok(()),
-            (Some(true), None) => self.check_missing(child, rest),
+            (Some(true), None) => self
+                .ledger
+                .excuse(self.check_missing(child, rest), failing | waiting_allowances(child, rest)),
             (Some(false), Some(instance)) => {
-                self.broken(Some(child), format_args!("{} runs a removed child", instance.host))
+                let what = format_args!("{} runs a removed child", instance.host);
+                self.ledger.excuse(self.broken(Some(child), what), failing)
             }
-            (Some(false), None) => self.check_unlisted(child, rest),
-            (Some(true), Some(instance)) => self.check_running(child, instance, rest),
+            (Some(false), None) => self.ledger.excuse(self.check_unlisted(child, rest), failing),
+            (Some(true), Some(instance)) => self.check_running(child, instance, failing, rest),
         }
     }
 
-    /// Checks a desired child that has no instance. That is valid only if no member may run it.
+    /// Checks a desired child that has no instance. That is valid only if it is suspended or has had its single run.
     fn check_missing(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
-        // A cordoned member still starts a child that was handed to it, and retries a failed one
-        // (R23).
-        let mut listed = rest.nodes.values().filter_map(|node| node.children.get(child));
-        let is_under_way = |status: &Status| {
-            !matches!(status, Status::Pending { .. } | Status::Quarantined { .. })
-        };
-        if rest.nobody_may_run(child) && !listed.any(|it| is_under_way(&it.status)) {
-            return Ok(());
-        }
-        if rest.is_short_of_members(child) || rest.is_paused(child) || rest.is_idle(child) {
+        if rest.is_paused(child) || rest.is_idle(child) {
             return Ok(());
         }
         if rest.is_spent(child) {
@@ -77,27 +73,28 @@ impl DesiredIsRunning {
         &self,
         child: &ChildId,
         instance: &Instance,
+        failing: Allowances,
         rest: &Rest<'_>,
     ) -> Result<(), Violation> {
-        if !instance.is_running() {
+        let holder = &instance.host;
+        if !self.ledger.accepts(instance.is_running(), failing) {
             return self.broken(
                 Some(child),
-                format_args!("the instance on {} is still starting or stopping", instance.host),
+                format_args!("the instance on {holder} is still starting or stopping"),
             );
         }
         for (host, node) in &rest.nodes {
             let owner = node.known.get(child).and_then(|known| known.owner.as_ref());
-            let placed = owner == Some(&instance.host) || node.cordoned.contains(&instance.boot);
-            if !placed && instance.plan.restart != Restart::Temporary {
-                return self.broken(
-                    Some(child),
-                    format_args!(
-                        "{} runs the child, but {host} computes the owner {owner:?}",
-                        instance.host
-                    ),
+            let stays = Allowance::CordonedHolder.when(node.cordoned.contains(&instance.boot))
+                | Allowance::TemporaryChild.when(instance.plan.restart == Restart::Temporary);
+            if !self.ledger.accepts(owner == Some(holder), failing | stays) {
+                let what = format_args!(
+                    "{holder} runs the child, but {host} computes the owner {owner:?}"
                 );
+                return self.broken(Some(child), what);
             }
-            self.check_listing(child, instance, host.as_str(), node)?;
+            self.ledger
+                .excuse(self.check_listing(child, instance, host.as_str(), node), failing)?;
         }
         Ok(())
     }
@@ -121,6 +118,22 @@ impl DesiredIsRunning {
                 format_args!("{} runs the child, but {host} lists {listed:?}", instance.host),
             ),
         }
+    }
+}
+
+/// Returns the reasons why no member may start a child.
+fn waiting_allowances(child: &ChildId, rest: &Rest<'_>) -> Allowances {
+    // A cordoned member still starts a child that was handed to it, and retries a failed one (R23).
+    let mut listed = rest.nodes.values().filter_map(|node| node.children.get(child));
+    let is_waiting =
+        listed.all(|it| matches!(it.status, Status::Pending { .. } | Status::Quarantined { .. }));
+    Allowance::NoEligibleMember.when(is_waiting && rest.nobody_may_run(child))
+        | Allowance::TooFewMembers.when(rest.is_short_of_members(child))
+}
+
+impl Counted for DesiredIsRunning {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -158,7 +171,7 @@ mod tests {
     };
 
     fn world() -> World<DesiredIsRunning> {
-        let mut world = World::of(DesiredIsRunning, &["a", "b"]);
+        let mut world = World::of(DesiredIsRunning::default(), &["a", "b"]);
         world.accepts(Some(ChildPlan::default()), stamp(5));
         world.all_know(Some((stamp(5), true)), "a");
         world
@@ -204,7 +217,7 @@ mod tests {
         for (member, exclusivity, may_wait) in
             [("nonvoter0", None, false), ("nonvoter0", quorum, true), ("client0", None, true)]
         {
-            let mut world = World::of(DesiredIsRunning, &["a", member]);
+            let mut world = World::of(DesiredIsRunning::default(), &["a", member]);
             world.accepts(Some(ChildPlan { exclusivity, ..ChildPlan::default() }), stamp(5));
             world.all_know(Some((stamp(5), true)), "a");
             for node in world.nodes.values_mut() {
@@ -309,7 +322,7 @@ mod tests {
 
     #[test]
     fn unrequested_child_is_a_violation() {
-        let mut world = World::of(DesiredIsRunning, &["a"]);
+        let mut world = World::of(DesiredIsRunning::default(), &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());
     }

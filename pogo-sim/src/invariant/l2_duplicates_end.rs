@@ -21,7 +21,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
@@ -35,6 +35,7 @@ const REPORT_LATENCY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct DuplicatesEnd {
+    ledger: Ledger,
     knowledge: Knowledge,
     /// Time to stop a duplicate once it is detected, not counting its grace period.
     reaction: Duration,
@@ -74,6 +75,7 @@ enum Stale {
 impl DuplicatesEnd {
     pub(super) fn new(knowledge: Knowledge, reaction: Duration) -> Self {
         Self {
+            ledger: Ledger::default(),
             knowledge,
             reaction,
             too_slow: Duration::MAX,
@@ -141,23 +143,30 @@ impl DuplicatesEnd {
         &mut self,
         now: Timestamp,
         child: &ChildId,
-        boot: BootId,
+        host: &MemberName,
         picture: &Picture,
     ) -> Result<(), Violation> {
-        if self.checkpoint_writers.get(child).is_some_and(|all| all.iter().any(|it| *it != boot))
-            || self.state_arrivals.get(&(boot, child.clone())) == Some(&now)
-        {
-            return Ok(());
-        }
+        let boot = picture.hosts.get(host).map_or(BootId::from_random(0), |it| it.boot);
+        let may_see_state =
+            self.checkpoint_writers.get(child).is_some_and(|all| all.iter().any(|it| *it != boot))
+                || self.state_arrivals.get(&(boot, child.clone())) == Some(&now);
+        let other_causes = Allowance::SupersededByState.when(may_see_state)
+            | Allowance::NameLost.when(self.refused.contains(host));
         let others = || picture.of(child).iter().filter(|one| one.boot != boot);
         let was_ready = |one: &Instance| one.ready.is_some();
-        let before = self.yielded.insert(child.clone(), (boot, now));
+        let before = self.yielded.get(child).copied();
+        if other_causes.is_empty() {
+            self.yielded.insert(child.clone(), (boot, now));
+        }
         let may_seem_alive = |(by, ended): (&BootId, &Timestamp)| {
             let retracted = self.knowledge.detected_by(*ended, picture);
             !self.knowledge.must_know(boot, *by, retracted, now, picture)
         };
         let had_one = self.were_ready.get(child).is_some_and(|all| all.iter().any(may_seem_alive));
-        if !others().any(was_ready) && !had_one {
+        if !self.ledger.accepts(
+            others().any(was_ready),
+            other_causes | Allowance::OutdatedReport.when(had_one),
+        ) {
             return self.broken(
                 Some(child),
                 format_args!("an instance was superseded, but no other was ready"),
@@ -166,18 +175,15 @@ impl DuplicatesEnd {
         let way = picture.delay * 4 + REPORT_LATENCY;
         let recent = |at: Timestamp| now <= at + way;
         let ended = self.ended.get(child).is_some_and(|at| recent(*at)) || recent(self.left);
-        match before {
-            Some((other, at))
-                if other != boot
-                    && recent(at)
-                    && !ended
-                    && !self.may_see_ended_instance(now, child, [boot, other], picture)
-                    && !others().any(Instance::is_running) =>
-            {
-                self.broken(Some(child), format_args!("two instances superseded each other"))
-            }
-            _ => Ok(()),
+        let Some((other, _)) = before.filter(|(other, at)| *other != boot && recent(*at)) else {
+            return Ok(());
+        };
+        let is_outdated = ended || self.may_see_ended_instance(now, child, [boot, other], picture);
+        let allowances = other_causes | Allowance::OutdatedReport.when(is_outdated);
+        if self.ledger.accepts(others().any(Instance::is_running), allowances) {
+            return Ok(());
         }
+        self.broken(Some(child), format_args!("two instances superseded each other"))
     }
 
     fn look_at(&mut self, child: &ChildId, picture: &Picture) {
@@ -214,6 +220,12 @@ impl DuplicatesEnd {
     }
 }
 
+impl Counted for DuplicatesEnd {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for DuplicatesEnd {
     fn name(&self) -> &'static str {
         "L2 duplicates end"
@@ -221,15 +233,14 @@ impl Law for DuplicatesEnd {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
+        if let Fact::StopAsked { host, child, reason: "superseded", .. } = fact {
+            self.check_yield(now, child, host, picture)?;
+        }
         match fact {
             Fact::Refused { host, .. } => drop(self.refused.insert(host.clone())),
             Fact::Joined { host } => drop(self.refused.remove(host)),
-            Fact::StopAsked { host, child, reason: "superseded", .. }
-                if !self.refused.contains(host) =>
-            {
-                let boot = picture.hosts.get(host).map(|host| host.boot);
-                self.check_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
-            }
+            Fact::StopAsked { host, reason: "superseded", .. } if !self.refused.contains(host) => {}
+            Fact::Started(started) if !picture.of(&started.child).is_empty() => self.ledger.count(),
             Fact::StopAsked { host, child, reason, .. } => {
                 // The final state of an idle run is a checkpoint (R32).
                 if let Some(it) = picture.hosts.get(host).filter(|_| *reason == "idle") {

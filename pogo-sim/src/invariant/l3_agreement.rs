@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use pogo_core::{id::BootId, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::Picture,
     oracle::Oracle,
@@ -13,7 +13,15 @@ use crate::{
 };
 
 #[derive(Debug, Default)]
-pub(super) struct Agreement;
+pub(super) struct Agreement {
+    ledger: Ledger,
+}
+
+impl Counted for Agreement {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
 
 impl Law for Agreement {
     fn name(&self) -> &'static str {
@@ -46,6 +54,7 @@ impl Law for Agreement {
         let live: BTreeSet<BootId> = rest.picture.hosts.values().map(|host| host.boot).collect();
         let Some((first, example)) = rest.nodes.first_key_value() else { return Ok(()) };
         for (host, node) in &rest.nodes {
+            self.ledger.count();
             if node.members != live {
                 let seen = &node.members;
                 return self.broken(
@@ -81,7 +90,7 @@ mod tests {
     use crate::steady_state::NodeView;
 
     fn broken_by(change: impl FnOnce(&mut NodeView)) -> bool {
-        let mut world = World::of(Agreement, &["a", "b"]);
+        let mut world = World::of(Agreement::default(), &["a", "b"]);
         world.all_know(Some((stamp(5), true)), "a");
         world.rests().unwrap();
         change(world.nodes.get_mut(&name("b")).unwrap());
@@ -102,7 +111,7 @@ mod tests {
 
     #[test]
     fn starting_or_stopping_child_in_steady_state_is_a_violation() {
-        let mut world = World::of(Agreement, &["a"]);
+        let mut world = World::of(Agreement::default(), &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());
         world.readies("a", 1).unwrap();
@@ -114,7 +123,7 @@ mod tests {
 
     #[test]
     fn dead_member_listed_by_all_members_is_a_violation() {
-        let mut world = World::of(Agreement, &["a", "b"]);
+        let mut world = World::of(Agreement::default(), &["a", "b"]);
         world.all_know(None, "a");
         world.crashes("b");
         assert!(world.rests().is_err());

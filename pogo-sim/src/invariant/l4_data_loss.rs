@@ -10,11 +10,12 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct DataLoss {
+    ledger: Ledger,
     /// The records that each process held when the backend lost data.
     held: BTreeMap<(ChildId, BootId), Stamp>,
 }
@@ -22,6 +23,12 @@ pub(super) struct DataLoss {
 impl DataLoss {
     fn ended(&mut self, boot: Option<BootId>) {
         self.held.retain(|(_, holder), _| Some(*holder) != boot);
+    }
+}
+
+impl Counted for DataLoss {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -52,6 +59,7 @@ impl Law for DataLoss {
         };
         for ((child, holder), stamp) in self.held.iter().filter(|((_, by), _)| is_back(by)) {
             for (host, node) in &rest.nodes {
+                self.ledger.count();
                 let record = node.known.get(child).and_then(|known| known.record);
                 if record.map(|(known, _)| known) < Some(*stamp) {
                     return self.broken(

@@ -12,11 +12,11 @@ use std::{
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{PendingReason, Status},
-    spec::{Exclusivity, Restart},
+    spec::Exclusivity,
     time::Timestamp,
 };
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation, knowledge::Knowledge};
 use crate::{
     observation::Observation, observed_state::Picture, oracle::Oracle, plan::Options,
     steady_state::Rest, trace_event::Fact,
@@ -30,6 +30,7 @@ const ONCE: u64 = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
+    ledger: Ledger,
     spread: Duration,
     knowledge: Knowledge,
     options: Options,
@@ -39,8 +40,10 @@ pub(super) struct Quiet {
     healed: Timestamp,
     /// The children that were expected to keep running when the cluster converged.
     healthy: BTreeSet<ChildId>,
-    /// Whether every child is in `healthy`.
-    all_healthy: bool,
+    /// The reasons why the other children need not keep running.
+    unhealthy: BTreeMap<ChildId, Allowances>,
+    /// The allowances that apply to the rest of this phase.
+    disturbances: Allowances,
     /// The failing children that have changed the loads in this phase.
     causes: BTreeSet<ChildId>,
     /// The number of moves that those changes still allow.
@@ -133,6 +136,7 @@ impl Quiet {
         }
         self.since = (phase == "quiet").then_some(now);
         self.effects.clear();
+        self.disturbances = Allowances::NONE;
         self.causes.clear();
         self.moving.clear();
         self.moves_left = 0;
@@ -165,13 +169,26 @@ impl Quiet {
         })
     }
 
+    /// Checks the start, stop or exit of an instance in steady state.
+    fn check_change(&mut self, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        let Some(child) = fact.child() else { return Ok(()) };
+        let allowances = match self.unhealthy.get(child) {
+            Some(failing) => *failing,
+            None => Allowance::LoadsChanged.when(self.is_allowed_move(child, fact, picture)),
+        };
+        if self.ledger.accepts(false, self.disturbances | allowances) {
+            return Ok(());
+        }
+        self.broken(Some(child), format_args!("a healthy child started or stopped in steady state"))
+    }
+
     fn count(
         &mut self,
         now: Timestamp,
         host: &MemberName,
         outputs: usize,
     ) -> Result<(), Violation> {
-        let Some(since) = self.since.filter(|_| self.all_healthy && outputs > 0) else {
+        let Some(since) = self.since.filter(|_| outputs > 0) else {
             return Ok(());
         };
         let effects = self.effects.entry(host.clone()).or_default();
@@ -179,7 +196,9 @@ impl Quiet {
         let seconds = now.since(since).as_secs();
         let children = self.healthy.len() as u64;
         let effects = *effects;
-        if effects > ONCE + EACH_SECOND * seconds + EACH_CHILD * children {
+        let budget = ONCE + EACH_SECOND * seconds + EACH_CHILD * children;
+        let allowances = self.unhealthy.values().fold(self.disturbances, |all, it| all | *it);
+        if !self.ledger.accepts(effects <= budget, allowances) {
             return self
                 .broken(None, format_args!("{host} produced {effects} outputs in steady state"));
         }
@@ -187,14 +206,10 @@ impl Quiet {
     }
 }
 
-/// Returns the child whose final run ends with this fact, if any (R4).
-fn completed_child<'a>(fact: &'a Fact, picture: &Picture) -> Option<&'a ChildId> {
-    let Fact::Exited { host, child, run, how, .. } = fact else { return None };
-    let instance = picture.of(child).iter().find(|it| it.host == *host && it.run == *run)?;
-    let has_succeeded = instance.stopping.is_none() && how == "ended normally";
-    let restart = instance.plan.restart;
-    (restart == Restart::Temporary || (restart == Restart::Transient && has_succeeded))
-        .then_some(child)
+impl Counted for Quiet {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
 }
 
 impl Law for Quiet {
@@ -231,14 +246,14 @@ impl Law for Quiet {
         }
         // A child that crashes its member is retried after each quarantine (R11).
         if matches!(fact, Fact::Crashed { .. }) {
-            self.since = None;
+            self.disturbances.insert(Allowance::CrashedAtStart);
         }
         // A quorum depends on a whole window of probe responses, so it can be lost just after a
         // fault ends.
         if matches!(fact, Fact::StopAsked { reason: "ownership lost", .. })
             && !self.knowledge.is_detected(picture.disturbed.max(self.healed), now, picture)
         {
-            self.since = None;
+            self.disturbances.insert(Allowance::StopAfterFault);
         }
         if let Fact::Phase(phase) = fact {
             self.begin_phase(now, phase);
@@ -248,7 +263,7 @@ impl Law for Quiet {
             return Ok(());
         }
         if let Some(child) =
-            completed_child(fact, picture).or_else(|| self.moving_unhealthy_child(fact))
+            picture.completed_by(fact).or_else(|| self.moving_unhealthy_child(fact))
         {
             self.allow_rebalancing_after(child, picture);
         }
@@ -259,7 +274,9 @@ impl Law for Quiet {
             {
                 let has_same_members =
                     picture.hosts.get(host).is_some_and(|it| it.view.keys().eq(members));
-                if (self.digests_may_change || self.may_withdraw_rejection()) && has_same_members {
+                let may_change = self.digests_may_change || self.may_withdraw_rejection();
+                let rebalancing = Allowance::LoadsChanged.when(may_change && has_same_members);
+                if self.ledger.accepts(false, self.disturbances | rebalancing) {
                     return Ok(());
                 }
                 self.broken(None, format_args!("the view of {host} changed in steady state"))
@@ -268,18 +285,9 @@ impl Law for Quiet {
                 self.moving.remove(child);
                 Ok(())
             }
-            Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => match fact.child() {
-                Some(child)
-                    if self.healthy.contains(child)
-                        && !self.is_allowed_move(child, fact, picture) =>
-                {
-                    self.broken(
-                        Some(child),
-                        format_args!("a healthy child started or stopped in steady state"),
-                    )
-                }
-                _ => Ok(()),
-            },
+            Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => {
+                self.check_change(fact, picture)
+            }
             _ => Ok(()),
         }
     }
@@ -302,9 +310,17 @@ impl Law for Quiet {
     fn at_rest(&mut self, _: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
         let children: BTreeSet<_> =
             rest.oracle.children().chain(rest.picture.instances.keys()).collect();
-        let healthy = children.iter().filter(|child| rest.is_healthy(child));
-        self.healthy = healthy.map(|child| (*child).clone()).collect();
-        self.all_healthy = self.healthy.len() == children.len();
+        self.healthy.clear();
+        self.unhealthy.clear();
+        for child in children {
+            let failing = rest.failure_allowances(child);
+            self.ledger.pass(failing);
+            if failing.is_empty() {
+                self.healthy.insert(child.clone());
+            } else {
+                self.unhealthy.insert(child.clone(), failing);
+            }
+        }
         self.check_loads_settled(rest)
     }
 }

@@ -8,11 +8,12 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, oracle::Oracle, trace_event::Fact};
 
 #[derive(Debug)]
 pub(super) struct Answers {
+    ledger: Ledger,
     within: Duration,
     open: BTreeMap<RequestId, MemberName>,
     /// The pending requests, ordered by deadline.
@@ -23,7 +24,13 @@ impl Answers {
     /// Requires a response `within` this time. Drains are exempt, because S14 checks their
     /// deadline.
     pub(super) fn new(within: Duration) -> Self {
-        Self { within, open: BTreeMap::new(), due: BTreeMap::new() }
+        Self { ledger: Ledger::default(), within, open: BTreeMap::new(), due: BTreeMap::new() }
+    }
+}
+
+impl Counted for Answers {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -35,6 +42,7 @@ impl Law for Answers {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
             Fact::Asked { host, request, what, .. } => {
+                self.ledger.count();
                 self.open.insert(*request, host.clone());
                 if !what.starts_with("Drain") {
                     self.due.insert((now + self.within, *request), host.clone());
@@ -57,7 +65,8 @@ impl Law for Answers {
             if !self.open.contains_key(&request) {
                 continue;
             }
-            if picture.is_stalled(&host, now, self.within) {
+            let is_stalled = picture.is_stalled(&host, now, self.within);
+            if self.ledger.accepts(false, Allowance::StalledProcess.when(is_stalled)) {
                 self.due.insert((now + self.within, request), host);
             } else {
                 let what = format_args!("{host} did not respond to request {request} in time");

@@ -4,14 +4,21 @@ use std::collections::BTreeMap;
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct Service {
+    ledger: Ledger,
     serves: bool,
     /// Whether each child requested in the final phase should be running.
     asked: BTreeMap<ChildId, bool>,
+}
+
+impl Counted for Service {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
 }
 
 impl Law for Service {
@@ -34,11 +41,13 @@ impl Law for Service {
     fn at_rest(&mut self, _: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
         for (child, wanted) in &self.asked {
             let running = rest.picture.of(child).iter().filter(|one| one.is_running()).count();
-            let nobody_may = rest.nobody_may_run(child) || rest.is_short_of_members(child);
+            let waiting = Allowance::NoEligibleMember.when(rest.nobody_may_run(child))
+                | Allowance::TooFewMembers.when(rest.is_short_of_members(child));
             // A child that started next to one that crashes its member may be quarantined too
             // (R11).
-            let excused = running == 0 && (nobody_may || !rest.is_healthy(child));
-            if running != usize::from(*wanted) && !excused {
+            let allowances =
+                (waiting | rest.failure_allowances(child)).when(*wanted && running == 0);
+            if !self.ledger.accepts(running == usize::from(*wanted), allowances) {
                 let what = format_args!(
                     "{running} instances are running, expected {}",
                     usize::from(*wanted)

@@ -10,7 +10,7 @@ use pogo_core::{
 };
 use rustc_hash::FxHashMap;
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::steady_state::Rest;
 
 /// Rebuilds a node's lists of children and members from its event stream.
@@ -55,8 +55,16 @@ impl Observer {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct Events;
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    ledger: Ledger,
+}
+
+impl Counted for Events {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
 
 impl Law for Events {
     fn name(&self) -> &'static str {
@@ -64,6 +72,7 @@ impl Law for Events {
     }
 
     fn at_rest(&mut self, _: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
+        self.ledger.count();
         let lie = rest.nodes.iter().find_map(|(host, node)| Some((host, node.told_else.as_ref()?)));
         match lie {
             Some((host, how)) => self.broken(None, format_args!("{host} {how}")),
@@ -78,7 +87,7 @@ mod tests {
 
     #[test]
     fn state_that_differs_from_events_is_a_violation() {
-        let mut world = World::of(Events, &["a", "b"]);
+        let mut world = World::of(Events::default(), &["a", "b"]);
         world.rests().unwrap();
         world.nodes.get_mut(&name("b")).unwrap().told_else = Some("shows more".to_owned());
         assert!(world.rests().is_err());

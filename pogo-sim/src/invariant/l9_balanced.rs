@@ -12,7 +12,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observation::Observation,
     observed_state::Picture,
@@ -25,17 +25,18 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct Balanced {
+    ledger: Ledger,
     options: Options,
     /// The children that a member has rejected, and that may have nowhere to go (R31).
     rejected: BTreeSet<ChildId>,
 }
 
-/// The member of a child, and whether the child could move.
-type Placed<'a> = BTreeMap<&'a ChildId, (&'a MemberName, bool)>;
+/// The member of a child, and the reasons why the child may stay there.
+type Placed<'a> = BTreeMap<&'a ChildId, (&'a MemberName, Allowances)>;
 
 impl Balanced {
-    pub(super) const fn new(options: Options) -> Self {
-        Self { options, rejected: BTreeSet::new() }
+    pub(super) fn new(options: Options) -> Self {
+        Self { ledger: Ledger::default(), options, rejected: BTreeSet::new() }
     }
 
     /// Checks the `placed` children out of `total`. `open` lists the members that are not cordoned.
@@ -46,7 +47,7 @@ impl Balanced {
         open: &[&MemberName],
     ) -> Result<(), Violation> {
         let limit = self.options.max_load.map(|it| it.upper_limit(total, 1, open.len() as u64));
-        for (child, (host, _)) in placed.iter().filter(|(_, (_, is_movable))| *is_movable) {
+        for (child, (host, stays)) in placed {
             let rule = self.options.rule_of(child);
             let siblings = || {
                 let others = placed.iter().filter(|(id, _)| *id != child);
@@ -59,11 +60,13 @@ impl Balanced {
             let is_misplaced = match rule {
                 Some(Rule::Spread(_)) => open.iter().any(|other| on(other) < on(host)),
                 Some(Rule::SpreadByZone(_)) => open.iter().any(|other| near(other) < near(host)),
-                Some(Rule::Colocate(_)) => siblings().any(|(at, moves)| moves && at != *host),
+                Some(Rule::Colocate(_)) => {
+                    siblings().any(|(at, stays)| stays.is_empty() && at != *host)
+                }
                 Some(Rule::Prefer(_)) | None => limit
                     .is_some_and(|it| placed.values().filter(|(at, _)| at == host).count() > it),
             };
-            if is_misplaced {
+            if !self.ledger.accepts(!is_misplaced, *stays) {
                 return self.broken(
                     Some(child),
                     format_args!("the child must leave {host} (rule {rule:?}, limit {limit:?})"),
@@ -71,6 +74,12 @@ impl Balanced {
             }
         }
         Ok(())
+    }
+}
+
+impl Counted for Balanced {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -98,11 +107,15 @@ impl Law for Balanced {
         let placed = node.children.iter().filter_map(|(child, listed)| {
             let host = listed.member.as_ref()?;
             let instance = rest.picture.of(child).first();
-            let is_movable = open.contains(&host)
-                && rest.is_healthy(child)
-                && !self.rejected.contains(child)
-                && instance.is_some_and(|it| it.plan.restart != Restart::Temporary);
-            Some((child, (host, is_movable)))
+            let stays = Allowance::CordonedHolder.when(!open.contains(&host))
+                | rest.failure_allowances(child)
+                | Allowance::RejectedChild.when(self.rejected.contains(child))
+                | Allowance::TemporaryChild
+                    .when(instance.is_some_and(|it| it.plan.restart == Restart::Temporary));
+            // L1 decides whether a child may lack an instance.
+            let stays =
+                stays | Allowance::NoEligibleMember.when(stays.is_empty() && instance.is_none());
+            Some((child, (host, stays)))
         });
         let total = node.children.keys().filter(|child| !rest.is_paused(child)).count();
         self.check(&placed.collect(), total, &open)
@@ -123,7 +136,8 @@ mod tests {
         let hosts = ["m0", "m1", "m3"].map(|name| MemberName::new(name).unwrap());
         let holds = |ids: [&str; 2], second: usize| {
             let [a, b] = ids.map(|id| ChildId::new(id).unwrap());
-            let placed = [(&a, (&hosts[0], true)), (&b, (&hosts[second], true))];
+            let placed =
+                [(&a, (&hosts[0], Allowances::NONE)), (&b, (&hosts[second], Allowances::NONE))];
             law.check(&placed.into(), 2, &hosts.each_ref()).is_ok()
         };
         for (ids, good, bad) in [

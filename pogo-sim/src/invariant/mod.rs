@@ -6,7 +6,10 @@
 //! Each invariant has its own file, with tests that show it both passing and failing. The
 //! `knowledge` module defines when a member must know of an event. [`Laws`] checks all invariants
 //! after every fact, and rechecks the whole cluster when a partition ends or the cluster converges.
+//!
+//! An invariant passes each check to its `Ledger`, with the allowances that apply. The `allowance` module lists them all.
 
+mod allowance;
 mod b0_backend_contract;
 mod knowledge;
 mod l1_desired_is_running;
@@ -18,6 +21,7 @@ mod l6_requests_get_responses;
 mod l7_serves_new_requests;
 mod l8_events_match_state;
 mod l9_balanced;
+mod ledger;
 mod rebalancing;
 mod releases;
 mod s01_at_most_one;
@@ -58,11 +62,18 @@ use std::{fmt, fmt::Debug, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
-use self::knowledge::Knowledge;
 pub use self::{
+    allowance::allowances,
     l8_events_match_state::Observer,
+    ledger::{AllowanceCounts, CheckCounts},
     s19_determinism::{PURITY, TraceHash, same_run},
 };
+pub(crate) use self::{
+    allowance::{Allowance, Allowances},
+    b0_backend_contract::BACKEND_CONTRACT,
+    s12_local_consistency::LOCAL_CONSISTENCY,
+};
+use self::{knowledge::Knowledge, ledger::Ledger};
 use crate::{
     observation::Observation,
     observed_state::Picture,
@@ -172,10 +183,15 @@ pub trait Law: Debug {
     }
 }
 
+/// An invariant that counts its checks.
+trait Counted: Law {
+    fn ledger(&self) -> &Ledger;
+}
+
 /// All invariants of a simulation run.
 #[derive(Debug)]
 pub struct Laws {
-    all: Vec<Box<dyn Law>>,
+    all: Vec<Box<dyn Counted>>,
     /// The indices of the invariants that need every node input.
     counting: Vec<usize>,
     /// Until this time, node inputs go only to the invariants in `counting`.
@@ -192,14 +208,14 @@ impl Laws {
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
 
-        let mut laws: Vec<Box<dyn Law>> = vec![
-            Box::new(b0_backend_contract::BackendContract),
-            Box::new(s12_local_consistency::LocalConsistency),
+        let mut laws: Vec<Box<dyn Counted>> = vec![
+            Box::new(b0_backend_contract::BackendContract::default()),
+            Box::new(s12_local_consistency::LocalConsistency::default()),
             Box::new(s13_legal_effects::LegalEffects::default()),
             Box::new(s01_at_most_one::AtMostOne::new(KILL_TIME, options.lease_ttl)),
             Box::new(s02_fencing::Fencing::new(KILL_TIME)),
             Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
-            Box::new(s04_no_lost_change::NoLostChange),
+            Box::new(s04_no_lost_change::NoLostChange::default()),
             Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
             Box::new(s06_only_requested_children::NoPhantom::default()),
             Box::new(overlap(options, &knowledge)),
@@ -224,18 +240,18 @@ impl Laws {
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(s24_harmless_moves::HarmlessMoves::default()),
             Box::new(s25_safe_stops::SafeStops::new(options.clone())),
-            Box::new(s26_suspension::Suspension),
-            Box::new(s27_newest_list::NewestList),
+            Box::new(s26_suspension::Suspension::default()),
+            Box::new(s27_newest_list::NewestList::default()),
             Box::new(s28_alarms::Alarms::new(knowledge.clone(), options.backend)),
             Box::new(s29_revival::Revival::new(knowledge.clone())),
             Box::new(s30_replacement::Replacement::new(options.backend)),
             Box::new(l6_requests_get_responses::Answers::new(timely)),
             Box::new(l7_serves_new_requests::Service::default()),
-            Box::new(l1_desired_is_running::DesiredIsRunning),
+            Box::new(l1_desired_is_running::DesiredIsRunning::default()),
             Box::new(duplicates_end(options, knowledge.clone())),
-            Box::new(l3_agreement::Agreement),
+            Box::new(l3_agreement::Agreement::default()),
             Box::new(l4_data_loss::DataLoss::default()),
-            Box::new(l8_events_match_state::Events),
+            Box::new(l8_events_match_state::Events::default()),
             Box::new(l9_balanced::Balanced::new(options.clone())),
             Box::new(stays_converged(options, knowledge.clone())),
         ];
@@ -251,16 +267,34 @@ impl Laws {
     #[cfg(feature = "kit")]
     pub(crate) fn basic() -> Self {
         Self::of(vec![
-            Box::new(b0_backend_contract::BackendContract),
-            Box::new(s12_local_consistency::LocalConsistency),
+            Box::new(b0_backend_contract::BackendContract::default()),
+            Box::new(s12_local_consistency::LocalConsistency::default()),
             Box::new(s17_time_advances::TimeAdvances::default()),
         ])
     }
 
-    fn of(laws: Vec<Box<dyn Law>>) -> Self {
+    fn of(laws: Vec<Box<dyn Counted>>) -> Self {
         let counting = laws.iter().enumerate().filter(|(_, law)| law.counts_inputs());
         let counting = counting.map(|(at, _)| at).collect();
         Self { all: laws, counting, idle_until: Timestamp::ZERO }
+    }
+
+    /// Makes the invariants reject what only `allowance` would excuse.
+    pub(crate) fn disable(&self, allowance: Allowance) {
+        self.all.iter().for_each(|law| law.ledger().disable(allowance));
+    }
+
+    /// Counts a check that the harness makes for the invariant `name`. Returns whether its rule `holds` or an allowance applies.
+    pub(crate) fn accepts(&self, name: &str, holds: bool, allowances: Allowances) -> bool {
+        match self.all.iter().find(|law| law.name() == name) {
+            Some(law) => law.ledger().accepts(holds, allowances),
+            None => holds || !allowances.is_empty(),
+        }
+    }
+
+    /// Returns the counts of each invariant with its name, and resets them.
+    pub(crate) fn take_counts(&self) -> Vec<(&'static str, CheckCounts)> {
+        self.all.iter().map(|law| (law.name(), law.ledger().take())).collect()
     }
 
     /// Checks a fact against every invariant. `picture` is the cluster state just before it.
@@ -319,7 +353,16 @@ impl Laws {
     /// # Errors
     /// Returns the first violation found.
     pub fn at_rest(&mut self, now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
-        self.all.iter_mut().try_for_each(|law| law.at_rest(now, rest))
+        let earlier = self.take_counts();
+        let result = self.all.iter_mut().try_for_each(|law| law.at_rest(now, rest));
+        for (law, (_, counts)) in self.all.iter().zip(&earlier) {
+            // The harness repeats this call until the cluster has converged, so only the last attempt counts.
+            if result.is_err() {
+                law.ledger().take();
+            }
+            law.ledger().add(counts);
+        }
+        result
     }
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use pogo_core::{id::ChildId, spec::Exclusivity, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
     trace_event::Fact,
@@ -22,6 +22,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct AtMostOne {
+    ledger: Ledger,
     kill: Duration,
     /// When to recheck all children, because an exemption expires.
     due: Option<Timestamp>,
@@ -34,7 +35,7 @@ impl AtMostOne {
     /// Creates the invariant. A resumed process has `kill` to stop its instances, and `lease` is
     /// the lease time.
     pub(super) fn new(kill: Duration, lease: Duration) -> Self {
-        Self { kill, due: None, lease, exempt_until: Timestamp::ZERO }
+        Self { ledger: Ledger::default(), kill, due: None, lease, exempt_until: Timestamp::ZERO }
     }
 
     fn check(
@@ -44,22 +45,30 @@ impl AtMostOne {
         instances: &[Instance],
         picture: &Picture,
     ) -> Result<(), Violation> {
-        if now < self.exempt_until {
-            return Ok(());
-        }
-        let counts = |one: &&Instance| {
-            one.exclusivity == Exclusivity::Strict
-                && !one.is_blocked()
-                && !picture.is_excused(one, now, self.kill)
+        let restored = Allowance::RestoredClaims.when(now < self.exempt_until);
+        let allowances_of = |one: &Instance| {
+            Allowance::BlockedInstance.when(one.is_blocked())
+                | Allowance::StalledProcess.when(picture.is_excused(one, now, self.kill))
         };
-        let hosts: Vec<&str> =
-            instances.iter().filter(counts).map(|one| one.host.as_str()).collect();
-        if hosts.len() > 1 {
-            let hosts = hosts.join(" and ");
-            let what = format_args!("{hosts} run a strict child at the same time");
-            return self.broken(Some(child), what);
+        let mut strict = instances.iter().filter(|it| it.exclusivity == Exclusivity::Strict);
+        while let Some(one) = strict.next() {
+            for other in strict.clone() {
+                if !self.ledger.accepts(false, restored | allowances_of(one) | allowances_of(other))
+                {
+                    let [one, other] = [&one.host, &other.host];
+                    let what =
+                        format_args!("{one} and {other} run a strict child at the same time");
+                    return self.broken(Some(child), what);
+                }
+            }
         }
         Ok(())
+    }
+}
+
+impl Counted for AtMostOne {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -83,6 +92,9 @@ impl Law for AtMostOne {
                 let mut instances = picture.of(&started.child).to_vec();
                 instances.push(Instance::new(now, started));
                 return self.check(now, &started.child, &instances, picture);
+            }
+            Fact::Started(started) if started.exclusivity == Exclusivity::Strict => {
+                self.ledger.pass(Allowance::RestoredClaims.when(now < self.exempt_until));
             }
             _ => {}
         }

@@ -16,7 +16,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::Picture,
     steady_state::Rest,
@@ -34,6 +34,7 @@ struct Tokens {
 
 #[derive(Debug)]
 pub(super) struct Fencing {
+    ledger: Ledger,
     kill: Duration,
     tokens: BTreeMap<ChildId, Tokens>,
 }
@@ -41,10 +42,11 @@ pub(super) struct Fencing {
 impl Fencing {
     /// Creates the invariant. A resumed process has `kill` to stop its instances.
     pub(super) fn new(kill: Duration) -> Self {
-        Self { kill, tokens: BTreeMap::new() }
+        Self { ledger: Ledger::default(), kill, tokens: BTreeMap::new() }
     }
 
     fn on_start(&mut self, started: &Started) -> Result<(), Violation> {
+        self.ledger.count();
         let Started { child, host, boot, .. } = started;
         let Some(token) = started.token else {
             return self.broken(
@@ -68,6 +70,12 @@ impl Fencing {
     }
 }
 
+impl Counted for Fencing {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for Fencing {
     fn name(&self) -> &'static str {
         "S2 fencing"
@@ -87,8 +95,9 @@ impl Law for Fencing {
                     );
                 };
                 let seen = self.tokens.get(child).and_then(|tokens| tokens.written);
-                let excused = writer.is_blocked() || picture.is_excused(writer, now, self.kill);
-                if writer.token < seen && !excused {
+                let allowances = Allowance::BlockedInstance.when(writer.is_blocked())
+                    | Allowance::StalledProcess.when(picture.is_excused(writer, now, self.kill));
+                if !self.ledger.accepts(writer.token >= seen, allowances) {
                     let mine = writer.token;
                     let what = format_args!("{host} wrote with token {mine:?}, below {seen:?}");
                     return self.broken(Some(child), what);
@@ -110,9 +119,9 @@ impl Law for Fencing {
             rest.picture.instances.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it)));
         for (child, one) in all.filter(|(_, one)| one.exclusivity == Exclusivity::Strict) {
             let held = claims.get(child);
-            if !one.is_blocked()
-                && held.map(|(boot, token)| (*boot, Some(*token))) != Some((one.boot, one.token))
-            {
+            let has_claim =
+                held.is_some_and(|(boot, token)| *boot == one.boot && Some(*token) == one.token);
+            if !self.ledger.accepts(has_claim, Allowance::BlockedInstance.when(one.is_blocked())) {
                 let what = format_args!(
                     "{} uses token {:?}, but the store has the claim {held:?}",
                     one.host, one.token

@@ -12,7 +12,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
     trace_event::Fact,
@@ -23,17 +23,33 @@ const STOP_BUDGET_DIVISOR: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct SelfFence {
+    ledger: Ledger,
     ttl: Duration,
     /// When each strict instance was asked to stop because its lease was expiring.
     told: BTreeMap<(MemberName, ChildId, RunId), Timestamp>,
-    /// When each member was last paused or slowed, or its clock last jumped.
+    /// When each member was last paused or slowed.
     stalled: BTreeMap<MemberName, Timestamp>,
+    /// When the clock of each member last jumped.
+    jumped: BTreeMap<MemberName, Timestamp>,
 }
 
 impl SelfFence {
     /// Creates the invariant for leases that last `ttl`.
     pub(super) fn new(ttl: Duration) -> Self {
-        Self { ttl, told: BTreeMap::new(), stalled: BTreeMap::new() }
+        Self {
+            ledger: Ledger::default(),
+            ttl,
+            told: BTreeMap::new(),
+            stalled: BTreeMap::new(),
+            jumped: BTreeMap::new(),
+        }
+    }
+
+    fn allowances(&self, now: Timestamp, host: &MemberName, picture: &Picture) -> Allowances {
+        let is_recent = |at: &Timestamp| now <= *at + self.ttl;
+        let is_slow = picture.hosts.get(host).is_some_and(|host| !host.slow.is_zero());
+        Allowance::StalledProcess.when(is_slow || self.stalled.get(host).is_some_and(is_recent))
+            | Allowance::ClockJump.when(self.jumped.get(host).is_some_and(is_recent))
     }
 
     fn on_abort(
@@ -42,14 +58,8 @@ impl SelfFence {
         child: &ChildId,
         one: &Instance,
         told: Option<Timestamp>,
-        picture: &Picture,
     ) -> Result<(), Violation> {
         let host = &one.host;
-        let stalled = self.stalled.get(host).is_some_and(|at| now <= *at + self.ttl);
-        let slow = picture.hosts.get(host).is_some_and(|host| !host.slow.is_zero());
-        if one.exclusivity != Exclusivity::Strict || stalled || slow {
-            return Ok(());
-        }
         if one.stopping.is_none() {
             return self.broken(
                 Some(child),
@@ -71,6 +81,12 @@ impl SelfFence {
     }
 }
 
+impl Counted for SelfFence {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for SelfFence {
     fn name(&self) -> &'static str {
         "S3 self-fence"
@@ -78,10 +94,10 @@ impl Law for SelfFence {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            Fact::Paused { host }
-            | Fact::Resumed { host }
-            | Fact::Slowed { host, .. }
-            | Fact::Jumped { host, .. } => drop(self.stalled.insert(host.clone(), now)),
+            Fact::Paused { host } | Fact::Resumed { host } | Fact::Slowed { host, .. } => {
+                self.stalled.insert(host.clone(), now);
+            }
+            Fact::Jumped { host, .. } => drop(self.jumped.insert(host.clone(), now)),
             Fact::StopAsked { host, child, run, reason: "ownership lost" } => {
                 self.told.insert((host.clone(), child.clone(), *run), now);
             }
@@ -93,8 +109,13 @@ impl Law for SelfFence {
                 };
                 let mut all = picture.of(child).iter();
                 let one = all.find(|one| one.host == *host && one.run == *run);
-                if let Some(one) = one.filter(|_| how == "aborted") {
-                    return self.on_abort(now, child, one, told, picture);
+                if let Some(one) = one.filter(|it| it.exclusivity == Exclusivity::Strict) {
+                    let result = if how == "aborted" {
+                        self.on_abort(now, child, one, told)
+                    } else {
+                        Ok(())
+                    };
+                    return self.ledger.excuse(result, self.allowances(now, host, picture));
                 }
             }
             _ => {}

@@ -11,14 +11,16 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     oracle::{Expected, Outcome},
     steady_state::Rest,
 };
 
 #[derive(Debug, Default)]
-pub(super) struct NoLostChange;
+pub(super) struct NoLostChange {
+    ledger: Ledger,
+}
 
 impl NoLostChange {
     fn check(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
@@ -31,8 +33,11 @@ impl NoLostChange {
         let must_be_there = matches!(rest.oracle.expected(child), Expected::Present(_));
         for (host, node) in &rest.nodes {
             let record = node.known.get(child).and_then(|known| known.record);
-            let newest = record.map(|(stamp, _)| stamp).max(rest.oracle.collected(child));
-            if newest.map(|stamp| spent_as(Stage::Done, stamp)) < highest {
+            let includes_change =
+                |stamp: Option<Stamp>| stamp.map(|it| spent_as(Stage::Done, it)) >= highest;
+            let is_collected = highest.is_some() && includes_change(rest.oracle.collected(child));
+            let is_stored = includes_change(record.map(|(stamp, _)| stamp));
+            if !self.ledger.accepts(is_stored, Allowance::CollectedRecord.when(is_collected)) {
                 return self.broken(
                     Some(child),
                     format_args!("{host} has {record:?}, but {highest:?} was accepted"),
@@ -54,6 +59,12 @@ fn spent_as(stage: Stage, stamp: Stamp) -> Stamp {
     if matches!(stamp.stage, Stage::Spent(_)) { Stamp { stage, ..stamp } } else { stamp }
 }
 
+impl Counted for NoLostChange {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for NoLostChange {
     fn name(&self) -> &'static str {
         "S4 no lost change"
@@ -71,7 +82,7 @@ mod tests {
 
     #[test]
     fn record_below_the_accepted_one_is_a_violation() {
-        let mut world = World::of(NoLostChange, &["a", "b"]);
+        let mut world = World::of(NoLostChange::default(), &["a", "b"]);
         world.accepts(Some(ChildPlan::default()), stamp(5));
         world.all_know(Some((stamp(5), true)), "a");
         world.rests().unwrap();
@@ -85,7 +96,7 @@ mod tests {
 
     #[test]
     fn accepted_start_that_ends_absent_is_a_violation() {
-        let mut world = World::of(NoLostChange, &["a"]);
+        let mut world = World::of(NoLostChange::default(), &["a"]);
         world.accepts(Some(ChildPlan::default()), stamp(5));
         world.all_know(Some((stamp(7), false)), "a");
         assert!(world.rests().is_err());
@@ -102,7 +113,7 @@ mod tests {
             (Stage::Done, spent, true),
             (Stage::Done, Stage::Live, false),
         ] {
-            let mut world = World::of(NoLostChange, &["a"]);
+            let mut world = World::of(NoLostChange::default(), &["a"]);
             world.accepts(Some(ChildPlan::default()), Stamp { stage, ..stamp(5) });
             world.all_know(Some((Stamp { stage: known, ..stamp(5) }, true)), "a");
             assert_eq!(world.rests().is_ok(), holds);

@@ -14,7 +14,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Counted, Law, Ledger, Violation,
     knowledge::{AckedWrite, Knowledge},
 };
 use crate::{
@@ -27,6 +27,7 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
+    ledger: Ledger,
     acted_on: BTreeMap<(BootId, ChildId), Stamp>,
     knowledge: Knowledge,
     /// The start marker of each version of a temporary child.
@@ -49,11 +50,21 @@ impl NoResurrection {
     ) -> Result<(), Violation> {
         let key = (started.child.clone(), version);
         let earlier = self.spent.insert(key, AckedWrite::new(started.boot, now, picture));
-        let known = earlier.filter(|it| self.knowledge.must_have(started.boot, it, picture));
-        let Some(AckedWrite { by: boot, at, .. }) = known else { return Ok(()) };
+        let Some(earlier) = earlier else { return Ok(()) };
+        let is_known = self.knowledge.must_have(started.boot, &earlier, picture);
+        if self.ledger.accepts(false, Allowance::MissedStartMarker.when(!is_known)) {
+            return Ok(());
+        }
+        let AckedWrite { by: boot, at, .. } = earlier;
         let host = &started.host;
         let what = format_args!("{host} reran a temporary child that {boot:?} started at {at:?}");
         self.broken(Some(&started.child), what)
+    }
+}
+
+impl Counted for NoResurrection {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -65,6 +76,7 @@ impl Law for NoResurrection {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
         let Fact::Started(started) = fact else { return Ok(()) };
+        self.ledger.count();
         let child = Some(&started.child);
         let host = &started.host;
         let Some((stamp, true)) = started.record else {
@@ -103,6 +115,7 @@ impl Law for NoResurrection {
             if rest.oracle.expected(child) != Expected::Absent {
                 continue;
             }
+            self.ledger.count();
             if let Some(instance) = rest.picture.of(child).first() {
                 return self.broken(
                     Some(child),

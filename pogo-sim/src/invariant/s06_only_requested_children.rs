@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use pogo_core::{id::ChildId, record::Version, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::Picture, oracle::Outcome, plan::ChildPlan, steady_state::Rest,
     trace_event::Fact,
@@ -13,6 +13,7 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct NoPhantom {
+    ledger: Ledger,
     asked: BTreeMap<ChildId, Vec<ChildPlan>>,
     /// Every spec that was started, with the version of its record.
     started: BTreeMap<ChildId, Vec<(Version, ChildPlan)>>,
@@ -30,6 +31,12 @@ impl NoPhantom {
     }
 }
 
+impl Counted for NoPhantom {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for NoPhantom {
     fn name(&self) -> &'static str {
         "S6 no phantom"
@@ -44,6 +51,7 @@ impl Law for NoPhantom {
         match fact {
             Fact::Asked { changes, .. } => self.note(changes),
             Fact::Started(started) => {
+                self.ledger.count();
                 let child = Some(&started.child);
                 if !started.exact {
                     return self.broken(

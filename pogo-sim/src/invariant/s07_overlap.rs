@@ -6,6 +6,8 @@
 //! * one member does not see the other, or saw it return while the start was in flight; or
 //! * the views still differed when `view_settle` expired (R6).
 //!
+//! No fault explains a start by a member that must have had the report of the other instance when it decided (R6, R8).
+//!
 //! A balanced available child may also overlap if another member's wait for its recipient's report expired (R21). That
 //! wait is `handover_timeout` from the release, or `view_settle` from when the release disappeared. The report must have
 //! been delayed by a fault or a slow backend. There is no wait if a partition hides the release.
@@ -22,18 +24,19 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{id::BootId, spec::Exclusivity, time::Timestamp};
 
 use super::{
-    Law, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, all_reachable, sees},
     releases::{Release, Releases},
 };
 use crate::{
     observation::Observation,
-    observed_state::{Instance, Picture},
+    observed_state::{Host, Instance, Picture},
     trace_event::{Fact, Started},
 };
 
 #[derive(Debug)]
 pub(super) struct Overlap {
+    ledger: Ledger,
     view_settle: Duration,
     knowledge: Knowledge,
     /// The longest time for a request to reach the backend.
@@ -46,12 +49,15 @@ pub(super) struct Overlap {
     jumps: Vec<(BootId, Timestamp, Duration)>,
     /// When one process last learned that another was gone.
     losses: BTreeMap<(BootId, BootId), Timestamp>,
+    /// When the backend last lost data, which may include reports.
+    last_data_loss: Timestamp,
 }
 
 impl Overlap {
     /// Creates the invariant for members that wait at most `view_settle` for their views to agree.
     pub(super) fn new(view_settle: Duration, knowledge: Knowledge) -> Self {
         Self {
+            ledger: Ledger::default(),
             view_settle,
             knowledge,
             way: Duration::ZERO,
@@ -60,6 +66,7 @@ impl Overlap {
             releases: Releases::default(),
             jumps: Vec::new(),
             losses: BTreeMap::new(),
+            last_data_loss: Timestamp::ZERO,
         }
     }
 
@@ -142,22 +149,60 @@ impl Overlap {
             && (is_late_recipient(other.boot, other.held) || is_late_recipient(started.boot, now))
     }
 
-    fn is_explained(
+    /// Returns whether the starter must have had the report of `other` when it decided to start the child.
+    fn knows_instance(
         &self,
         now: Timestamp,
         started: &Started,
         other: &Instance,
         picture: &Picture,
     ) -> bool {
+        let (Some(host), Some(ready)) = (picture.hosts.get(&started.host), other.ready) else {
+            return false;
+        };
+        // A report disappears with its member's session or with the backend's data, and takes time to return.
+        let rejoined = self.evicted.get(&other.boot).copied().unwrap_or_default();
+        let published = ready.max(rejoined.min(now)).max(self.last_data_loss).max(host.gained);
+        let delivered = self.knowledge.detected_by(published, picture);
+        let decided = now.earlier_by(started.decided);
+        host.sees_member(other.boot)
+            && self.knowledge.must_know(started.boot, other.boot, delivered, decided, picture)
+    }
+
+    /// Returns the reasons why the child may start while `other` exists.
+    fn allowances(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        other: &Instance,
+        picture: &Picture,
+    ) -> Allowances {
         let (Some(newer), Some(older)) =
             (picture.hosts.get(&started.host), picture.hosts.get(&other.host))
         else {
-            return false;
+            return Allowances::NONE;
         };
-        let is_refused = !older.joined && other.stopping.is_some();
-        if is_refused || picture.is_restart(&started.child, started.boot) {
-            return true;
-        }
+        // A start-first successor does not wait for the instance that it knows.
+        let must_wait =
+            !started.plan.start_first && self.knows_instance(now, started, other, picture);
+        Allowance::StartFirst.when(started.plan.start_first && other.is_running())
+            | Allowance::RestartInPlace.when(picture.is_restart(&started.child, started.boot))
+            | Allowance::NameLost.when(!older.joined && other.stopping.is_some())
+            | Allowance::LateRecipientReport
+                .when(self.is_successor_report_late(now, started, other, picture))
+            | self.view_allowances(now, started, newer, other, older, picture).when(!must_wait)
+    }
+
+    /// Returns the reasons why the starter `newer` and the holder `older` may both consider the child theirs.
+    fn view_allowances(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        newer: &Host,
+        other: &Instance,
+        older: &Host,
+        picture: &Picture,
+    ) -> Allowances {
         // Agreeing on a view takes a round trip and the wait for an earlier publish. A shorter
         // `view_settle` expires before that.
         let slow = picture.delay * 3 >= self.view_settle;
@@ -208,14 +253,16 @@ impl Overlap {
         let is_handed_on = is_unknown(other.since)
             && !self.knowledge.is_detected(other.since, now, picture)
             && is_passed_on_beside(now, started, other, picture, delivery);
-        let is_apart = keeps
-            || is_handed_on
-            || just_met
-            || is_held_up
-            || !newer.sees_member(other.boot)
-            || !older.sees_member(started.boot)
-            || ran_out;
-        is_outrun || (has_fault && is_apart)
+        let see_each_other = newer.sees_member(other.boot) && older.sees_member(started.boot);
+        if has_fault && !see_each_other {
+            return Allowance::DeclaredFailed.when(true);
+        }
+        let races = Allowance::CordonInPartition.when(keeps)
+            | Allowance::DuplicateMoved.when(is_handed_on)
+            | Allowance::JustMet.when(just_met)
+            | Allowance::DelayedStart.when(is_held_up);
+        races.when(has_fault)
+            | Allowance::ViewSettleExpired.when(is_outrun || (has_fault && ran_out))
     }
 }
 
@@ -236,6 +283,12 @@ fn is_passed_on_beside(
         })
 }
 
+impl Counted for Overlap {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for Overlap {
     fn name(&self) -> &'static str {
         "S7 overlap only when allowed"
@@ -248,6 +301,9 @@ impl Law for Overlap {
         _: &Picture,
     ) -> Result<(), Violation> {
         self.releases.observe(now, observation);
+        if matches!(observation, Observation::WritesLost) {
+            self.last_data_loss = now;
+        }
         Ok(())
     }
 
@@ -266,13 +322,16 @@ impl Law for Overlap {
             *until = now.min(*until);
         }
         let Fact::Started(started) = fact else { return Ok(()) };
-        for other in picture.of(&started.child) {
-            let relieves = started.plan.start_first && other.is_running();
-            if other.host != started.host
-                && !relieves
-                && !self.is_explained(now, started, other, picture)
-                && !self.is_successor_report_late(now, started, other, picture)
-            {
+        let others = picture.of(&started.child);
+        // Each move from a live member could have been an overlap.
+        if let ([], Some(last)) = (others, picture.last.get(&started.child))
+            && last.host != started.host
+            && picture.hosts.get(&last.host).is_some_and(|it| it.boot == last.boot)
+        {
+            self.ledger.pass(self.allowances(now, started, last, picture));
+        }
+        for other in others.iter().filter(|it| it.host != started.host) {
+            if !self.ledger.accepts(false, self.allowances(now, started, other, picture)) {
                 return self.broken(
                     Some(&started.child),
                     format_args!(
@@ -510,6 +569,19 @@ mod tests {
         world.loses("b", "a");
         world.at(30);
         assert!(world.starts("b", 1).is_err());
+    }
+
+    #[test]
+    fn fault_does_not_explain_a_duplicate_of_an_instance_that_the_starter_knows() {
+        for (second, holds) in [(2, true), (30, false)] {
+            let mut world = world();
+            world.starts("a", 1).unwrap();
+            world.readies("a", 1).unwrap();
+            world.at(second);
+            world.crashes("c");
+            world.views("b", &["a", "b"]);
+            assert_eq!(world.starts("b", 1).is_ok(), holds, "at {second}");
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Counted, Law, Ledger, Violation,
     knowledge::Knowledge,
     rebalancing::{Offers, needless_offer},
 };
@@ -33,6 +33,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct BoundedMovement {
+    ledger: Ledger,
     knowledge: Knowledge,
     window: Duration,
     quarantine: Duration,
@@ -54,6 +55,7 @@ impl BoundedMovement {
     /// detection windows if they do not respond (R11). A quarantine lasts for `quarantine`.
     pub(super) fn new(knowledge: Knowledge, window: Duration, quarantine: Duration) -> Self {
         Self {
+            ledger: Ledger::default(),
             knowledge,
             window,
             quarantine,
@@ -85,12 +87,6 @@ impl BoundedMovement {
 
     /// Returns whether the starter cannot have been the owner when it decided to start the child.
     fn is_not_owner(&self, now: Timestamp, started: &Started, picture: &Picture) -> bool {
-        // A temporary child starts on the member that wrote its start marker, however long the
-        // claim takes (R5).
-        let is_taken = |(stamp, _): (Stamp, bool)| stamp.stage == Stage::Spent(started.boot);
-        if started.record.is_some_and(is_taken) {
-            return false;
-        }
         let Some(host) = picture.hosts.get(&started.host) else { return true };
         let mut in_flight = self.in_flight(picture);
         let last_gain = host.view.values().max().copied().unwrap_or_default();
@@ -121,7 +117,7 @@ impl BoundedMovement {
         let is_due =
             was_stuck && picture.hosts.keys().all(|host| picture.cordoned.contains_key(host));
         let decided = stopped.filter(|_| is_due).unwrap_or_else(|| now.earlier_by(started.decided));
-        !started.owned && decided > last_gain.max(last_cordon(picture)) + in_flight
+        decided > last_gain.max(last_cordon(picture)) + in_flight
     }
 
     /// Returns whether a failed instance may have left an orphan. That needs a fault, a lost quorum (R17), or a new spec
@@ -134,17 +130,10 @@ impl BoundedMovement {
     }
 
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {
-        if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
+        if started.record.map(|(stamp, _)| stamp) != last.stamp {
             return true;
         }
-        // A balanced orphan need not return to its last holder.
-        let is_orphan = last.stopping.map_or_else(
-            || self.may_be_dropped(&started.child, last, picture),
-            |reason| reason != "moving",
-        );
-        if (is_orphan && self.options.balances(&started.child))
-            || self.offers.has_since(&started.child, last.held)
-        {
+        if self.offers.has_since(&started.child, last.held) {
             return true;
         }
         let Some(from) = picture.hosts.get(&last.host) else { return true };
@@ -163,6 +152,12 @@ impl BoundedMovement {
     fn gained_since(&self, host: &Host, other: BootId, last: &Instance, picture: &Picture) -> bool {
         let in_flight = self.in_flight(picture);
         host.view.get(&other).is_none_or(|since| *since + in_flight >= last.held)
+    }
+}
+
+impl Counted for BoundedMovement {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -214,24 +209,33 @@ impl Law for BoundedMovement {
         let is_retained = |it: &Instance| {
             it.boot == started.boot && it.plan.huge && it.stopping == Some("paused")
         };
-        let restarts = picture.is_restart(&started.child, started.boot)
-            || (started.inherited.is_some() && last.is_some_and(is_retained));
-        if !restarts && self.is_not_owner(now, started, picture) {
-            return self.broken(
-                child,
-                format_args!("{} started a child that it does not own", started.host),
-            );
+        let restarts = Allowance::RestartInPlace
+            .when(picture.is_restart(&started.child, started.boot))
+            | Allowance::UnstoredState
+                .when(started.inherited.is_some() && last.is_some_and(is_retained));
+        let is_reserved = |(stamp, _): (Stamp, bool)| stamp.stage == Stage::Spent(started.boot);
+        let allowances = restarts
+            | Allowance::TemporaryChild.when(started.record.is_some_and(is_reserved))
+            | Allowance::FormerOwner.when(!self.is_not_owner(now, started, picture));
+        let host = &started.host;
+        if !self.ledger.accepts(started.owned, allowances) {
+            return self.broken(child, format_args!("{host} started a child that it does not own"));
         }
-        match last {
-            Some(last) if !restarts && !self.is_explained(started, last, picture) => self.broken(
-                child,
-                format_args!(
-                    "the child moved from {} to {} without a view change",
-                    last.host, started.host
-                ),
-            ),
-            _ => Ok(()),
+        let Some(last) = last.filter(|it| it.host != *host) else { return Ok(()) };
+        let is_orphan = match last.stopping {
+            Some(reason) => reason != "moving",
+            None => self.may_be_dropped(&started.child, last, picture),
+        };
+        let orphan =
+            Allowance::BalancedOrphan.when(is_orphan && self.options.balances(&started.child));
+        if self.ledger.accepts(self.is_explained(started, last, picture), restarts | orphan) {
+            return Ok(());
         }
+        let from = &last.host;
+        self.broken(
+            child,
+            format_args!("the child moved from {from} to {host} without a view change"),
+        )
     }
 }
 

@@ -19,7 +19,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
@@ -59,6 +59,7 @@ impl RestartHistory {
 
 #[derive(Debug)]
 pub(super) struct RestartIntensity {
+    ledger: Ledger,
     policy: RestartPolicy,
     start_within: Duration,
     knowledge: Knowledge,
@@ -74,6 +75,8 @@ struct Quarantine {
     boot: BootId,
     stamp: Option<Stamp>,
     since: Timestamp,
+    /// Whether the next holder may get no release with the failure counters.
+    may_be_lost: bool,
 }
 
 impl RestartIntensity {
@@ -84,7 +87,15 @@ impl RestartIntensity {
         let chains = BTreeMap::new();
         let due = BTreeMap::new();
         let quarantined = BTreeMap::new();
-        Self { policy, start_within, knowledge, chains, due, quarantined }
+        Self {
+            ledger: Ledger::default(),
+            policy,
+            start_within,
+            knowledge,
+            chains,
+            due,
+            quarantined,
+        }
     }
 
     fn on_start(
@@ -111,6 +122,7 @@ impl RestartIntensity {
             return Ok(());
         }
         let Some(end) = chain.ends.back() else { return Ok(()) };
+        self.ledger.count();
         let waited = now.since(*end);
         if waited >= self.policy.quarantine_retry {
             chain.starts.clear();
@@ -173,10 +185,13 @@ impl RestartIntensity {
                 .hosts
                 .get(&started.host)
                 .is_some_and(|it| it.view.get(&it.boot).is_some_and(|since| *since > before.since));
-        if (stays && is_unseen) || is_troubled || came_later {
+        if before.boot == started.boot || !is_same {
             return Ok(());
         }
-        if before.boot == started.boot || !is_same || is_over || is_restart || is_quorum {
+        let may_be_lost = before.may_be_lost || (stays && is_unseen) || is_troubled || came_later;
+        let allowances = Allowance::CountersLost.when(may_be_lost || is_quorum)
+            | Allowance::RestartInPlace.when(is_restart);
+        if self.ledger.accepts(is_over, allowances) {
             return Ok(());
         }
         let host = &started.host;
@@ -184,31 +199,30 @@ impl RestartIntensity {
         self.broken(Some(&started.child), what)
     }
 
-    /// Forgets the quarantines that this fact may legitimately end early.
+    /// Marks the quarantines that this fact may legitimately end early.
     fn release(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
-        match fact {
-            // A quarantined child has no instance, so the simulator cannot tell which member holds
-            // it.
-            Fact::Leaving { deadline: None, .. } | Fact::Cordon(_) => self.quarantined.clear(),
-            // There is no release if no other member can run the child.
-            Fact::Leaving { .. } if picture.hosts.values().filter(|it| !it.leaving).count() < 2 => {
-                self.quarantined.clear();
-            }
-            // A new quarantine may not be published before the drain's deadline.
-            Fact::Leaving { host, deadline: Some(deadline) } => {
-                let leaver = picture.hosts.get(host).map(|it| it.boot);
-                self.quarantined.retain(|_, it| {
-                    Some(it.boot) != leaver || it.since + PUBLISH_TIME <= now + *deadline
-                });
-            }
-            // The holder may see the change and drop the child before the next owner sees it.
-            Fact::Asked { .. } | Fact::Replied { .. } => {
-                let changes = picture.changes_by(fact);
-                self.quarantined.retain(|id, _| changes.iter().all(|(changed, _)| changed != id));
-            }
-            Fact::Stopped { .. } => {}
-            _ if fact.is_trouble() => self.quarantined.clear(),
-            _ => {}
+        for (child, quarantine) in &mut self.quarantined {
+            quarantine.may_be_lost |= match fact {
+                // A quarantined child has no instance, so the simulator cannot tell which member holds it.
+                Fact::Leaving { deadline: None, .. } | Fact::Cordon(_) => true,
+                // There is no release if no other member can run the child.
+                Fact::Leaving { .. }
+                    if picture.hosts.values().filter(|it| !it.leaving).count() < 2 =>
+                {
+                    true
+                }
+                // A new quarantine may not be published before the drain's deadline.
+                Fact::Leaving { host, deadline: Some(deadline) } => {
+                    picture.hosts.get(host).is_some_and(|it| it.boot == quarantine.boot)
+                        && now + *deadline < quarantine.since + PUBLISH_TIME
+                }
+                // The holder may see the change and drop the child before the next owner sees it.
+                Fact::Asked { .. } | Fact::Replied { .. } => {
+                    picture.changes_by(fact).iter().any(|(changed, _)| changed == child)
+                }
+                Fact::Stopped { .. } => false,
+                _ => fact.is_trouble(),
+            };
         }
     }
 
@@ -234,7 +248,7 @@ impl RestartIntensity {
         chain.ends.retain(|at| now.since(*at) < self.policy.window);
         if self.policy.intensity.is_some_and(|most| chain.ends.len() > most as usize) {
             let RestartHistory { stamp, .. } = *chain;
-            let quarantine = Quarantine { boot: ended.boot, stamp, since: now };
+            let quarantine = Quarantine { boot: ended.boot, stamp, since: now, may_be_lost: false };
             self.quarantined.insert(child.clone(), quarantine);
         }
     }
@@ -247,7 +261,8 @@ impl RestartIntensity {
                 one.boot == boot && one.run == run && one.ready.is_none() && one.stopping.is_none()
             });
             let Some(hangs) = hangs else { continue };
-            if picture.is_stalled(&hangs.host, now, self.start_within * 2) {
+            let is_stalled = picture.is_stalled(&hangs.host, now, self.start_within * 2);
+            if self.ledger.accepts(false, Allowance::StalledProcess.when(is_stalled)) {
                 self.due.insert((now + self.start_within, child), (boot, run));
             } else {
                 let within = self.start_within;
@@ -258,6 +273,12 @@ impl RestartIntensity {
             }
         }
         Ok(())
+    }
+}
+
+impl Counted for RestartIntensity {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -296,11 +317,10 @@ impl Law for RestartIntensity {
                 }
                 // Failures do not count while the member leaves (R4), and unreachable members never
                 // learn of them. If a member cannot start the child, they count only there (R11).
-                if !all_reachable(picture)
-                    || how.starts_with("cannot be started")
-                    || picture.hosts.get(host).is_some_and(|host| host.leaving)
-                {
-                    self.quarantined.remove(child);
+                if let Some(quarantine) = self.quarantined.get_mut(child) {
+                    quarantine.may_be_lost |= !all_reachable(picture)
+                        || how.starts_with("cannot be started")
+                        || picture.hosts.get(host).is_some_and(|host| host.leaving);
                 }
             }
             Fact::Views { host, .. } | Fact::Jumped { host, .. } => {

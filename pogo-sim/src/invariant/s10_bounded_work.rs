@@ -6,8 +6,12 @@ use std::time::Duration;
 use pogo_core::{id::MemberName, time::Timestamp};
 use rustc_hash::FxHashMap;
 
-use super::{Law, Violation};
-use crate::{observed_state::Picture, steady_state::STRIKES, trace_event::Fact};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
+use crate::{
+    observed_state::Picture,
+    steady_state::{Rest, STRIKES},
+    trace_event::Fact,
+};
 
 /// A node's output budget per second: a fixed amount, plus an amount per input and per child.
 const EFFECTS: u64 = 2_048;
@@ -26,8 +30,11 @@ struct Second {
 
 #[derive(Debug)]
 pub(super) struct BoundedWork {
+    ledger: Ledger,
     timer_inputs: u64,
     rests: bool,
+    /// The reasons why a child may be retried in steady state.
+    retries: Allowances,
     children: u64,
     seconds: FxHashMap<MemberName, Second>,
 }
@@ -39,7 +46,20 @@ impl BoundedWork {
         let each_second =
             |every: Duration| 1_000 / u64::try_from(every.as_millis().max(1)).unwrap_or(1);
         let timer_inputs = 2 * each_second(sync) + 2 * each_second(window / 8);
-        Self { timer_inputs, rests: false, children: 0, seconds: FxHashMap::default() }
+        Self {
+            ledger: Ledger::default(),
+            timer_inputs,
+            rests: false,
+            retries: Allowances::NONE,
+            children: 0,
+            seconds: FxHashMap::default(),
+        }
+    }
+}
+
+impl Counted for BoundedWork {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -52,11 +72,16 @@ impl Law for BoundedWork {
         true
     }
 
+    fn at_rest(&mut self, _: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
+        let is_struck = rest.picture.strikes.values().any(|boots| boots.len() >= STRIKES);
+        self.retries = Allowance::CrashedAtStart.when(is_struck)
+            | Allowance::CrashSuspect.when(!rest.oracle.suspects.is_empty());
+        Ok(())
+    }
+
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         if let Fact::Phase(phase) = fact {
-            // A quarantined child may be retried at any time (R11).
-            let is_struck = picture.strikes.values().any(|boots| boots.len() >= STRIKES);
-            self.rests = *phase == "quiet" && !is_struck;
+            self.rests = *phase == "quiet";
             self.seconds.clear();
         }
         self.rests &= !fact.is_trouble();
@@ -72,11 +97,14 @@ impl Law for BoundedWork {
         second.effects += *outputs as u64;
         let inputs = second.inputs;
         let effects = second.effects;
+        self.ledger.count();
         if effects > EFFECTS + EACH_INPUT * inputs + EACH_CHILD * self.children {
             let what = format_args!("{host} made {effects} outputs from {inputs} inputs in 1 s");
             return self.broken(None, what);
         }
-        if self.rests && picture.failures.is_empty() && inputs > IDLE_INPUTS + self.timer_inputs {
+        let allowances = self.retries | Allowance::FailingChild.when(!picture.failures.is_empty());
+        if self.rests && !self.ledger.accepts(inputs <= IDLE_INPUTS + self.timer_inputs, allowances)
+        {
             return self
                 .broken(None, format_args!("{host} handled {inputs} inputs in one idle second"));
         }

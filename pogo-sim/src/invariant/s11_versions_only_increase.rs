@@ -4,7 +4,7 @@
 //! Also, no view contains two processes with the same name, because placement would treat them as
 //! one member (R13).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use pogo_core::{
     id::{BootId, ChildId, Incarnation, MemberName},
@@ -12,29 +12,43 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct Monotone {
-    /// The latest incarnation that each process has seen of each other process.
-    told: BTreeMap<(BootId, BootId), Incarnation>,
+    ledger: Ledger,
+    /// The latest incarnation that each process has seen of each other process, and whether data was lost since.
+    told: BTreeMap<(BootId, BootId), (Incarnation, bool)>,
     /// The record that each process had for each child at the last steady-state check.
     known: BTreeMap<(BootId, ChildId), Stamp>,
-    /// The member name of each process.
-    names: BTreeMap<BootId, MemberName>,
+    /// The member name of each process, and whether data was lost since its start.
+    names: BTreeMap<BootId, (MemberName, bool)>,
     /// The member name used by each extra host that runs a duplicate of a member.
     machines: BTreeMap<MemberName, MemberName>,
 }
 
 impl Monotone {
     fn check_view(&self, host: &MemberName, members: &[BootId]) -> Result<(), Violation> {
-        let mut seen = BTreeSet::new();
-        let mut names = members.iter().filter_map(|boot| self.names.get(boot));
-        match names.find(|name| !seen.insert(*name)) {
-            Some(name) => self.broken(None, format_args!("{host} sees two processes named {name}")),
-            None => Ok(()),
+        let mut seen = BTreeMap::new();
+        for (name, is_lost) in members.iter().filter_map(|boot| self.names.get(boot)) {
+            let is_unique = !seen.contains_key(name);
+            let are_others_lost = seen.entry(name).or_insert(*is_lost);
+            if !self
+                .ledger
+                .accepts(is_unique, Allowance::DataLoss.when(*is_lost || *are_others_lost))
+            {
+                return self.broken(None, format_args!("{host} sees two processes named {name}"));
+            }
+            *are_others_lost &= is_lost;
         }
+        Ok(())
+    }
+}
+
+impl Counted for Monotone {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -48,27 +62,28 @@ impl Law for Monotone {
             // After data loss, incarnations may restart and the store no longer knows which process
             // has a name.
             Fact::DataLost { .. } => {
-                self.told.clear();
-                self.names.clear();
+                self.told.values_mut().for_each(|(_, is_lost)| *is_lost = true);
+                self.names.values_mut().for_each(|(_, is_lost)| *is_lost = true);
             }
             Fact::Twin { host, name } => drop(self.machines.insert(host.clone(), name.clone())),
             Fact::Booted { host, boot } => {
                 let name = self.machines.get(host).unwrap_or(host);
-                self.names.insert(*boot, name.clone());
+                self.names.insert(*boot, (name.clone(), false));
             }
             Fact::Views { host, members } => return self.check_view(host, members),
             _ => {}
         }
         let Fact::Sees { host, boot, incarnation, status: Some(_) } = fact else { return Ok(()) };
         let Some(reader) = picture.hosts.get(host) else { return Ok(()) };
-        let before = self.told.insert((reader.boot, *boot), *incarnation);
-        match before {
-            Some(before) if *incarnation < before => self.broken(
-                None,
-                format_args!("{host} saw incarnation {incarnation} of {boot:?} after {before}"),
-            ),
-            _ => Ok(()),
+        let before = self.told.insert((reader.boot, *boot), (*incarnation, false));
+        let Some((before, is_lost)) = before else { return Ok(()) };
+        if self.ledger.accepts(before <= *incarnation, Allowance::DataLoss.when(is_lost)) {
+            return Ok(());
         }
+        self.broken(
+            None,
+            format_args!("{host} saw incarnation {incarnation} of {boot:?} after {before}"),
+        )
     }
 
     fn at_rest(&mut self, _: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
@@ -77,6 +92,7 @@ impl Law for Monotone {
             for (child, known) in &node.known {
                 let Some((stamp, _)) = known.record else { continue };
                 let before = self.known.insert((boot, child.clone()), stamp);
+                self.ledger.count();
                 if before > Some(stamp) {
                     return self.broken(
                         Some(child),

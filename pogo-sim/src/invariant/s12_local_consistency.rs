@@ -2,15 +2,25 @@
 
 use pogo_core::time::Timestamp;
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, trace_event::Fact};
 
-#[derive(Debug)]
-pub(super) struct LocalConsistency;
+pub(crate) const LOCAL_CONSISTENCY: &str = "S12 local consistency";
+
+#[derive(Debug, Default)]
+pub(super) struct LocalConsistency {
+    ledger: Ledger,
+}
+
+impl Counted for LocalConsistency {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
 
 impl Law for LocalConsistency {
     fn name(&self) -> &'static str {
-        "S12 local consistency"
+        LOCAL_CONSISTENCY
     }
 
     fn on_fact(&mut self, _: Timestamp, fact: &Fact, _: &Picture) -> Result<(), Violation> {
@@ -27,7 +37,7 @@ mod tests {
 
     #[test]
     fn failed_self_check_is_a_violation() {
-        let mut world = World::of(LocalConsistency, &["a"]);
+        let mut world = World::of(LocalConsistency::default(), &["a"]);
         world.starts("a", 1).unwrap();
         let what = "a run and its phase disagree".to_owned();
         assert!(world.see(&Fact::NodeBroke { host: name("a"), what }).is_err());

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{id::MemberName, record::Stage, spec::Restart, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::Picture,
     trace_event::{Fact, Started},
@@ -21,6 +21,7 @@ const LATE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct LegalEffects {
+    ledger: Ledger,
     /// The deadline of each draining member.
     drains: BTreeMap<MemberName, Timestamp>,
 }
@@ -52,14 +53,22 @@ impl LegalEffects {
         // A child whose state is too large to store continues on its member, whatever stopped it (R30).
         let last = picture.last.get(&started.child).filter(|it| it.boot == started.boot);
         let has_unstored_state = started.inherited.is_some() && last.is_some_and(|it| it.plan.huge);
-        let restarts = has_unstored_state || picture.is_restart(&started.child, started.boot);
-        if host.leaving && !restarts && !self.is_spent(now, started) {
+        let allowances = Allowance::UnstoredState.when(has_unstored_state)
+            | Allowance::RestartInPlace.when(picture.is_restart(&started.child, started.boot))
+            | Allowance::TemporaryChild.when(self.is_spent(now, started));
+        if !self.ledger.accepts(!host.leaving, allowances.when(host.leaving)) {
             return self.broken(child, format_args!("{name} started the child while leaving"));
         }
         if picture.of(&started.child).iter().any(|other| other.host == *name) {
             return self.broken(child, format_args!("{name} has an instance already"));
         }
         Ok(())
+    }
+}
+
+impl Counted for LegalEffects {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -79,6 +88,7 @@ impl Law for LegalEffects {
                 Ok(())
             }
             Fact::StopAsked { host, child, run, reason } => {
+                self.ledger.count();
                 let known = picture.of(child).iter().find(|i| i.host == *host && i.run == *run);
                 match known {
                     None => self.broken(

@@ -15,7 +15,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
     oracle::Oracle,
@@ -36,6 +36,7 @@ struct Leaver {
 
 #[derive(Debug)]
 pub(super) struct Drain {
+    ledger: Ledger,
     handover: Duration,
     slack: Duration,
     leavers: BTreeMap<MemberName, Leaver>,
@@ -47,7 +48,13 @@ pub(super) struct Drain {
 impl Drain {
     /// Creates the invariant. A member waits up to `handover` for the final writes of its children.
     pub(super) fn new(handover: Duration, slack: Duration) -> Self {
-        Self { handover, slack, leavers: BTreeMap::new(), terminated: BTreeMap::new() }
+        Self {
+            ledger: Ledger::default(),
+            handover,
+            slack,
+            leavers: BTreeMap::new(),
+            terminated: BTreeMap::new(),
+        }
     }
 
     fn begin(
@@ -57,7 +64,7 @@ impl Drain {
         deadline: Option<Duration>,
         picture: &Picture,
     ) {
-        let here: Vec<_> = on(host, picture).collect();
+        let here: Vec<_> = on(host, picture).filter(|(_, it)| !it.is_blocked()).collect();
         let longest = here.iter().map(|(_, one)| one.plan.grace).max().unwrap_or_default();
         let given = deadline.unwrap_or_default() + longest * 2 + self.handover;
         let until = now + given + FINAL_WRITES + self.slack;
@@ -82,20 +89,32 @@ impl Drain {
         }
     }
 
+    /// Returns a child that a member should have stopped before it left.
+    fn remaining_child<'a>(
+        &self,
+        host: &'a MemberName,
+        picture: &'a Picture,
+    ) -> Option<&'a ChildId> {
+        self.ledger.count();
+        let is_excused = |it: &Instance| {
+            self.ledger.accepts(false, Allowance::BlockedInstance.when(it.is_blocked()))
+        };
+        on(host, picture).find(|(_, it)| !is_excused(it)).map(|(child, _)| child)
+    }
+
     fn check_drained(
         &self,
         host: &MemberName,
         named: [&[ChildId]; 3],
         picture: &Picture,
     ) -> Result<(), Violation> {
-        if let Some((child, _)) = on(host, picture).next() {
+        if let Some(child) = self.remaining_child(host, picture) {
             return self
                 .broken(Some(child), format_args!("{host} is drained and still runs the child"));
         }
         let Some(leaver) = self.leavers.get(host) else { return Ok(()) };
-        if picture.divided || picture.disturbed >= leaver.since {
-            return Ok(());
-        }
+        let fault =
+            Allowance::DrainDuringFault.when(picture.divided || picture.disturbed >= leaver.since);
         let boot = picture.hosts.get(host).map(|host| host.boot);
         let gave_up = |child: &ChildId| {
             let ended = boot.and_then(|boot| picture.ended.get(&(child.clone(), boot)));
@@ -103,17 +122,29 @@ impl Drain {
             matches!(told, Some("moving" | "draining" | "supervisor stopped"))
         };
         let named = named.concat();
-        let mut hidden = leaver.ran.iter().filter(|child| gave_up(child) && !named.contains(child));
+
         let is_ending = |child: &ChildId| {
             picture.open.values().flatten().any(|(id, wanted)| id == child && wanted.is_none())
         };
-        match hidden.find(|child| !is_ending(child)) {
+        let is_accounted_for = |child| {
+            self.ledger.accepts(
+                named.contains(child),
+                fault | Allowance::EndedChild.when(is_ending(child)),
+            )
+        };
+        match leaver.ran.iter().find(|child| gave_up(child) && !is_accounted_for(child)) {
             Some(child) => self.broken(
                 Some(child),
                 format_args!("{host} omitted the child from its drain result"),
             ),
             None => Ok(()),
         }
+    }
+}
+
+impl Counted for Drain {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -148,7 +179,7 @@ impl Law for Drain {
             }
             Fact::Stopped { host } => {
                 self.leavers.remove(host);
-                if let Some((child, _)) = on(host, picture).next() {
+                if let Some(child) = self.remaining_child(host, picture) {
                     return self.broken(
                         Some(child),
                         format_args!("{host} left while the child was running"),
@@ -176,15 +207,13 @@ impl Law for Drain {
     }
 }
 
-/// Returns the instances on a member, except blocked ones, which end only with the process.
+/// Returns the instances on a member.
 fn on<'a>(
     host: &'a MemberName,
     picture: &'a Picture,
 ) -> impl Iterator<Item = (&'a ChildId, &'a Instance)> {
     let all = picture.instances.iter();
-    all.filter_map(move |(child, all)| {
-        Some((child, all.iter().find(|one| one.host == *host && !one.is_blocked())?))
-    })
+    all.filter_map(move |(child, all)| Some((child, all.iter().find(|one| one.host == *host)?)))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation, knowledge::sees};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation, knowledge::sees};
 use crate::{
     observed_state::{Instance, Picture},
     plan::roles::votes,
@@ -29,6 +29,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct Quorum {
+    ledger: Ledger,
     window: Duration,
     slack: Duration,
     /// Whether a second process was ever started under an existing member name.
@@ -47,11 +48,21 @@ impl Quorum {
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
         let ended_among = BTreeMap::new();
         let due = BTreeMap::new();
-        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, ended_among, due }
+        Self {
+            ledger: Ledger::default(),
+            window,
+            slack,
+            has_twins: false,
+            elected: Timestamp::ZERO,
+            ended_among,
+            due,
+        }
     }
 
-    fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
-        one.is_blocked() || picture.is_stalled(&one.host, now, self.lingers(one))
+    /// Returns the reasons why an instance may outlive its quorum.
+    fn allowances(&self, one: &Instance, now: Timestamp, picture: &Picture) -> Allowances {
+        Allowance::BlockedInstance.when(one.is_blocked())
+            | Allowance::StalledProcess.when(picture.is_stalled(&one.host, now, self.lingers(one)))
     }
 
     /// Returns how long an instance may keep running after its member is isolated.
@@ -108,8 +119,11 @@ impl Quorum {
         while let Some(entry) = self.due.first_entry().filter(|it| it.key().0 < now) {
             let ((_, child), (boot, run)) = entry.remove_entry();
             let mut all = picture.of(&child).iter();
-            let left = all.find(|one| one.boot == boot && one.run == run);
-            if let Some(one) = left.filter(|one| !self.is_excused(one, now, picture)) {
+            let Some(one) = all.find(|one| one.boot == boot && one.run == run) else {
+                self.ledger.count();
+                continue;
+            };
+            if !self.ledger.accepts(false, self.allowances(one, now, picture)) {
                 let host = &one.host;
                 return self
                     .broken(Some(&child), format_args!("{host} runs the child without a quorum"));
@@ -121,6 +135,12 @@ impl Quorum {
 
 fn voters(picture: &Picture) -> usize {
     picture.hosts.keys().filter(|it| votes(it)).count()
+}
+
+impl Counted for Quorum {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
 }
 
 impl Law for Quorum {
@@ -148,6 +168,7 @@ impl Law for Quorum {
             | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
+                self.ledger.count();
                 if !votes(&started.host) {
                     let what =
                         format_args!("the child started on {}, which does not vote", started.host);
@@ -155,10 +176,11 @@ impl Law for Quorum {
                 }
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
+                    let allowances = self.allowances(one, now, picture)
+                        | Allowance::DuplicateVoter.when(self.are_too_many(one, now, picture))
+                        | Allowance::ClockJump.when(self.is_early(started, one, now, picture));
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
-                        && !self.is_excused(one, now, picture)
-                        && !self.are_too_many(one, now, picture)
-                        && !self.is_early(started, one, now, picture)
+                        && !self.ledger.accepts(false, allowances)
                 });
                 if let Some(other) = other {
                     let host = &started.host;

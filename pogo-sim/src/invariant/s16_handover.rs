@@ -13,6 +13,8 @@
 //! handover. It needs only the states that its member must know. A restart in place also ignores
 //! the state of a duplicate that started later, because neither state derives from the other.
 //!
+//! An operator's replacement excuses the earlier states only for an instance that inherits it (R41).
+//!
 //! Only handovers since the last fault are checked, and none from a member that the successor has
 //! wrongly declared failed.
 
@@ -25,7 +27,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, PROBE_TIMEOUT, is_falsely_suspected, lag},
 };
 use crate::{
@@ -66,20 +68,11 @@ struct StateHistory {
     has_alarm: bool,
     /// Whether a list has pruned the child.
     is_pruned: bool,
+    /// When an operator last sent each new state. The write may fail.
+    replacements: BTreeMap<u64, Timestamp>,
 }
 
 impl StateHistory {
-    /// Records that an operator writes the state `number`, which may be a checkpoint and may replace every earlier one.
-    fn replace(&mut self, number: u64, at: Timestamp) {
-        self.owed = None;
-        self.has_checkpoints = true;
-        self.states.iter_mut().for_each(|it| it.is_lost = true);
-        let by = BootId::from_random(0);
-        let state =
-            State { number, at, by, began: at, used: None, is_lost: true, is_unstored: false };
-        self.states.push(state);
-    }
-
     /// Records a `HandoverLost` event. The event names no state, so it covers the latest state, the
     /// reporter's own latest state and those that it could not store, and all consumed states.
     fn lose(&mut self, reporter: Option<BootId>) {
@@ -99,6 +92,7 @@ impl StateHistory {
 
 #[derive(Debug)]
 pub(super) struct HandedOver {
+    ledger: Ledger,
     knowledge: Knowledge,
     view_settle: Duration,
     histories: BTreeMap<ChildId, StateHistory>,
@@ -106,7 +100,12 @@ pub(super) struct HandedOver {
 
 impl HandedOver {
     pub(super) fn new(knowledge: Knowledge) -> Self {
-        Self { knowledge, view_settle: Duration::MAX, histories: BTreeMap::new() }
+        Self {
+            ledger: Ledger::default(),
+            knowledge,
+            view_settle: Duration::MAX,
+            histories: BTreeMap::new(),
+        }
     }
 
     /// Sets the longest time that members wait for their views to agree.
@@ -120,69 +119,107 @@ impl HandedOver {
         started: &Started,
         picture: &Picture,
     ) -> Result<(), Violation> {
-        let child = Some(&started.child);
-        let host = &started.host;
-        let history = self.histories.entry(started.child.clone()).or_default();
-        let owed = history.owed.take();
-        let is_race = is_race(now, started, picture, &self.knowledge, self.view_settle);
-        let is_fault_free = |since| !is_race && self.knowledge.is_connected_since(since, picture);
-        let decided = now.earlier_by(started.decided);
-        let is_suspected = |boot| is_falsely_suspected(started.boot, boot, decided, picture);
-        let is_restart = picture.is_restart(&started.child, started.boot);
-        let is_second = !picture.of(&started.child).is_empty();
-        let late = lag(started.boot, now, picture);
-        let may_be_under_way = is_restart || is_second || !late.is_zero();
-        let is_known = |by, at| {
-            !may_be_under_way || self.knowledge.must_know(started.boot, by, at, now, picture)
-        };
-        let Some(number) = started.inherited else {
-            return match owed.filter(|(_, at, by)| is_known(*by, *at)) {
-                Some((owed, at, by)) if is_fault_free(at) && !is_suspected(by) => self
-                    .broken(child, format_args!("{host} started the child without state {owed}")),
-                _ => Ok(()),
-            };
-        };
-        let Some(at) = history.states.iter().position(|state| state.number == number) else {
-            return self.broken(
-                child,
-                format_args!("{host} inherited state {number}, which was never written"),
-            );
-        };
-        let is_of_a_second =
-            |state: &State| is_restart && state.by != started.boot && decided < state.began;
-        let mut later = history.states.iter().filter(|state| state.number > number);
-        let newer = later.rfind(|state| !state.is_lost && !is_of_a_second(state));
-        let newer = newer.map(|state| (state.number, state.at, state.by));
-        let used = history.states.get(at).and_then(|state| state.used);
-        history.given.push((Instance::new(now, started), number));
-        let newer = newer
-            .filter(|(_, at, by)| is_fault_free(*at) && is_known(*by, *at) && !is_suspected(*by));
-        if let Some((newer, ..)) = newer {
-            return self.broken(
-                child,
-                format_args!("{host} inherited state {number}, but {newer} is newer"),
-            );
+        let mut history = self.histories.remove(&started.child).unwrap_or_default();
+        let result = self
+            .check_latest(now, started, &history, picture)
+            .and_then(|()| self.check_unused(now, started, &history, picture));
+        history.owed = None;
+        if let Some(number) = started.inherited {
+            history.given.push((Instance::new(now, started), number));
+            // An operator's state may be a checkpoint, and so are then the states that follow it.
+            history.has_checkpoints |= history.replacements.contains_key(&number);
         }
-        let mut others = picture.of(&started.child).iter();
+        self.histories.insert(started.child.clone(), history);
+        result
+    }
 
-        // The consumer marks a state as used. The starter may miss that mark if it suspects the
-        // consumer, or if the consumer shut down before the mark was replicated and reported the
-        // loss.
-        let is_unknown = others.any(|one| is_suspected(one.boot))
-            || (is_cut_short(started, used, picture)
-                && history.states.get(at).is_some_and(|state| state.is_lost));
-        match used.filter(|_| !is_unknown && !history.has_checkpoints) {
-            Some((by, used))
-                if is_fault_free(used)
-                    && ((!is_second && late.is_zero()) || is_known(by, used)) =>
-            {
-                self.broken(
-                    child,
-                    format_args!("{host} inherited state {number}, which was used at {used:?}"),
-                )
-            }
-            _ => Ok(()),
+    /// Returns the reasons why any start may miss an entry that was `written` at that time.
+    fn allowances(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        written: Timestamp,
+        picture: &Picture,
+    ) -> Allowances {
+        let is_race = is_race(now, started, picture, &self.knowledge, self.view_settle);
+        Allowance::StateAfterFault.when(!self.knowledge.is_connected_since(written, picture))
+            | Allowance::StateInFlight.when(is_race)
+    }
+
+    /// Checks that an instance inherits the latest state that is not lost.
+    fn check_latest(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        history: &StateHistory,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        let Started { host, boot, child, inherited, .. } = started;
+        let decided = now.earlier_by(started.decided);
+        let is_restart = picture.is_restart(child, *boot);
+        let is_of_duplicate = |it: &State| is_restart && it.by != *boot && decided < it.began;
+        let required = if inherited.is_some() {
+            let states = history.states.iter().filter(|it| !it.is_lost && !is_of_duplicate(it));
+            states.map(|it| (it.number, it.at, it.by)).max()
+        } else {
+            history.owed
+        };
+        let Some((latest, at, by)) = required else { return Ok(()) };
+
+        let is_in_flight = (is_restart || may_be_under_way(now, started, picture))
+            && !self.knowledge.must_know(*boot, by, at, now, picture);
+        let replaced = inherited.and_then(|it| history.replacements.get(&it));
+
+        let allowances = self.allowances(now, started, at, picture)
+            | Allowance::StateInFlight.when(is_in_flight)
+            | Allowance::DeclaredFailed.when(is_falsely_suspected(*boot, by, decided, picture))
+            | Allowance::ReplacedState.when(replaced >= Some(&at));
+        if self.ledger.accepts(*inherited >= Some(latest), allowances) {
+            return Ok(());
         }
+        let what = match inherited {
+            Some(number) => format!("inherited state {number}, but {latest} is newer"),
+            None => format!("started the child without state {latest}"),
+        };
+        self.broken(Some(child), format_args!("{host} {what}"))
+    }
+
+    /// Checks that the inherited state exists, and that no earlier instance has consumed it.
+    fn check_unused(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        history: &StateHistory,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        let Started { host, boot, child, .. } = started;
+        let Some(number) = started.inherited.filter(|it| !history.replacements.contains_key(it))
+        else {
+            return Ok(());
+        };
+        let Some(state) = history.states.iter().find(|it| it.number == number) else {
+            let what = format_args!("{host} inherited state {number}, which was never written");
+            return self.broken(Some(child), what);
+        };
+        let Some((by, used)) = state.used.filter(|_| !history.has_checkpoints) else {
+            return Ok(());
+        };
+
+        // The consumer marks the state as used, and the starter may miss that mark.
+        let decided = now.earlier_by(started.decided);
+        let is_suspected = |it: &Instance| is_falsely_suspected(*boot, it.boot, decided, picture);
+        let is_in_flight = may_be_under_way(now, started, picture)
+            && !self.knowledge.must_know(*boot, by, used, now, picture);
+        let allowances = self.allowances(now, started, used, picture)
+            | Allowance::StateInFlight.when(is_in_flight)
+            | Allowance::DeclaredFailed.when(picture.of(child).iter().any(is_suspected))
+            | Allowance::UnmarkedState
+                .when(state.is_lost && is_cut_short(started, state.used, picture));
+        if self.ledger.accepts(false, allowances) {
+            return Ok(());
+        }
+        let what = format_args!("{host} inherited state {number}, which was used at {used:?}");
+        self.broken(Some(child), what)
     }
 
     /// Records a stop request. A child that is started again afterwards has no state.
@@ -211,7 +248,9 @@ impl HandedOver {
         // The state of a superseded instance goes to the survivor, not to a new instance (S20).
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
         // If the child uses checkpoints or alarms, a new instance may inherit that state too, but need not.
-        let kept_back = (is_absorbed && !history.has_checkpoints && !history.has_alarm)
+        let may_be_entry =
+            history.has_checkpoints || history.has_alarm || !history.replacements.is_empty();
+        let kept_back = (is_absorbed && !may_be_entry)
             || told == "ownership lost"
             || (told == "terminated" && !history.is_pruned);
         let Some(number) = state.filter(|_| !kept_back) else { return };
@@ -232,6 +271,11 @@ impl HandedOver {
             history.owed = Some((number, now, ended.boot));
         }
     }
+}
+
+/// Returns whether a start may have read its state earlier, because it is a duplicate or its process is slow.
+fn may_be_under_way(now: Timestamp, started: &Started, picture: &Picture) -> bool {
+    !picture.of(&started.child).is_empty() || !lag(started.boot, now, picture).is_zero()
 }
 
 /// Returns whether the starter and the previous holder may both have considered themselves the
@@ -263,6 +307,12 @@ fn is_cut_short(started: &Started, used: Option<(BootId, Timestamp)>, picture: &
         })
 }
 
+impl Counted for HandedOver {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for HandedOver {
     fn name(&self) -> &'static str {
         "S16 handover"
@@ -289,9 +339,9 @@ impl Law for HandedOver {
                 it.used = None;
             });
         }
-        // S30 decides when a start must not inherit an earlier state.
+        // S30 decides when a start must inherit the new state.
         if let Observation::Replacing { child, state } = observation {
-            self.histories.entry(child.clone()).or_default().replace(*state, now);
+            self.histories.entry(child.clone()).or_default().replacements.insert(*state, now);
         }
         if let Observation::CheckpointRequested(it) = observation {
             let history = self.histories.entry(it.child.clone()).or_default();
@@ -455,6 +505,20 @@ mod tests {
         let mut world = world();
         world.exits("a", 1).unwrap();
         assert!(begins(&mut world, "b", 1, Some(9)).is_err());
+    }
+
+    #[test]
+    fn attempted_replacement_excuses_only_the_start_that_inherits_it() {
+        for (inherited, holds) in
+            [(None, false), (Some(7), false), (Some(8), true), (Some(9), true)]
+        {
+            let mut world = world();
+            hands_over(&mut world, "a", 1, 7);
+            begins(&mut world, "b", 1, Some(7)).unwrap();
+            hands_over(&mut world, "b", 1, 9);
+            world.observe(&Observation::Replacing { child: child(), state: 8 }).unwrap();
+            assert_eq!(begins(&mut world, "a", 2, inherited).is_ok(), holds, "{inherited:?}");
+        }
     }
 
     #[test]

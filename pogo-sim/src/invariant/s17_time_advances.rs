@@ -4,7 +4,7 @@
 use pogo_core::{id::MemberName, time::Timestamp};
 use rustc_hash::FxHashMap;
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{observed_state::Picture, trace_event::Fact};
 
 /// The maximum number of timeouts of one node at one instant.
@@ -26,8 +26,15 @@ struct Moment {
 
 #[derive(Debug, Default)]
 pub(super) struct TimeAdvances {
+    ledger: Ledger,
     moments: FxHashMap<MemberName, Moment>,
     children: usize,
+}
+
+impl Counted for TimeAdvances {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
 }
 
 impl Law for TimeAdvances {
@@ -41,6 +48,7 @@ impl Law for TimeAdvances {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         let Fact::Handled { host, input, outputs, .. } = fact else { return Ok(()) };
+        self.ledger.count();
         self.children = self.children.max(picture.instances.len() + picture.last.len());
         if *outputs > OUTPUTS + OUTPUTS_PER_CHILD * self.children {
             return self.broken(None, format_args!("{host}: {input} caused {outputs} outputs"));

@@ -10,7 +10,9 @@ use std::{
 
 use pogo_core::{id::ChildId, record::Stamp, time::Timestamp};
 
-use super::{Law, Violation, knowledge::Knowledge, rebalancing::Offers};
+use super::{
+    Allowance, Counted, Law, Ledger, Violation, knowledge::Knowledge, rebalancing::Offers,
+};
 use crate::{
     observation::Observation,
     observed_state::{Instance, Picture},
@@ -29,6 +31,7 @@ struct Asked {
 
 #[derive(Debug)]
 pub(super) struct NoHarm {
+    ledger: Ledger,
     start_timeout: Duration,
     knowledge: Knowledge,
     window: Duration,
@@ -46,6 +49,7 @@ impl NoHarm {
     /// Creates the invariant. A lease renewal or probe response is valid for `window`.
     pub(super) fn new(start_timeout: Duration, knowledge: Knowledge, window: Duration) -> Self {
         Self {
+            ledger: Ledger::default(),
             start_timeout,
             knowledge,
             window,
@@ -57,12 +61,14 @@ impl NoHarm {
         }
     }
 
+    /// Returns whether a stop has a valid cause. `has_fault` says whether to accept those that need a fault.
     fn is_explained(
         &self,
         now: Timestamp,
         child: &ChildId,
         one: &Instance,
         reason: &str,
+        has_fault: bool,
         picture: &Picture,
     ) -> bool {
         let asked = self.asked.get(child);
@@ -72,7 +78,7 @@ impl NoHarm {
         let asked_since = is_open
             || asked
                 .is_some_and(|it| one.since <= it.last + self.knowledge.round_trips(2, picture));
-        let has_fault = !self.knowledge.is_stable_since(one.since, picture);
+
         let cordoned = picture.cordoned.values().max().copied().unwrap_or_default();
         // A move may queue behind other moves (R7), so count from when the member first took the
         // child.
@@ -95,10 +101,15 @@ impl NoHarm {
             "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
             "moving" if self.offers.has_since(child, one.held) => true,
-            // At this delay, too few responses arrive in time to keep a lease or quorum.
-            "ownership lost" if picture.delay * 4 >= self.window => true,
+
             _ => leaving || shifted || has_fault,
         }
+    }
+}
+
+impl Counted for NoHarm {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -158,7 +169,14 @@ impl Law for NoHarm {
                 let Some(one) = all.find(|one| one.host == *host && one.run == *run) else {
                     return Ok(());
                 };
-                if !self.is_explained(now, child, one, reason, picture) {
+                let is_explained =
+                    |has_fault| self.is_explained(now, child, one, reason, has_fault, picture);
+                let has_fault = !self.knowledge.is_stable_since(one.since, picture);
+                // At this delay, too few responses arrive in time to keep a lease or quorum.
+                let is_slow = picture.delay * 4 >= self.window && *reason == "ownership lost";
+                let allowances =
+                    Allowance::StopAfterFault.when(is_slow || (has_fault && is_explained(true)));
+                if !self.ledger.accepts(is_explained(false), allowances) {
                     return self.broken(
                         Some(child),
                         format_args!("{host} stopped the child ({reason}) without a valid cause"),

@@ -1,8 +1,8 @@
 //! S20: the state of a superseded instance reaches the surviving instance, or the loss is reported
 //! (R8, R9).
 //!
-//! The check is skipped if a fault occurs meanwhile, a client changes the child, or the survivor
-//! stops first. It is also skipped with three instances, because the simulator cannot tell which
+//! The check is excused if a fault occurs meanwhile, a client changes the child, or the survivor
+//! stops first. It is also excused with three instances, because the simulator cannot tell which
 //! one is the survivor.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +13,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
@@ -26,10 +26,14 @@ use crate::{
 struct PendingState {
     state: u64,
     to: (MemberName, RunId),
+    /// Whether the survivor has received the state, or its loss was reported.
+    is_settled: bool,
+    allowances: Allowances,
 }
 
 #[derive(Debug)]
 pub(super) struct Absorbed {
+    ledger: Ledger,
     knowledge: Knowledge,
     owed: BTreeMap<ChildId, PendingState>,
     /// The delivery deadline of each state, earliest first.
@@ -45,6 +49,7 @@ pub(super) struct Absorbed {
 impl Absorbed {
     pub(super) fn new(knowledge: Knowledge) -> Self {
         Self {
+            ledger: Ledger::default(),
             knowledge,
             owed: BTreeMap::new(),
             due: VecDeque::new(),
@@ -52,6 +57,10 @@ impl Absorbed {
             ended: BTreeMap::new(),
             lost: None,
         }
+    }
+
+    fn pending(&mut self, child: &ChildId) -> Option<&mut PendingState> {
+        self.owed.get_mut(child).filter(|it| !it.is_settled)
     }
 
     /// Records the exit of an instance. A newer state replaces one that is still in transit.
@@ -63,8 +72,11 @@ impl Absorbed {
         state: Option<u64>,
         picture: &Picture,
     ) {
-        let is_survivor = (ended.host.clone(), ended.run);
-        self.owed.retain(|id, owed| id != child || (owed.to != is_survivor && state.is_none()));
+        if let Some(owed) = self.pending(child)
+            && (state.is_some() || owed.to == (ended.host.clone(), ended.run))
+        {
+            owed.allowances.insert(Allowance::SurvivorChanged);
+        }
         let yields = match ended.stopping {
             Some("superseded") => true,
             Some("moving") => ended.plan.start_first,
@@ -76,30 +88,34 @@ impl Absorbed {
         // A member that has missed the stop can also start the old spec afterwards.
         let is_older = picture.of(child).iter().any(|it| it.stamp > ended.stamp);
         let is_outlived = self.ended.get(child).is_some_and(|at| *at >= ended.held || is_older);
-        let is_owed = yields && is_fault_free && !was_asked && !is_outlived;
-        let Some(state) = state.filter(|_| is_owed) else { return };
+
+        let Some(state) = state.filter(|_| yields) else { return };
         let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
         let third = picture
             .last
             .get(child)
             .filter(|last| last.boot != ended.boot && last.told.is_some_and(|at| !is_detected(at)));
-        if let (Some(survivor), None) = (others.next(), others.next())
+        let Some(survivor) = others.next() else { return };
+        let is_single = others.next().is_none()
             && survivor.is_running()
-            && third.is_none_or(|third| third.boot == survivor.boot)
-        {
-            let to = (survivor.host.clone(), survivor.run);
-            self.owed.insert(child.clone(), PendingState { state, to });
-            // The state may be forwarded by a third instance that was superseded meanwhile.
-            let until = self.knowledge.detected_by(now, picture);
-            let at = self.due.partition_point(|(due, ..)| *due <= until);
-            self.due.insert(at, (until, child.clone(), state));
-        }
+            && third.is_none_or(|third| third.boot == survivor.boot);
+        let allowances = Allowance::StateAfterFault.when(!is_fault_free)
+            | Allowance::EndedChild.when(is_outlived)
+            | Allowance::SurvivorChanged.when(was_asked || !is_single);
+        let to = (survivor.host.clone(), survivor.run);
+        self.owed.insert(child.clone(), PendingState { state, to, is_settled: false, allowances });
+        // The state may be forwarded by a third instance that was superseded meanwhile.
+        let until = self.knowledge.detected_by(now, picture);
+        let at = self.due.partition_point(|(due, ..)| *due <= until);
+        self.due.insert(at, (until, child.clone(), state));
     }
 
     fn check_due(&mut self, now: Timestamp) -> Result<(), Violation> {
         while self.due.front().is_some_and(|(at, ..)| *at < now) {
             let Some((_, child, state)) = self.due.pop_front() else { break };
-            if let Some(owed) = self.owed.get(&child).filter(|owed| owed.state == state) {
+            if let Some(owed) = self.owed.get(&child).filter(|owed| owed.state == state)
+                && !self.ledger.accepts(owed.is_settled, owed.allowances)
+            {
                 let survivor = &owed.to.0;
                 return self.broken(
                     Some(&child),
@@ -111,6 +127,12 @@ impl Absorbed {
     }
 }
 
+impl Counted for Absorbed {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for Absorbed {
     fn name(&self) -> &'static str {
         "S20 absorbed"
@@ -119,7 +141,9 @@ impl Law for Absorbed {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         // A graceful leave is no fault, because the member writes its states first.
         if fact.is_trouble() && !matches!(fact, Fact::Stopped { .. }) {
-            self.owed.clear();
+            for owed in self.owed.values_mut().filter(|it| !it.is_settled) {
+                owed.allowances.insert(Allowance::StateAfterFault);
+            }
         }
         match fact {
             Fact::Exited { host, child, run, exported, .. } => {
@@ -129,24 +153,29 @@ impl Law for Absorbed {
                 }
             }
             Fact::StopAsked { host, child, run, .. } => {
-                let is_survivor = |owed: &PendingState| owed.to.0 == *host && owed.to.1 == *run;
-                if self.owed.get(child).is_some_and(is_survivor) {
-                    self.owed.remove(child);
+                if let Some(owed) = self.pending(child).filter(|it| it.to == (host.clone(), *run)) {
+                    owed.allowances.insert(Allowance::SurvivorChanged);
                 }
             }
-            Fact::Absorbed { child, state, .. }
-                if self.owed.get(child).is_some_and(|owed| owed.state == *state) =>
-            {
-                self.owed.remove(child);
+            Fact::Absorbed { child, state, .. } => {
+                if let Some(owed) = self.pending(child) {
+                    owed.is_settled = owed.state == *state;
+                }
             }
             Fact::Crashed { .. } | Fact::Abandoned { .. } => self.lost = Some(now),
-            Fact::HandoverLost { child, .. } => drop(self.owed.remove(child)),
+            Fact::HandoverLost { child, .. } => {
+                if let Some(owed) = self.pending(child) {
+                    owed.is_settled = true;
+                }
+            }
             Fact::Asked { .. } | Fact::Replied { .. } => {
                 for (child, wanted) in picture.changes_by(fact) {
                     if wanted.is_none_or(|it| it.may_complete()) {
                         self.ended.insert(child.clone(), now);
                     }
-                    self.owed.remove(child);
+                    if let Some(owed) = self.pending(child) {
+                        owed.allowances.insert(Allowance::SurvivorChanged);
+                    }
                     self.asked.insert(child.clone(), now);
                 }
             }

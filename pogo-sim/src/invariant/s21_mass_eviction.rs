@@ -9,7 +9,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation, releases::Releases};
+use super::{Allowance, Counted, Law, Ledger, Violation, releases::Releases};
 use crate::{
     observation::Observation,
     observed_state::{Host, Picture},
@@ -25,6 +25,7 @@ struct Rejoin {
     since: Option<Timestamp>,
     /// When it last saw a member go down.
     lost: Option<Timestamp>,
+    has_clock_jumped: bool,
 }
 
 impl Rejoin {
@@ -41,6 +42,7 @@ impl Rejoin {
 
 #[derive(Debug)]
 pub(super) struct MassLoss {
+    ledger: Ledger,
     window: Duration,
     in_flight: Duration,
     returns: BTreeMap<BootId, Rejoin>,
@@ -58,6 +60,7 @@ impl MassLoss {
         // Allow for clock drift.
         let window = window.mul_f64(0.98);
         Self {
+            ledger: Ledger::default(),
             window,
             in_flight,
             returns: BTreeMap::new(),
@@ -65,6 +68,43 @@ impl MassLoss {
             last_state_loss: None,
             releases: Releases::default(),
         }
+    }
+
+    fn check_start(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        host: &Host,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        let Started { child, boot, .. } = started;
+        let Some(back) = self.returns.get(boot) else { return Ok(()) };
+        let mut others = picture.of(child).iter();
+        let Some(other) = others.find(|it| it.boot != *boot && it.is_running()) else {
+            return Ok(());
+        };
+        let sees = host.sees.len();
+        let knew = back.knew;
+        let must_wait = sees * 2 < knew && back.since.is_some_and(|it| now < it + self.window);
+        let is_released = self.last_state_loss == Some((*boot, child.clone(), now))
+            || is_released(started, host, self.exited.get(child).copied(), picture)
+            || self.may_be_forwarded(now, started, host, picture);
+        let allowances = Allowance::ReleasedChild.when(is_released)
+            | Allowance::RestartInPlace.when(picture.is_restart(child, *boot))
+            | Allowance::DelayedStart.when(back.was_under_way(
+                now,
+                started.decided,
+                self.in_flight,
+            ))
+            | Allowance::ClockJump.when(back.has_clock_jumped);
+        if self.ledger.accepts(!must_wait, allowances) {
+            return Ok(());
+        }
+        let what = format_args!(
+            "{} took the child from {} while seeing only {sees} of {knew} members",
+            started.host, other.host
+        );
+        self.broken(Some(child), what)
     }
 
     /// Returns whether a peer that need not wait considers a balanced child an orphan, and the
@@ -80,6 +120,7 @@ impl MassLoss {
             self.returns.get(&peer.boot).is_some_and(|back| {
                 back.since.is_none_or(|since| now < since + self.window)
                     && peer.sees.len() * 2 < back.knew
+                    && !back.has_clock_jumped
             })
         };
         self.releases
@@ -115,6 +156,12 @@ fn is_released(
         || given.is_some_and(|last| has_ended(last.boot) && host.sees_member(last.boot))
 }
 
+impl Counted for MassLoss {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
 impl Law for MassLoss {
     fn name(&self) -> &'static str {
         "S21 mass loss"
@@ -135,7 +182,12 @@ impl Law for MassLoss {
         let Some(host) = host else { return Ok(()) };
         match fact {
             Fact::Evicted { .. } => {
-                let back = Rejoin { knew: host.sees.len(), since: None, lost: None };
+                let back = Rejoin {
+                    knew: host.sees.len(),
+                    since: None,
+                    lost: None,
+                    has_clock_jumped: false,
+                };
                 self.returns.insert(host.boot, back);
             }
             Fact::Sees { status: None, .. } => {
@@ -144,43 +196,23 @@ impl Law for MassLoss {
                 }
             }
             // After a clock jump, the member may consider the window over.
-            Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
+            Fact::Jumped { .. } => {
+                if let Some(back) = self.returns.get_mut(&host.boot) {
+                    back.has_clock_jumped = true;
+                }
+            }
             Fact::Exited { child, .. } => drop(self.exited.insert(child.clone(), now)),
             Fact::HandoverLost { child, .. } => {
                 self.last_state_loss = Some((host.boot, child.clone(), now));
             }
-            Fact::Started(it) if self.last_state_loss == Some((it.boot, it.child.clone(), now)) => {
-            }
+
             Fact::Synced { .. } => {
                 if let Some(back) = self.returns.get_mut(&host.boot) {
                     back.since.get_or_insert(now);
                 }
             }
 
-            Fact::Started(started)
-                if !is_released(
-                    started,
-                    host,
-                    self.exited.get(&started.child).copied(),
-                    picture,
-                ) && !picture.is_restart(&started.child, started.boot) =>
-            {
-                let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
-                let waits = back.since.is_some_and(|since| now < since + self.window)
-                    && !back.was_under_way(now, started.decided, self.in_flight)
-                    && !self.may_be_forwarded(now, started, host, picture);
-                let mut others = picture.of(&started.child).iter();
-                let other = others.find(|one| one.boot != started.boot && one.is_running());
-                if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {
-                    let sees = host.sees.len();
-                    let knew = back.knew;
-                    let what = format_args!(
-                        "{} took the child from {} while seeing only {sees} of {knew} members",
-                        started.host, other.host
-                    );
-                    return self.broken(Some(&started.child), what);
-                }
-            }
+            Fact::Started(started) => return self.check_start(now, started, host, picture),
             _ => {}
         }
         Ok(())

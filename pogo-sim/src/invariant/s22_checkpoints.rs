@@ -10,18 +10,19 @@
 //! An operator's replacement begins a new history, which S30 compares with the earlier ones.
 //!
 //! Two instances of an available child may run at once. Their states are unordered if both had
-//! checkpoints acknowledged. Checkpoints are deleted with the child, and lost if the backend loses data.
+//! checkpoints acknowledged. Checkpoints are deleted when their child is stopped or completes. They are lost only if the backend
+//! loses that child's state record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
-    spec::Exclusivity,
+    spec::{Exclusivity, Restart},
     time::Timestamp,
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{AckedWrite, Knowledge, sees},
 };
 use crate::{
@@ -50,14 +51,29 @@ struct Writer {
     states: BTreeMap<u64, Timestamp>,
     /// The state with which it exited.
     final_state: Option<u64>,
-    acked: Vec<(u64, AckedWrite)>,
+    acked: Vec<Ack>,
+}
+
+/// An acknowledged checkpoint.
+#[derive(Debug)]
+struct Ack {
+    state: u64,
+    write: AckedWrite,
+    /// The reasons why the backend may no longer have it.
+    losses: Allowances,
 }
 
 impl Writer {
+    /// Iterates over the acknowledged checkpoints that the backend cannot have lost or deleted.
+    fn durable(&self) -> impl Iterator<Item = &Ack> {
+        self.acked.iter().filter(|it| it.losses.is_empty())
+    }
+
     /// Returns whether all states of this instance are older than those of `other`.
     fn precedes(&self, other: &Self) -> bool {
         // If both duplicates had checkpoints acknowledged, either history may remain (R9).
-        let is_replaced = self.is_exclusive || (self.is_superseded && self.acked.is_empty());
+        let is_replaced =
+            self.is_exclusive || (self.is_superseded && self.durable().next().is_none());
         self.started < other.started && is_replaced && !other.is_superseded
     }
 }
@@ -68,8 +84,10 @@ struct History {
     writers: Vec<Writer>,
     /// The stop requests: the process that received each, and when it was sent or answered.
     stops: Vec<(BootId, Timestamp)>,
-    /// Whether the child may complete, which deletes its state at an unknown time.
-    may_complete: bool,
+    /// Whether the child may have completed, which deletes its state at an unknown time.
+    may_have_completed: bool,
+    /// When the backend last lost the state record. An earlier write may be acknowledged after that.
+    last_loss: Timestamp,
     /// The processes that have had a checkpoint acknowledged since the last stop request.
     witnesses: BTreeSet<BootId>,
     /// When an operator first let the child start empty.
@@ -79,6 +97,28 @@ struct History {
 }
 
 impl History {
+    fn excuse_checkpoints(&mut self, allowance: Allowance) {
+        for ack in self.writers.iter_mut().flat_map(|it| &mut it.acked) {
+            ack.losses.insert(allowance);
+        }
+    }
+
+    /// Records that the child's life may end, and its checkpoints with it.
+    fn end_life(&mut self) {
+        self.excuse_checkpoints(Allowance::EndedChild);
+        self.witnesses.clear();
+    }
+
+    fn complete(&mut self) {
+        self.may_have_completed = true;
+        self.end_life();
+    }
+
+    /// Returns whether a data loss may have hidden from `writer` an entry or a choice of that time, which appears later.
+    fn may_have_missed(&self, writer: &Writer, at: Timestamp) -> bool {
+        at <= self.last_loss && self.last_loss <= writer.started
+    }
+
     /// Returns the instance that wrote `state`.
     fn source_of(&self, state: Option<u64>) -> Option<&Writer> {
         let state = state?;
@@ -87,18 +127,11 @@ impl History {
 
     /// Returns the operator's state from which `state` descends, if there is one.
     fn replacement_of(&self, state: Option<u64>) -> Option<u64> {
+        if self.replacements.is_empty() {
+            return None;
+        }
         std::iter::successors(state, |it| self.source_of(Some(*it))?.inherited)
             .find(|it| self.replacements.contains(it))
-    }
-
-    /// Iterates over the instances with acknowledged checkpoints, newest first. If `state` descends from an operator's state,
-    /// only the instances that do so too count.
-    fn writers_not_replaced_by(&self, state: Option<u64>) -> impl Iterator<Item = &Writer> {
-        let replacement = self.replacement_of(state);
-        let acked = self.writers.iter().rev().filter(|it| !it.acked.is_empty());
-        acked.filter(move |it| {
-            replacement.is_none() || replacement == self.replacement_of(it.inherited)
-        })
     }
 
     /// Returns whether `writer` continues from `state` of `source` or from a later state of it.
@@ -112,35 +145,37 @@ impl History {
 
 #[derive(Debug)]
 pub(super) struct Checkpoints {
+    ledger: Ledger,
     knowledge: Knowledge,
     backend: BackendKind,
     histories: BTreeMap<ChildId, History>,
-    /// When the backend last lost data. An earlier write may be acknowledged after that.
-    last_loss: Timestamp,
 }
 
 impl Checkpoints {
-    pub(super) const fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
-        Self { knowledge, backend, histories: BTreeMap::new(), last_loss: Timestamp::ZERO }
+    pub(super) fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
+        Self { ledger: Ledger::default(), knowledge, backend, histories: BTreeMap::new() }
     }
 
-    /// Returns whether `reader` must find `write` if it looks `at` that time.
-    fn is_visible(
+    /// Returns the reasons why `reader` may not find a checkpoint if it looks `at` that time.
+    fn read_allowances(
         &self,
         reader: BootId,
-        write: &AckedWrite,
+        ack: &Ack,
         at: Timestamp,
         picture: &Picture,
-    ) -> bool {
+    ) -> Allowances {
+        let write = &ack.write;
         let is_replicated = || {
             self.knowledge.has_spread(write, at, picture)
                 && self.knowledge.must_know(reader, write.by, write.at, at, picture)
         };
         // A store has one copy, which a partition can make unavailable but not stale.
-        write.at < at
-            && (self.backend == BackendKind::Store
-                || self.knowledge.must_have(reader, write, picture)
-                || is_replicated())
+        let is_visible = self.backend == BackendKind::Store
+            || self.knowledge.must_have(reader, write, picture)
+            || is_replicated();
+        ack.losses
+            | Allowance::StateInFlight.when(at <= write.at)
+            | Allowance::UnreplicatedWrite.when(!is_visible)
     }
 
     fn check_start(
@@ -158,87 +193,132 @@ impl Checkpoints {
             return self.broken(Some(&started.child), what);
         }
         let source = history.source_of(*inherited);
-        let decided = now.earlier_by(started.decided);
-        for writer in history.writers_not_replaced_by(*inherited) {
-            // An instance that started after a data loss may have forked from an entry or a choice that appears later.
-            let may_have_missed =
-                |at: Timestamp| at <= self.last_loss && self.last_loss <= writer.started;
-            if inherited.is_none() && history.reset.is_some_and(may_have_missed) {
-                continue;
-            }
-            // A duplicate that has written the inherited state again has forked the history, and may win a tie (R9).
-            let has_forked = |it: &Writer| {
-                !it.is_exclusive
-                    && it.boot != writer.boot
-                    && it.inherited == *inherited
-                    && it.alarm_changed > Some(writer.started)
+        let mut latest = None;
+        let mut missed = Vec::new();
+        for writer in history.writers.iter().rev() {
+            let Some(last) = writer.acked.last() else { continue };
+            let read = self.read_time(now, started, writer, picture);
+            let branch = self.branch_allowances(history, writer, *inherited);
+            let allowances = |ack| branch | self.read_allowances(*boot, ack, read, picture);
+            latest.get_or_insert_with(|| allowances(last));
+            let is_source = source.is_some_and(|it| (it.boot, it.run) == (writer.boot, writer.run));
+            let fork = match source {
+                Some(source) if !is_source && !history.derives_from(writer, source, *inherited) => {
+                    if !source.precedes(writer) {
+                        continue;
+                    }
+                    Allowance::DataLoss.when(history.may_have_missed(writer, source.started))
+                }
+                _ => Allowances::NONE,
             };
-            // Unlike a checkpoint, the final state of an idle stop does not make a history longer.
-            let may_tie = self.backend != BackendKind::Store
-                && writer.acked.iter().all(|(state, _)| Some(*state) == writer.final_state);
-            if may_tie && inherited.is_some() && history.writers.iter().any(has_forked) {
-                continue;
-            }
-            let is_newer = |state: u64| {
-                source.is_none_or(|source| {
-                    (source.precedes(writer) && !may_have_missed(source.started))
-                        || history.derives_from(writer, source, *inherited)
-                        || ((source.boot, source.run) == (writer.boot, writer.run)
-                            && *inherited < Some(state))
-                })
-            };
-            // A member reads the state when it decides to run the child, not on each restart.
-            let read = if writer.boot == *boot {
-                now
-            } else if picture.of(&started.child).iter().any(|it| it.boot == writer.boot)
-                && !sees(*boot, writer.boot, picture)
-            {
-                // The starter does not know of this duplicate, and learns of its checkpoints by event.
-                decided.earlier_by(self.knowledge.delivery(*boot, now, picture))
-            } else {
-                decided
-            };
-            let mut newer = writer.acked.iter().rev().filter(|(state, _)| is_newer(*state));
-            if let Some((state, write)) =
-                newer.find(|(_, it)| self.is_visible(*boot, it, read, picture))
-            {
-                let by = &writer.host;
-                let at = write.at;
-                let what = format_args!(
-                    "{host} inherited state {inherited:?}, but {by} checkpointed {state} at {at:?}"
-                );
-                return self.broken(Some(&started.child), what);
-            }
+            let newer =
+                writer.acked.iter().rev().filter(|it| !is_source || *inherited < Some(it.state));
+            missed.extend(newer.map(|ack| ((writer, ack), fork | allowances(ack))));
         }
-        Ok(())
+        let Some(((writer, ack), allowances)) = self.ledger.least_excused(missed) else {
+            if let Some(allowances) = latest {
+                self.ledger.pass(allowances);
+            }
+            return Ok(());
+        };
+        if self.ledger.accepts(false, allowances) {
+            return Ok(());
+        }
+        let what = format_args!(
+            "{host} inherited state {inherited:?}, but {} checkpointed {} at {:?}",
+            writer.host, ack.state, ack.write.at
+        );
+        self.broken(Some(&started.child), what)
+    }
+
+    /// Returns the time until which a start must find the checkpoints of `writer`.
+    fn read_time(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        writer: &Writer,
+        picture: &Picture,
+    ) -> Timestamp {
+        if writer.boot == started.boot {
+            return now;
+        }
+        // A member reads the state when it decides to run the child, not on each restart.
+        let decided = now.earlier_by(started.decided);
+        let is_duplicate = picture.of(&started.child).iter().any(|it| it.boot == writer.boot);
+        if is_duplicate && !sees(started.boot, writer.boot, picture) {
+            // The starter does not know of this duplicate, and learns of its checkpoints by event.
+            return decided.earlier_by(self.knowledge.delivery(started.boot, now, picture));
+        }
+        decided
+    }
+
+    /// Returns the reasons why the `inherited` state may win against all checkpoints of `writer`.
+    fn branch_allowances(
+        &self,
+        history: &History,
+        writer: &Writer,
+        inherited: Option<u64>,
+    ) -> Allowances {
+        if inherited.is_none() {
+            return Allowance::DataLoss
+                .when(history.reset.is_some_and(|at| history.may_have_missed(writer, at)));
+        }
+        let replacement = history.replacement_of(inherited);
+        let is_replaced =
+            replacement.is_some() && replacement != history.replacement_of(writer.inherited);
+        // A duplicate that has written the inherited state again has forked the history, and may win a tie (R9).
+        let has_forked = |it: &Writer| {
+            !it.is_exclusive
+                && it.boot != writer.boot
+                && it.inherited == inherited
+                && it.alarm_changed > Some(writer.started)
+        };
+        // Unlike a checkpoint, the final state of an idle stop does not make a history longer.
+        let may_tie = self.backend != BackendKind::Store
+            && writer.durable().all(|it| Some(it.state) == writer.final_state);
+        Allowance::ReplacedState.when(is_replaced)
+            | Allowance::ForkedHistory.when(may_tie && history.writers.iter().any(has_forked))
     }
 
     fn check_ack(&self, checkpoint: &Checkpoint, picture: &Picture) -> Result<(), Violation> {
         let Checkpoint { child, boot, state, .. } = checkpoint;
-        let writers = || self.histories.get(child).into_iter().flat_map(|it| &it.writers);
-        let found = writers().find_map(|it| Some((it, *it.states.get(state)?)));
+        let Some(history) = self.histories.get(child) else { return Ok(()) };
+        let found = history.writers.iter().find_map(|it| Some((it, *it.states.get(state)?)));
         let Some((writer, requested)) = found else { return Ok(()) };
-        // An instance that has outlived a data loss may have the longer of two histories (R9).
-        let has_one_history = self.backend == BackendKind::Store
-            && !writer.is_start_first
-            && writer.started >= self.last_loss;
-        for other in writers().filter(|it| it.boot != *boot) {
-            let is_newer = |state| {
-                (writer.is_exclusive && writer.precedes(other))
-                    || (has_one_history && other.states.get(state) > Some(&writer.started))
+        let has_one_history = self.backend == BackendKind::Store && !writer.is_start_first;
+        let mut overwritten = Vec::new();
+        for other in history.writers.iter().filter(|it| it.boot != *boot) {
+            let is_successor = writer.is_exclusive && writer.precedes(other);
+            // An instance that has outlived a data loss may have the longer of two histories (R9).
+            let fork =
+                Allowance::DataLoss.when(!is_successor && writer.started < history.last_loss);
+            let is_newer = |ack: &&Ack| {
+                is_successor
+                    || (has_one_history && other.states.get(&ack.state) > Some(&writer.started))
             };
-            let mut newer = other.acked.iter().filter(|(state, _)| is_newer(state));
-            if newer.any(|(_, it)| self.is_visible(*boot, it, requested, picture)) {
-                let old = &writer.host;
-                let new = &other.host;
-                let what = format_args!("{old} overwrote a newer checkpoint from {new}");
-                return self.broken(Some(child), what);
+            for ack in other.acked.iter().filter(is_newer) {
+                overwritten.push((
+                    &other.host,
+                    fork | self.read_allowances(*boot, ack, requested, picture),
+                ));
             }
         }
-        Ok(())
+        let Some((new, allowances)) = self.ledger.least_excused(overwritten) else {
+            // The write could have replaced the latest checkpoint of another process.
+            let others = history.writers.iter().filter(|it| it.boot != *boot);
+            if let Some(ack) = others.rev().find_map(|it| it.acked.last()) {
+                self.ledger.pass(self.read_allowances(*boot, ack, requested, picture));
+            }
+            return Ok(());
+        };
+        if self.ledger.accepts(false, allowances) {
+            return Ok(());
+        }
+        let old = &writer.host;
+        self.broken(Some(child), format_args!("{old} overwrote a newer checkpoint from {new}"))
     }
 
-    /// Records an acknowledgement, unless a stop, completion or data loss may delete the checkpoint.
+    /// Records an acknowledgement, and whether an earlier stop, completion or data loss may delete the checkpoint.
     fn record_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint, picture: &Picture) {
         let Checkpoint { child, boot, run, state } = checkpoint;
         let Some(history) = self.histories.get_mut(child) else { return };
@@ -254,9 +334,15 @@ impl Checkpoints {
                     self.knowledge.must_know(it.boot, by, applied, writer.decided, picture)
                 })
         };
-        let is_stored = writer.states.get(state).is_some_and(|at| *at > self.last_loss);
-        if is_stored && !history.may_complete && history.stops.iter().all(is_over) {
-            writer.acked.push((*state, AckedWrite::new(*boot, now, picture)));
+        let is_stored = writer.states.get(state).is_some_and(|at| *at > history.last_loss);
+        let may_end = history.may_have_completed || !history.stops.iter().all(is_over);
+        let losses = Allowance::DataLoss.when(!is_stored) | Allowance::EndedChild.when(may_end);
+        writer.acked.push(Ack {
+            state: *state,
+            write: AckedWrite::new(*boot, now, picture),
+            losses,
+        });
+        if losses.is_empty() {
             history.witnesses.insert(*boot);
         }
     }
@@ -266,17 +352,27 @@ impl Checkpoints {
         for (child, wanted) in picture.changes_by(fact) {
             let history = self.histories.entry(child.clone()).or_default();
             match wanted {
-                None => history.stops.push((host.boot, now)),
-                Some(plan) if plan.may_complete() => history.may_complete = true,
-                Some(_) => continue,
+                None => {
+                    history.stops.push((host.boot, now));
+                    history.end_life();
+                }
+                // A temporary child can end without an instance, if the member that has reserved its start is lost (R5).
+                Some(plan) if plan.restart == Restart::Temporary => {
+                    history.complete();
+                }
+                Some(_) => {}
             }
-            history.writers.iter_mut().for_each(|it| it.acked.clear());
-            history.witnesses.clear();
         }
     }
 
     fn writer(&mut self, child: &ChildId, is_it: impl Fn(&Writer) -> bool) -> Option<&mut Writer> {
         self.histories.get_mut(child)?.writers.iter_mut().rfind(|it| is_it(it))
+    }
+}
+
+impl Counted for Checkpoints {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -317,6 +413,11 @@ impl Law for Checkpoints {
                     writer.states.extend(exported.map(|state| (state, now)));
                     writer.final_state = *exported;
                 }
+                if let Some(history) = self.histories.get_mut(child)
+                    && picture.completed_by(fact).is_some()
+                {
+                    history.complete();
+                }
             }
 
             Fact::Asked { .. } | Fact::Replied { .. } => self.record_requests(now, fact, picture),
@@ -352,10 +453,12 @@ impl Law for Checkpoints {
             Observation::Replacing { child, state } => {
                 self.histories.entry(child.clone()).or_default().replacements.insert(*state);
             }
-            Observation::WritesLost => {
-                self.last_loss = now;
-                for writer in self.histories.values_mut().flat_map(|it| &mut it.writers) {
-                    writer.acked.clear();
+            Observation::StatesLost { intact } => {
+                for (_, history) in
+                    self.histories.iter_mut().filter(|(id, _)| !intact.contains(*id))
+                {
+                    history.last_loss = now;
+                    history.excuse_checkpoints(Allowance::DataLoss);
                 }
             }
             _ => {}
@@ -367,6 +470,7 @@ impl Law for Checkpoints {
 #[cfg(test)]
 mod tests {
     use super::{super::fixture::*, *};
+    use crate::plan::{ChildPlan, Then};
 
     fn start(
         world: &mut World<Checkpoints>,
@@ -452,10 +556,35 @@ mod tests {
     #[test]
     fn strict_child_starts_empty_after_data_loss_only_if_an_operator_allows_it() {
         let mut world = world(BackendKind::Store);
-        world.observe(&Observation::WritesLost).unwrap();
+        world.observe(&Observation::StatesLost { intact: BTreeSet::new() }).unwrap();
         assert!(start(&mut world, "a", None).is_err());
         world.observe(&Observation::StartedEmpty(child())).unwrap();
         start(&mut world, "a", None).unwrap();
+    }
+
+    #[test]
+    fn data_loss_excuses_only_the_children_whose_record_it_changed() {
+        for (intact, holds) in [(BTreeSet::new(), true), ([child()].into(), false)] {
+            let mut world = world(BackendKind::Store);
+            world.observe(&Observation::StatesLost { intact }).unwrap();
+            assert_eq!(start(&mut world, "b", Some(1)).is_ok(), holds);
+        }
+    }
+
+    #[test]
+    fn transient_child_keeps_its_checkpoints_until_it_completes() {
+        let then = Then::Ends(std::time::Duration::from_secs(1));
+        let plan = ChildPlan { then, restart: Restart::Transient, ..ChildPlan::default() };
+        for is_moved in [true, false] {
+            let mut world = world(BackendKind::Store);
+            world.asks(Some(plan)).unwrap();
+            world.picture.instances.get_mut(&child()).unwrap()[0].plan = plan;
+            if is_moved {
+                world.stops("a", 1).unwrap();
+            }
+            world.exits("a", 1).unwrap();
+            assert_eq!(start(&mut world, "b", None).is_err(), is_moved);
+        }
     }
 
     #[test]

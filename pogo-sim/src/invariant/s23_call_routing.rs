@@ -10,7 +10,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{Allowance, Counted, Law, Ledger, Violation, knowledge::Knowledge};
 use crate::{
     observation::{Observation, Route},
     observed_state::Picture,
@@ -19,6 +19,7 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct CallRouting {
+    ledger: Ledger,
     knowledge: Knowledge,
     /// Children that may have been stopped or completed.
     may_be_absent: BTreeSet<ChildId>,
@@ -33,7 +34,7 @@ impl CallRouting {
         Self { knowledge, ..Self::default() }
     }
 
-    /// Returns whether the child has one running instance, and `caller` must know where.
+    /// Returns whether the child has one instance, and `caller` must know where.
     fn must_reach(
         &self,
         caller: BootId,
@@ -45,9 +46,14 @@ impl CallRouting {
             return false;
         };
         let published = self.knowledge.detected_by(*changed, picture);
-        only.is_running()
-            && self.knowledge.is_stable_since(now, picture)
+        self.knowledge.is_stable_since(now, picture)
             && self.knowledge.must_know(caller, only.boot, published, now, picture)
+    }
+}
+
+impl Counted for CallRouting {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -79,19 +85,22 @@ impl Law for CallRouting {
         picture: &Picture,
     ) -> Result<(), Violation> {
         let Observation::CallRouted { caller, child, route } = observation else { return Ok(()) };
-        if self.may_be_absent.contains(child) {
-            return Ok(());
-        }
+        let ended = Allowance::EndedChild.when(self.may_be_absent.contains(child));
         let key = (*caller, child.clone());
         if *route != Route::NotFound {
             self.listed.insert(key);
-        } else if self.listed.contains(&key) {
+        } else if self.listed.contains(&key) && !self.ledger.accepts(false, ended) {
             return self.broken(
                 Some(child),
                 format_args!("the child vanished from the list on {caller:?}"),
             );
         }
-        if *route != Route::Delivered && self.must_reach(*caller, child, now, picture) {
+        if !matches!(picture.of(child), [only] if only.is_running()) {
+            return Ok(());
+        }
+        let in_flight =
+            Allowance::RouteInFlight.when(!self.must_reach(*caller, child, now, picture));
+        if !self.ledger.accepts(*route == Route::Delivered, ended | in_flight) {
             return self.broken(
                 Some(child),
                 format_args!("a call from {caller:?} missed the running instance"),

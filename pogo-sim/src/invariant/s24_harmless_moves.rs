@@ -12,7 +12,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Counted, Law, Ledger, Violation};
 use crate::{
     observation::Observation,
     observed_state::Picture,
@@ -21,19 +21,28 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct HarmlessMoves {
+    ledger: Ledger,
     busy: BTreeSet<(BootId, RunId)>,
     rejected: BTreeSet<(MemberName, ChildId)>,
 }
 
 impl HarmlessMoves {
     fn is_busy(&self, host: &MemberName, run: RunId, picture: &Picture) -> bool {
+        self.ledger.count();
         picture.hosts.get(host).is_some_and(|it| self.busy.contains(&(it.boot, run)))
     }
 
     fn is_rejected(&self, started: &Started, picture: &Picture) -> bool {
-        self.rejected.contains(&(started.host.clone(), started.child.clone()))
-            && started.plan.restart != Restart::Temporary
-            && !picture.cordoned.contains_key(&started.host)
+        let is_rejected = self.rejected.contains(&(started.host.clone(), started.child.clone()));
+        let allowances = Allowance::TemporaryChild.when(started.plan.restart == Restart::Temporary)
+            | Allowance::CordonedHolder.when(picture.cordoned.contains_key(&started.host));
+        !self.ledger.accepts(!is_rejected, allowances)
+    }
+}
+
+impl Counted for HarmlessMoves {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 

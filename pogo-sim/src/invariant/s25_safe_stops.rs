@@ -14,7 +14,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observation::Observation,
     observed_state::{Instance, Picture},
@@ -25,6 +25,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct SafeStops {
+    ledger: Ledger,
     options: Options,
     has_seen_fault: bool,
     has_seen_full_store: bool,
@@ -43,6 +44,7 @@ impl SafeStops {
     pub(super) fn new(options: Options) -> Self {
         let (serving, failed, moving, paused) = Default::default();
         Self {
+            ledger: Ledger::default(),
             options,
             has_seen_fault: false,
             has_seen_full_store: false,
@@ -60,12 +62,13 @@ impl SafeStops {
         stopped: &Instance,
         picture: &Picture,
     ) -> Result<(), Violation> {
+        self.ledger.count();
         let host = &stopped.host;
         if self.serving.contains(&(stopped.boot, stopped.run)) {
             return self
                 .broken(Some(child), format_args!("{host} interrupted a request for a move"));
         }
-        if self.has_seen_fault || !stopped.is_running() || stopped.plan.start_first {
+        if !stopped.is_running() || stopped.plan.start_first {
             return Ok(());
         }
         let rule = self.options.rule_of(child);
@@ -74,8 +77,9 @@ impl SafeStops {
         }
         let is_sibling = |id: &ChildId| id != child && self.options.rule_of(id) == rule;
         let mut siblings = picture.instances.iter().filter(|(id, _)| is_sibling(id));
-        if !siblings.any(|(_, instances)| instances.iter().any(Instance::is_running))
-            && let Some(other) = self.moving.iter().find(|id| is_sibling(id))
+        let has_ready = siblings.any(|(_, instances)| instances.iter().any(Instance::is_running));
+        if let Some(other) = self.moving.iter().find(|id| is_sibling(id))
+            && !self.ledger.accepts(has_ready, Allowance::GroupAfterFault.when(self.has_seen_fault))
         {
             return self.broken(
                 Some(child),
@@ -103,6 +107,11 @@ impl SafeStops {
     fn is_lost_to_pause(&self, child: &ChildId, picture: &Picture) -> bool {
         self.paused.contains(child)
             && (self.has_seen_full_store || picture.last.get(child).is_some_and(|it| it.plan.huge))
+    }
+
+    fn loss_allowances(&self, child: &ChildId, picture: &Picture) -> Allowances {
+        Allowance::StateAfterFault.when(self.has_seen_fault || self.failed.contains(child))
+            | Allowance::UnstoredState.when(self.is_lost_to_pause(child, picture))
     }
 
     fn on_failure(&mut self, child: &ChildId) {
@@ -146,6 +155,12 @@ fn is_fault(fact: &Fact, picture: &Picture) -> bool {
                 | Fact::Leaving { deadline: None, .. }
                 | Fact::StopAsked { reason: "supervisor stopped" | "ownership lost", .. }
         ),
+    }
+}
+
+impl Counted for SafeStops {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -196,6 +211,7 @@ impl Law for SafeStops {
             Fact::Exited { child, exported: None, .. }
             | Fact::Stuck { child, .. }
             | Fact::StopAsked { child, reason: "other", .. } => self.on_failure(child),
+            Fact::Exited { child, .. } => self.ledger.pass(self.loss_allowances(child, picture)),
             Fact::Asked { changes, .. } => {
                 for (child, plan) in changes {
                     self.moving.remove(child);
@@ -206,9 +222,7 @@ impl Law for SafeStops {
                 }
             }
             Fact::HandoverLost { host, child }
-                if !self.has_seen_fault
-                    && !self.failed.contains(child)
-                    && !self.is_lost_to_pause(child, picture) =>
+                if !self.ledger.accepts(false, self.loss_allowances(child, picture)) =>
             {
                 return self.broken(Some(child), format_args!("{host} lost state without a fault"));
             }

@@ -6,14 +6,17 @@
 
 use pogo_core::{id::ChildId, node::Status, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::steady_state::Rest;
 
 #[derive(Debug, Default)]
-pub(super) struct Suspension;
+pub(super) struct Suspension {
+    ledger: Ledger,
+}
 
 impl Suspension {
     fn check(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
+        self.ledger.count();
         let is_alive = |boot| rest.picture.hosts.values().any(|it| it.boot == boot);
         let expected =
             rest.oracle.is_paused(child, is_alive).unwrap_or_else(|| rest.is_paused(child));
@@ -38,6 +41,12 @@ impl Suspension {
             }
             None => Ok(()),
         }
+    }
+}
+
+impl Counted for Suspension {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -66,7 +75,7 @@ mod tests {
     #[test]
     fn last_acknowledged_pause_or_resume_decides() {
         use Status::{Idle, Paused, Running};
-        let mut world = World::of(Suspension, &["a", "b"]);
+        let mut world = World::of(Suspension::default(), &["a", "b"]);
         let accepts = |world: &mut World<Suspension>, toggle: Option<Toggle>| {
             let index = world.oracle.changes(&child()).len();
             world.accepts(Some(ChildPlan::default()), stamp(5));

@@ -4,11 +4,19 @@
 
 use pogo_core::time::Timestamp;
 
-use super::{Law, Violation};
+use super::{Counted, Law, Ledger, Violation};
 use crate::{oracle::Expected, steady_state::Rest};
 
 #[derive(Debug, Default)]
-pub(super) struct NewestList;
+pub(super) struct NewestList {
+    ledger: Ledger,
+}
+
+impl Counted for NewestList {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+}
 
 impl Law for NewestList {
     fn name(&self) -> &'static str {
@@ -19,9 +27,9 @@ impl Law for NewestList {
         for (child, instances) in
             rest.picture.instances.iter().filter(|(id, _)| rest.oracle.is_declared(id))
         {
-            if let Expected::Present(plan) = rest.oracle.expected(child)
-                && let Some(it) = instances.iter().find(|it| it.plan != plan)
-            {
+            let Expected::Present(plan) = rest.oracle.expected(child) else { continue };
+            self.ledger.count();
+            if let Some(it) = instances.iter().find(|it| it.plan != plan) {
                 return self.broken(
                     Some(child),
                     format_args!("{} runs `{}` instead of `{plan}`", it.host, it.plan),
@@ -39,7 +47,7 @@ mod tests {
 
     #[test]
     fn spec_of_an_older_list_is_a_violation() {
-        let mut world = World::of(NewestList, &["a"]);
+        let mut world = World::of(NewestList::default(), &["a"]);
         world.starts("a", 1).unwrap();
         for (value, holds) in [(0, true), (1, false)] {
             world

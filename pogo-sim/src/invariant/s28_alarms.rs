@@ -14,7 +14,7 @@ use pogo_core::{
 };
 
 use super::{
-    Law, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{AckedWrite, Knowledge},
 };
 use crate::{
@@ -24,6 +24,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct Alarms {
+    ledger: Ledger,
     knowledge: Knowledge,
     backend: BackendKind,
     children: BTreeMap<ChildId, History>,
@@ -38,8 +39,10 @@ struct History {
     changes: Vec<AlarmWrite>,
     /// How many of `changes` belong to lives that have ended.
     ended: usize,
-    /// Whether an earlier change may win against the last one.
-    is_unordered: bool,
+    /// The reasons why an earlier change may win against the last one.
+    conflicts: Allowances,
+    /// Whether a process has exited that may have had the only copy of the last change.
+    may_be_lost: bool,
 }
 
 #[derive(Debug)]
@@ -57,15 +60,25 @@ impl Alarms {
     pub(super) fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
         let children = BTreeMap::new();
         let clocks = BTreeMap::new();
-        Self { knowledge, backend, children, clocks, has_outsider: false }
+        Self {
+            ledger: Ledger::default(),
+            knowledge,
+            backend,
+            children,
+            clocks,
+            has_outsider: false,
+        }
     }
 
     fn on_request(&mut self, child: &ChildId, write: AlarmWrite, picture: &Picture) {
         let history = self.children.entry(child.clone()).or_default();
         let is_known = |it: &AckedWrite| self.knowledge.must_have(write.by, it, picture);
         let previous = history.changes.last().filter(|it| it.by != write.by);
-        let is_ordered = previous.is_none_or(|it| it.acked.as_ref().is_some_and(is_known));
-        history.is_unordered |= !is_ordered || picture.of(child).len() > 1;
+        let is_ordered = previous
+            .is_none_or(|it| !history.may_be_lost && it.acked.as_ref().is_some_and(is_known));
+        if !is_ordered || picture.of(child).len() > 1 {
+            history.conflicts.insert(Allowance::ForkedHistory);
+        }
         history.changes.push(write);
     }
 
@@ -77,15 +90,16 @@ impl Alarms {
     ) -> Result<(), Violation> {
         let history = self.children.entry(child.clone()).or_default();
         let mut is_valid = false;
+        let mut has_fault = false;
         for (index, write) in history.changes.iter_mut().enumerate() {
             if write.at == Some(at) {
                 write.is_delivered = true;
-                // After a fault, a start may continue a life whose end it does not know.
-                is_valid |= index >= history.ended
-                    || !self.knowledge.is_stable_since(write.requested, picture);
+                is_valid |= index >= history.ended;
+                has_fault |= !self.knowledge.is_stable_since(write.requested, picture);
             }
         }
-        if is_valid {
+        if self.ledger.accepts(is_valid, Allowance::MissedStop.when(has_fault && history.ended > 0))
+        {
             return Ok(());
         }
         self.broken(Some(child), format_args!("this life has not set the alarm for {at:?}"))
@@ -93,21 +107,29 @@ impl Alarms {
 
     fn suspect_data_loss(&mut self) {
         for history in self.children.values_mut() {
-            history.is_unordered = true;
+            history.conflicts.insert(Allowance::DataLoss);
         }
     }
 
     /// Returns the due time of an alarm that the child should have received.
     fn overdue(&self, child: &ChildId, history: &History, rest: &Rest<'_>) -> Option<WallTime> {
-        let last = history.changes.last().filter(|it| it.acked.is_some() && !it.is_delivered)?;
+        let last = history.changes.last().filter(|it| it.acked.is_some())?;
         let holder = rest.picture.of(child).iter().find(|it| it.is_running())?;
         let wall = *self.clocks.get(&holder.boot)?;
         let may_end = |it: &Change| it.wanted.is_none_or(|plan| plan.may_complete());
-        let is_exempt = self.has_outsider
-            || history.is_unordered
-            || rest.oracle.is_declared(child)
-            || rest.oracle.changes(child).iter().any(may_end);
-        last.at.filter(|at| *at <= wall && !is_exempt)
+        let due = last.at.filter(|at| *at <= wall)?;
+        let may_have_ended =
+            rest.oracle.is_declared(child) || rest.oracle.changes(child).iter().any(may_end);
+        let allowances = history.conflicts
+            | Allowance::UnreplicatedWrite.when(self.has_outsider || history.may_be_lost)
+            | Allowance::EndedChild.when(may_have_ended);
+        (!self.ledger.accepts(last.is_delivered, allowances)).then_some(due)
+    }
+}
+
+impl Counted for Alarms {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -125,9 +147,7 @@ impl Law for Alarms {
             Fact::Crashed { .. } | Fact::Stopped { .. }
                 if self.backend == BackendKind::Gossip || picture.divided =>
             {
-                for last in self.children.values_mut().filter_map(|it| it.changes.last_mut()) {
-                    last.acked = None;
-                }
+                self.children.values_mut().for_each(|it| it.may_be_lost = true);
             }
             _ => {}
         }
@@ -150,8 +170,10 @@ impl Law for Alarms {
                 self.on_request(child, write, picture);
             }
             Observation::AlarmAcked(child, number) => {
-                let last = self.children.get_mut(child).and_then(|it| it.changes.last_mut());
-                if let Some(last) = last.filter(|it| it.number == *number) {
+                if let Some(history) = self.children.get_mut(child)
+                    && let Some(last) = history.changes.last_mut().filter(|it| it.number == *number)
+                {
+                    history.may_be_lost = false;
                     last.acked = Some(AckedWrite::new(last.by, now, picture));
                 }
             }

@@ -6,19 +6,26 @@ use std::collections::BTreeMap;
 
 use pogo_core::{id::ChildId, record::Version, time::Timestamp};
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{Allowance, Counted, Law, Ledger, Violation, knowledge::Knowledge};
 use crate::{observation::Observation, observed_state::Picture, trace_event::Fact};
 
 #[derive(Debug)]
 pub(super) struct Revival {
+    ledger: Ledger,
     knowledge: Knowledge,
     /// The spec version, state and time of each revival whose child has not started yet.
     pending: BTreeMap<ChildId, (Version, u64, Timestamp)>,
 }
 
 impl Revival {
-    pub(super) const fn new(knowledge: Knowledge) -> Self {
-        Self { knowledge, pending: BTreeMap::new() }
+    pub(super) fn new(knowledge: Knowledge) -> Self {
+        Self { ledger: Ledger::default(), knowledge, pending: BTreeMap::new() }
+    }
+}
+
+impl Counted for Revival {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -45,10 +52,8 @@ impl Law for Revival {
         let Fact::Started(started) = fact else { return Ok(()) };
         let Some((version, state, at)) = self.pending.remove(&started.child) else { return Ok(()) };
         let is_revived = started.record.is_some_and(|(stamp, _)| stamp.version == version);
-        if is_revived
-            && started.inherited < Some(state)
-            && self.knowledge.is_stable_since(at, picture)
-        {
+        let fault = Allowance::StateAfterFault.when(!self.knowledge.is_stable_since(at, picture));
+        if is_revived && !self.ledger.accepts(started.inherited >= Some(state), fault) {
             let host = &started.host;
             let inherited = started.inherited;
             let what =

@@ -14,7 +14,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observation::{Checkpoint, Observation},
     observed_state::Picture,
@@ -24,6 +24,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct Replacement {
+    ledger: Ledger,
     backend: BackendKind,
     histories: BTreeMap<ChildId, History>,
 }
@@ -39,6 +40,8 @@ struct History {
     /// The time of each acknowledged checkpoint, if the child has one history.
     acked: BTreeMap<u64, Timestamp>,
     may_end: bool,
+    /// When the backend last lost data. A replacement in progress may have read or written what was lost.
+    last_loss: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -58,19 +61,27 @@ struct Success {
 }
 
 impl History {
+    /// Returns the reasons why the backend may lack an entry that was `written` at that time.
+    fn allowances(&self, written: Timestamp) -> Allowances {
+        Allowance::EndedChild.when(self.may_end)
+            | Allowance::DataLoss.when(Some(written) <= self.last_loss)
+    }
+
     /// Returns whether `run` continues a state that was current before the time `sent`.
     fn precedes(&self, run: &Run, sent: Timestamp) -> bool {
         let predecessor = |it: &&Run| self.runs.get(self.writers.get(&it.inherited?)?);
         std::iter::successors(Some(run), predecessor).any(|it| {
             let replacement = it.inherited.and_then(|state| self.succeeded.get(&state));
-            it.started < sent || replacement.is_some_and(|earlier| earlier.at < sent)
+            it.started < sent
+                || replacement
+                    .is_some_and(|earlier| earlier.at < sent && self.last_loss < Some(earlier.sent))
         })
     }
 }
 
 impl Replacement {
-    pub(super) const fn new(backend: BackendKind) -> Self {
-        Self { backend, histories: BTreeMap::new() }
+    pub(super) fn new(backend: BackendKind) -> Self {
+        Self { ledger: Ledger::default(), backend, histories: BTreeMap::new() }
     }
 
     fn history(&mut self, child: &ChildId) -> &mut History {
@@ -79,16 +90,19 @@ impl Replacement {
 
     fn on_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint) -> Result<(), Violation> {
         let Checkpoint { child, boot, run, state } = checkpoint;
-        let history = self.history(child);
-        let Some(run) = history.runs.get(&(*boot, *run)).copied().filter(|_| !history.may_end)
-        else {
+        let history = self.histories.entry(child.clone()).or_default();
+        let Some(run) = history.runs.get(&(*boot, *run)).copied() else {
             return Ok(());
         };
         if run.is_ordered && !run.is_start_first {
             history.acked.insert(*state, now);
         }
         let fence = history.succeeded.iter().find(|(_, it)| {
-            (run.is_ordered || it.members.contains(boot)) && history.precedes(&run, it.sent)
+            let unknown =
+                Allowance::UnknownMember.when(!run.is_ordered && !it.members.contains(boot));
+            !self
+                .ledger
+                .accepts(!history.precedes(&run, it.sent), history.allowances(it.sent) | unknown)
         });
         let Some(new) = fence.map(|(new, _)| *new) else { return Ok(()) };
         let what = format_args!("checkpoint {state} continues a state that {new} has replaced");
@@ -103,17 +117,28 @@ impl Replacement {
         at: Timestamp,
         members: Vec<BootId>,
     ) -> Result<(), Violation> {
-        let history = self.history(child);
+        let history = self.histories.entry(child.clone()).or_default();
         let Some(&sent) = history.sent.get(&state) else { return Ok(()) };
         history.succeeded.insert(state, Success { sent, at, members });
-        let latest = history.acked.iter().rfind(|(_, at)| **at < sent).map(|(it, _)| *it);
+        let Some((&latest, &acked)) = history.acked.iter().rfind(|(_, at)| **at < sent) else {
+            return Ok(());
+        };
         // An earlier replacement has its own fork.
         let is_replacement = retained.is_some_and(|it| history.sent.contains_key(&it));
-        if history.may_end || is_replacement || retained >= latest {
+        if self
+            .ledger
+            .accepts(is_replacement || retained >= Some(latest), history.allowances(acked))
+        {
             return Ok(());
         }
-        let what = format_args!("{state} retains {retained:?}, but {latest:?} was acknowledged");
+        let what = format_args!("{state} retains {retained:?}, but {latest} was acknowledged");
         self.broken(Some(child), what)
+    }
+}
+
+impl Counted for Replacement {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -167,10 +192,7 @@ impl Law for Replacement {
             }
             Observation::WritesLost => {
                 for history in self.histories.values_mut() {
-                    history.succeeded.clear();
-                    history.acked.clear();
-                    // A replacement in progress may have read or written what was lost.
-                    history.sent.clear();
+                    history.last_loss = Some(now);
                 }
             }
             _ => {}

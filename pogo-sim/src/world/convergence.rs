@@ -32,6 +32,7 @@ struct CheckInputs {
     changes: usize,
     failures: Option<u32>,
     strikes: usize,
+    is_suspect: bool,
 }
 
 /// One node's listing, record and owner for the child.
@@ -84,6 +85,7 @@ impl CheckInputs {
             changes: world.oracle.changes(child).len(),
             failures: picture.failures.get(child).copied(),
             strikes: picture.strikes.get(child).map_or(0, std::collections::BTreeSet::len),
+            is_suspect: world.oracle.suspects.contains(child),
         })
     }
 }
@@ -94,6 +96,7 @@ impl World {
             let what = "a client is still retrying its request".to_owned();
             return Err(Violation { law: "L6 answers", child: None, what });
         }
+        self.clear_running_suspects();
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
         self.check_operations_finished()?;
         self.check_holds_ended()?;

@@ -22,7 +22,11 @@ use super::{
     stalls::Stall,
 };
 use crate::{
-    coverage::Watch, invariant::Observer, observation::Observation, plan::BackendKind,
+    coverage::Watch,
+    invariant::Observer,
+    invariant::{Allowances, LOCAL_CONSISTENCY},
+    observation::Observation,
+    plan::BackendKind,
     trace_event::Fact,
 };
 
@@ -287,8 +291,11 @@ impl World {
     }
 
     pub(super) fn check_node(&mut self, name: &MemberName) {
-        let checked = self.process(name).map(|(_, up)| up.node.check_invariants());
-        if let Some(Err(violation)) = checked {
+        let Some((_, up)) = self.process(name) else { return };
+        let checked = up.node.check_invariants();
+        if !self.laws.accepts(LOCAL_CONSISTENCY, checked.is_ok(), Allowances::NONE)
+            && let Err(violation) = checked
+        {
             self.record(Fact::NodeBroke { host: name.clone(), what: violation.what });
         }
     }

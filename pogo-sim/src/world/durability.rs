@@ -3,7 +3,7 @@
 //! A change is acknowledged once a second member has it, unless the member is alone. If the last
 //! member with a copy exits, the change may legitimately be lost.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
@@ -14,6 +14,7 @@ use pogo_core::{
 
 use super::{World, backend::spec_child};
 use crate::{
+    invariant::{Allowance, BACKEND_CONTRACT},
     observation::Observation,
     observed_state::Host,
     oracle::{Change, Heard, Outcome},
@@ -31,8 +32,7 @@ impl World {
     pub(super) fn check_replicated(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
         // The member may already have combined its change with another, which raises only the hash (R32).
         let stamp = Stamp { version: Version { hash: 0, ..stamp.version }, ..stamp };
-        if self.options.backend != BackendKind::Gossip || self.is_held_elsewhere(host, child, stamp)
-        {
+        if self.options.backend != BackendKind::Gossip {
             return;
         }
         let Some(seen) = self.picture.hosts.get(host) else { return };
@@ -55,7 +55,15 @@ impl World {
             self.last_end.max(self.picture.disturbed)
         };
         let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay + self.longest_clog;
-        if is_own && !is_alone && all_show && nobody_ended {
+        if !is_own || is_alone || !all_show {
+            return;
+        }
+        let is_replicated = self.is_held_elsewhere(host, child, stamp);
+        if !self.laws.accepts(
+            BACKEND_CONTRACT,
+            is_replicated,
+            Allowance::ReplicaEnded.when(!nobody_ended),
+        ) {
             let what = format!("acknowledges a change to {child} that no other member has");
             self.record(Fact::BackendBroke { host: host.clone(), what });
         }
@@ -151,7 +159,7 @@ impl World {
             .any(|(name, host)| host.joined && host.paused.is_none() && !is_client(name));
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
             self.record(Fact::Disturbed("the last member has ended"));
-            self.observe(&Observation::WritesLost);
+            self.observe_data_loss(BTreeSet::new());
         }
         let mut lost = Vec::new();
         for child in self.oracle.children() {
@@ -170,6 +178,12 @@ impl World {
         for (child, index) in lost {
             self.oracle.answered(&child, index, Outcome::Unknown);
         }
+    }
+
+    /// Informs the invariants that the backend may have lost any write, except for the states of the `intact` children.
+    pub(super) fn observe_data_loss(&mut self, intact: BTreeSet<ChildId>) {
+        self.observe(&Observation::WritesLost);
+        self.observe(&Observation::StatesLost { intact });
     }
 
     /// Informs the oracle of the spec records that a request may delete (R19).

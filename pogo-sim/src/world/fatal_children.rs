@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::id::{BootId, ChildId, MemberName, RunId};
+use pogo_core::id::{ChildId, MemberName, RunId};
 
 use super::{
     World,
@@ -10,17 +10,10 @@ use super::{
 };
 use crate::plan::Op;
 
-/// The number of member crashes from which the start of a child may be delayed (R11).
-const DELAYING_CRASHES: usize = 4;
-/// A child that has run for longer than this is no suspect (R11).
-const LONGEST_RUN: Duration = Duration::from_secs(90);
-
 #[derive(Debug, Default)]
 pub(super) struct FatalChildren {
     /// How long each fatal child runs before it crashes its member.
     lifetimes: BTreeMap<ChildId, Duration>,
-    /// The processes that crashed while they ran each child, with their names.
-    crashes: BTreeMap<ChildId, BTreeMap<BootId, MemberName>>,
 }
 
 impl World {
@@ -52,23 +45,6 @@ impl World {
     pub(super) fn restart_crashed(&mut self, name: MemberName) {
         if !self.is_healing {
             self.operate(Op::Boot(name));
-        }
-    }
-
-    /// Counts the crash of a member against the children that it runs, once they may be delayed for it.
-    pub(super) fn suspect_children(&mut self, name: &MemberName) {
-        for (child, instances) in &self.picture.instances {
-            let Some(instance) = instances.iter().find(|it| it.host == *name) else { continue };
-            // A member measures the run from the report that it has seen last, which may have been delayed.
-            let seen_by = instance.ready.unwrap_or(self.now).max(self.picture.disturbed);
-            if self.now > seen_by + LONGEST_RUN + self.options.detection {
-                continue;
-            }
-            let crashes = self.fatal.crashes.entry(child.clone()).or_default();
-            crashes.insert(instance.boot, name.clone());
-            if crashes.len() >= DELAYING_CRASHES && crashes.values().any(|it| it != name) {
-                self.picture.strikes.entry(child.clone()).or_default().extend(crashes.keys());
-            }
         }
     }
 }

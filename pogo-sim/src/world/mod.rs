@@ -13,6 +13,7 @@ mod checkpoints;
 mod children;
 mod clients;
 mod convergence;
+mod crash_suspects;
 mod driver;
 mod duplicate_names;
 mod durability;
@@ -69,7 +70,7 @@ pub(crate) use self::{
 };
 use crate::{
     coverage::{Coverage, Watch},
-    invariant::{Laws, TraceHash, Violation},
+    invariant::{Allowance, Laws, TraceHash, Violation},
     keyed_random::Draws,
     observation::Observation,
     observed_state::Picture,
@@ -124,6 +125,15 @@ pub fn run_plan(plan: &Plan) -> Outcome {
     let mut world = World::new(plan);
     world.run(plan);
     world.into_outcome()
+}
+
+/// Like [`run_plan`], but disables one of the [allowances](crate::invariant::allowances). Returns `None` if none has this name.
+pub fn run_plan_without(plan: &Plan, allowance: &str) -> Option<Outcome> {
+    let allowance = Allowance::ALL.iter().find(|it| it.name() == allowance)?;
+    let mut world = World::new(plan);
+    world.laws.disable(*allowance);
+    world.run(plan);
+    Some(world.into_outcome())
 }
 
 /// The complete state of one simulation.
@@ -199,6 +209,7 @@ pub(crate) struct World {
     idle: suspension::IdleChildren,
     alarms: alarms::Alarms,
     fatal: fatal_children::FatalChildren,
+    crashes: crash_suspects::CrashSeries,
     lists: lists::Lists,
     /// The latest snapshot that was saved.
     snapshot: Option<Rc<ClusterSnapshot>>,
@@ -224,12 +235,7 @@ impl World {
             has_defects: plan.ops.iter().any(|(_, op)| matches!(op, Op::Unfit { .. })),
             traffic: BTreeMap::new(),
             clients: Clients::default(),
-            picture: Picture {
-                delay: options.feed_delay(options.delay),
-                strike_within: options.detection + Duration::from_secs(1),
-                patience: options.restarts().patience,
-                ..Picture::default()
-            },
+            picture: empty_picture(&options),
             oracle: Oracle::new(options.spread(), horizon)
                 .lagging(options.lag())
                 .with_default_mode(options.mode),
@@ -262,6 +268,7 @@ impl World {
             idle: suspension::IdleChildren::default(),
             alarms: alarms::Alarms::default(),
             fatal: fatal_children::FatalChildren::default(),
+            crashes: crash_suspects::CrashSeries::default(),
             lists: lists::Lists::new(plan),
             snapshot: None,
             options,
@@ -280,7 +287,7 @@ impl World {
             trace: self.trace,
             running: self.running,
             oracle: self.oracle,
-            coverage: self.watch.into_coverage(),
+            coverage: self.watch.into_coverage(self.laws.take_counts()),
         }
     }
 
@@ -460,6 +467,15 @@ impl World {
     fn plan_at(&self, host: &MemberName, child: &ChildId) -> Option<ChildPlan> {
         let (_, up) = self.process(host)?;
         up.node.inspect().spec(child).map(ChildPlan::of_spec)
+    }
+}
+
+fn empty_picture(options: &Options) -> Picture {
+    Picture {
+        delay: options.feed_delay(options.delay),
+        strike_within: options.detection + Duration::from_secs(1),
+        patience: options.restarts().patience,
+        ..Picture::default()
     }
 }
 

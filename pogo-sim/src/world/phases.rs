@@ -13,6 +13,7 @@ use pogo_core::{
 
 use super::{World, clients::Action};
 use crate::{
+    invariant::Allowance,
     plan::{ChildPlan, Plan},
     trace_event::Fact,
 };
@@ -69,8 +70,12 @@ impl World {
             let checked = self.check_converged();
             match checked {
                 Ok(()) if self.now >= self.earliest_convergence => return true,
-                Err(_) if self.now >= deadline && self.is_killed_unseen() => return false,
+
                 Err(violation) if self.now >= deadline => {
+                    let allowances = Allowance::UnobservedCrashes.when(self.is_killed_unseen());
+                    if self.laws.accepts(violation.law, false, allowances) {
+                        return false;
+                    }
                     self.violation.get_or_insert((self.now, violation));
                 }
                 Ok(()) | Err(_) => {}
@@ -145,6 +150,8 @@ impl World {
         for (child, via) in others {
             self.submit(via, Action::Terminate(child));
         }
-        self.settle();
+        if self.settle() && !self.await_suspects() {
+            self.settle();
+        }
     }
 }

@@ -1,15 +1,16 @@
 //! Executes a plan's store operations and reports their effects to the invariants.
 
+use std::collections::BTreeSet;
+
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
-    record::Stamp,
+    record::{Key, Stamp},
     time::Timestamp,
 };
 
 use super::World;
 use crate::{
     invariant::Violation,
-    observation::Observation,
     plan::{BackendKind, StoreOp},
     store::StoreModel,
     trace_event::{Fact, STORE_SPACE},
@@ -19,6 +20,7 @@ impl World {
     pub(super) fn operate_store(&mut self, op: &StoreOp) {
         let now = self.now;
         self.wait_for_slow_requests();
+        let states_before = self.stored_states();
         let Some(store) = self.backend.store() else { return };
         let may_lose = operate(store, now, op);
         if may_lose && !matches!(op, StoreOp::Failover(_)) {
@@ -31,7 +33,7 @@ impl World {
         let is_space = matches!(op, StoreOp::Full(_));
         self.record(Fact::Disturbed(if is_space { STORE_SPACE } else { "the store" }));
         if may_lose {
-            self.on_store_loss();
+            self.on_store_loss(&states_before);
         }
         self.record_feed_delay();
         self.record_store_partition();
@@ -44,9 +46,20 @@ impl World {
         self.earliest_convergence = self.earliest_convergence.max(arrived.unwrap_or_default());
     }
 
-    fn on_store_loss(&mut self) {
+    /// Returns the stamp of each state record in the store.
+    fn stored_states(&mut self) -> BTreeSet<(ChildId, Stamp)> {
+        let Some(store) = self.backend.store() else { return BTreeSet::new() };
+        let stored = |child: &ChildId| {
+            let record = store.record(&Key::new(format!("state/{child}")))?;
+            Some((child.clone(), record.stamp))
+        };
+        self.oracle.children().filter_map(stored).collect()
+    }
+
+    fn on_store_loss(&mut self, states_before: &BTreeSet<(ChildId, Stamp)>) {
         self.has_lost_data = true;
-        self.observe(&Observation::WritesLost);
+        let intact = &self.stored_states() & states_before;
+        self.observe_data_loss(intact.into_iter().map(|(child, _)| child).collect());
         self.oracle.lost_data(self.now);
         self.lose_changes();
     }

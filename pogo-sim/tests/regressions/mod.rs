@@ -4,6 +4,8 @@
 //! present tense describes a situation that must pass. Plans are stored as text, because a seed produces a different plan whenever its
 //! generator changes.
 
+mod allowances;
+
 use std::{
     fs,
     path::{Path, PathBuf},
