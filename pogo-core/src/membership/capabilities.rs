@@ -73,6 +73,9 @@ pub struct Capabilities {
     pub quorum: Option<NonZeroU32>,
     /// The quorum size that selects the one side of a partition that has the claims. Only `memory://` has such a side.
     pub(crate) primary_side: Option<NonZeroU32>,
+    /// The quorum size of a read that needs every member that the reader has not declared failed. Only `memory://` has one,
+    /// because its other reads involve no peer.
+    pub(crate) every_member: Option<NonZeroU32>,
 }
 
 impl Capabilities {
@@ -94,6 +97,7 @@ impl Capabilities {
             quorum_records: false,
             quorum: None,
             primary_side: None,
+            every_member: None,
         }
     }
 }

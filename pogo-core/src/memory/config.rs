@@ -6,6 +6,8 @@ use crate::membership::{Capabilities, Durability, Guarantee};
 
 /// The quorum size of a request that only the side with the claims may execute, as if a store were on that side.
 pub(super) const PRIMARY_SIDE: NonZeroU32 = NonZeroU32::MAX;
+/// The quorum size of a request that needs every member that its sender has not declared failed, as a read on gossip does.
+pub(super) const EVERY_MEMBER: NonZeroU32 = NonZeroU32::MIN.saturating_add(u32::MAX - 2);
 
 /// The capabilities and timing of the in-memory backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +61,7 @@ impl HubConfig {
             collects: true,
             dumps: true,
             quorum_records: true,
+            every_member: Some(EVERY_MEMBER),
             primary_side: if self.compare_and_set { Some(PRIMARY_SIDE) } else { None },
             ..Capabilities::least(self.detection, self.view_settle)
         }

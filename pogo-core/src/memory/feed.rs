@@ -142,6 +142,11 @@ impl Feed {
         Some(first.remove())
     }
 
+    /// Returns whether a `MemberDown` event is undelivered.
+    pub(super) fn has_member_down(&self) -> bool {
+        self.pending.values().any(|it| matches!(it, Event::MemberDown(..)))
+    }
+
     /// Returns when the next event is due.
     pub(super) fn next_at(&self, held: bool) -> Option<Timestamp> {
         let health = self.health.front().map(|(at, _)| *at);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     NAME,
-    config::PRIMARY_SIDE,
+    config::{EVERY_MEMBER, PRIMARY_SIDE},
     feed::Channel,
     hub::{Hub, ToAuthor},
     joining::unavailable,
@@ -112,6 +112,8 @@ impl Hub {
         let members = self.sessions.values().filter(|it| it.side == side && !it.dead);
         let has_quorum = if quorum == PRIMARY_SIDE {
             side == self.sides.authority
+        } else if quorum == EVERY_MEMBER {
+            self.open_session(session)?.has_detected_partition()
         } else {
             members.filter(|it| it.metadata.role() == Role::Voter).count() >= quorum.get() as usize
         };

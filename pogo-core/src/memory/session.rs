@@ -104,6 +104,11 @@ impl Session {
         }
     }
 
+    /// Returns whether the member has been notified of the failure of every peer on the other side of a partition.
+    pub(super) fn has_detected_partition(&self) -> bool {
+        self.partitioned.values().all(|it| it.fails_at.is_none()) && !self.feed.has_member_down()
+    }
+
     /// Declares a member on the other side of a partition failed.
     pub(super) fn declare_failed(&mut self, at: Timestamp, network: &Network, author: SessionId) {
         let Some(cut) = self.partitioned.get_mut(&author) else { return };

@@ -60,6 +60,8 @@ pub(crate) struct Subject {
     pub(crate) quorum: Option<NonZeroU32>,
     /// Whether a conditional write fences every instance.
     pub(crate) has_central_store: bool,
+    /// The quorum size that makes a read include every live member, if a plain read does not.
+    pub(crate) every_member: Option<NonZeroU32>,
     /// Why a member that is not listed may run the child, if there is a reason.
     pub(crate) obstacle: Option<Obstacle>,
     /// A member that has an instance of the child.
@@ -91,6 +93,7 @@ impl Inspect<'_> {
             held_by: child.activation().held_by,
             quorum: node.member_facts().state_quorum(spec),
             has_central_store: node.session.has_central_store(),
+            every_member: node.session.capabilities.as_ref().and_then(|it| it.every_member),
             obstacle: obstacle(node, child, spec),
             holder: holder.and_then(|it| node.members.name(it)).cloned(),
         })

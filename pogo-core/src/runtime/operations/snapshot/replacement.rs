@@ -168,10 +168,10 @@ impl<B> Supervisor<B> {
     ) -> Result<Option<String>, ChildStateError> {
         for _ in 0..ATTEMPTS {
             self.acquire(id, hold).await?;
-            let quorum = self.await_subject(id, |it| hold.why_running(it)).await?.quorum;
+            let stopped = self.await_subject(id, |it| hold.why_running(it)).await?;
             // Every live member responds to this read after it has received the pause. One that has just begun a start, or
             // a replacement of its own, has sent that record by then.
-            let found = self.read_states(id, quorum).await?;
+            let found = self.read_states(id, stopped.quorum.or(stopped.every_member)).await?;
             let subject = self.subject(id).await?;
             if !hold.covers(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
                 continue;
@@ -238,7 +238,7 @@ impl<B> Supervisor<B> {
         }
         if !subject.has_central_store {
             // A member that responds has the new entry, so its own replica refuses any write on top of the old one.
-            self.read_states(id, None).await.map_err(failed)?;
+            self.read_states(id, subject.every_member).await.map_err(failed)?;
             if !hold.covers(&self.await_subject(id, |_| None).await.map_err(failed)?) {
                 return Err(incomplete(id, "it was resumed before every member had the new state"));
             }
