@@ -136,7 +136,7 @@ allowances! {
     UnreplicatedWrite "unreplicated-write"
         "Without a store, a write reaches only the members to which its writer is connected (R3, R9)."
     ForkedHistory "forked-history"
-        "If two instances have written concurrently, either history may win (R9, R35)."
+        "If two instances or replacements have written without seeing each other, either history may win (R9, R35, R41)."
     SurvivorChanged "survivor-changed"
         "The state of a superseded instance names one survivor, which a client, a failure or a third instance can stop (R8, R9)."
     MissedStop "missed-stop"

@@ -46,6 +46,7 @@ struct History {
 
 #[derive(Debug, Clone, Copy)]
 struct Run {
+    boot: BootId,
     started: Timestamp,
     inherited: Option<u64>,
     /// Whether the backend fences the run even if its member is unknown to the others.
@@ -67,10 +68,21 @@ impl History {
             | Allowance::DataLoss.when(Some(written) <= self.last_loss)
     }
 
+    /// Iterates over `run` and the runs whose state it continues.
+    fn lineage<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a Run> {
+        std::iter::successors(Some(run), |it| self.runs.get(self.writers.get(&it.inherited?)?))
+    }
+
+    /// Returns whether `run` continues a replacement from a member that `success` did not know. Either may win when they meet.
+    fn continues_unknown_replacement(&self, run: &Run, success: &Success) -> bool {
+        let Some(first) = self.lineage(run).last() else { return false };
+        let is_replacement = first.inherited.is_some_and(|it| self.sent.contains_key(&it));
+        is_replacement && !first.is_ordered && !success.members.contains(&first.boot)
+    }
+
     /// Returns whether `run` continues a state that was current before the time `sent`.
     fn precedes(&self, run: &Run, sent: Timestamp) -> bool {
-        let predecessor = |it: &&Run| self.runs.get(self.writers.get(&it.inherited?)?);
-        std::iter::successors(Some(run), predecessor).any(|it| {
+        self.lineage(run).any(|it| {
             let replacement = it.inherited.and_then(|state| self.succeeded.get(&state));
             it.started < sent
                 || replacement
@@ -100,9 +112,10 @@ impl Replacement {
         let fence = history.succeeded.iter().find(|(_, it)| {
             let unknown =
                 Allowance::UnknownMember.when(!run.is_ordered && !it.members.contains(boot));
-            !self
-                .ledger
-                .accepts(!history.precedes(&run, it.sent), history.allowances(it.sent) | unknown)
+            let fork =
+                Allowance::ForkedHistory.when(history.continues_unknown_replacement(&run, it));
+            let allowances = history.allowances(it.sent) | unknown | fork;
+            !self.ledger.accepts(!history.precedes(&run, it.sent), allowances)
         });
         let Some(new) = fence.map(|(new, _)| *new) else { return Ok(()) };
         let what = format_args!("checkpoint {state} continues a state that {new} has replaced");
@@ -151,6 +164,7 @@ impl Law for Replacement {
         match fact {
             Fact::Started(started) => {
                 let run = Run {
+                    boot: started.boot,
                     started: now,
                     inherited: started.inherited,
                     is_ordered: self.backend == BackendKind::Store
