@@ -14,7 +14,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observation::{Checkpoint, Observation},
     observed_state::Picture,
@@ -24,6 +24,7 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct Replacement {
+    ledger: Ledger,
     backend: BackendKind,
     histories: BTreeMap<ChildId, History>,
 }
@@ -39,10 +40,13 @@ struct History {
     /// The time of each acknowledged checkpoint, if the child has one history.
     acked: BTreeMap<u64, Timestamp>,
     may_end: bool,
+    /// When the backend last lost data. A replacement in progress may have read or written what was lost.
+    last_loss: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Run {
+    boot: BootId,
     started: Timestamp,
     inherited: Option<u64>,
     /// Whether the backend fences the run even if its member is unknown to the others.
@@ -58,19 +62,38 @@ struct Success {
 }
 
 impl History {
+    /// Returns the reasons why the backend may lack an entry that was `written` at that time.
+    fn allowances(&self, written: Timestamp) -> Allowances {
+        Allowance::EndedChild.when(self.may_end)
+            | Allowance::DataLoss.when(Some(written) <= self.last_loss)
+    }
+
+    /// Iterates over `run` and the runs whose state it continues.
+    fn lineage<'a>(&'a self, run: &'a Run) -> impl Iterator<Item = &'a Run> {
+        std::iter::successors(Some(run), |it| self.runs.get(self.writers.get(&it.inherited?)?))
+    }
+
+    /// Returns whether `run` continues a replacement from a member that `success` did not know. Either may win when they meet.
+    fn continues_unknown_replacement(&self, run: &Run, success: &Success) -> bool {
+        let Some(first) = self.lineage(run).last() else { return false };
+        let is_replacement = first.inherited.is_some_and(|it| self.sent.contains_key(&it));
+        is_replacement && !first.is_ordered && !success.members.contains(&first.boot)
+    }
+
     /// Returns whether `run` continues a state that was current before the time `sent`.
     fn precedes(&self, run: &Run, sent: Timestamp) -> bool {
-        let predecessor = |it: &&Run| self.runs.get(self.writers.get(&it.inherited?)?);
-        std::iter::successors(Some(run), predecessor).any(|it| {
+        self.lineage(run).any(|it| {
             let replacement = it.inherited.and_then(|state| self.succeeded.get(&state));
-            it.started < sent || replacement.is_some_and(|earlier| earlier.at < sent)
+            it.started < sent
+                || replacement
+                    .is_some_and(|earlier| earlier.at < sent && self.last_loss < Some(earlier.sent))
         })
     }
 }
 
 impl Replacement {
-    pub(super) const fn new(backend: BackendKind) -> Self {
-        Self { backend, histories: BTreeMap::new() }
+    pub(super) fn new(backend: BackendKind) -> Self {
+        Self { ledger: Ledger::default(), backend, histories: BTreeMap::new() }
     }
 
     fn history(&mut self, child: &ChildId) -> &mut History {
@@ -79,16 +102,20 @@ impl Replacement {
 
     fn on_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint) -> Result<(), Violation> {
         let Checkpoint { child, boot, run, state } = checkpoint;
-        let history = self.history(child);
-        let Some(run) = history.runs.get(&(*boot, *run)).copied().filter(|_| !history.may_end)
-        else {
+        let history = self.histories.entry(child.clone()).or_default();
+        let Some(run) = history.runs.get(&(*boot, *run)).copied() else {
             return Ok(());
         };
         if run.is_ordered && !run.is_start_first {
             history.acked.insert(*state, now);
         }
         let fence = history.succeeded.iter().find(|(_, it)| {
-            (run.is_ordered || it.members.contains(boot)) && history.precedes(&run, it.sent)
+            let unknown =
+                Allowance::UnknownMember.when(!run.is_ordered && !it.members.contains(boot));
+            let fork =
+                Allowance::ForkedHistory.when(history.continues_unknown_replacement(&run, it));
+            let allowances = history.allowances(it.sent) | unknown | fork;
+            !self.ledger.accepts(!history.precedes(&run, it.sent), allowances)
         });
         let Some(new) = fence.map(|(new, _)| *new) else { return Ok(()) };
         let what = format_args!("checkpoint {state} continues a state that {new} has replaced");
@@ -98,20 +125,33 @@ impl Replacement {
     fn on_success(
         &mut self,
         child: &ChildId,
-        (state, retained): (u64, Option<u64>),
-        (at, members): (Timestamp, Vec<BootId>),
+        state: u64,
+        retained: Option<u64>,
+        at: Timestamp,
+        members: Vec<BootId>,
     ) -> Result<(), Violation> {
-        let history = self.history(child);
+        let history = self.histories.entry(child.clone()).or_default();
         let Some(&sent) = history.sent.get(&state) else { return Ok(()) };
         history.succeeded.insert(state, Success { sent, at, members });
-        let latest = history.acked.iter().rfind(|(_, at)| **at < sent).map(|(it, _)| *it);
+        let Some((&latest, &acked)) = history.acked.iter().rfind(|(_, at)| **at < sent) else {
+            return Ok(());
+        };
         // An earlier replacement has its own fork.
         let is_replacement = retained.is_some_and(|it| history.sent.contains_key(&it));
-        if history.may_end || is_replacement || retained >= latest {
+        if self
+            .ledger
+            .accepts(is_replacement || retained >= Some(latest), history.allowances(acked))
+        {
             return Ok(());
         }
-        let what = format_args!("{state} retains {retained:?}, but {latest:?} was acknowledged");
+        let what = format_args!("{state} retains {retained:?}, but {latest} was acknowledged");
         self.broken(Some(child), what)
+    }
+}
+
+impl Counted for Replacement {
+    fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 }
 
@@ -124,6 +164,7 @@ impl Law for Replacement {
         match fact {
             Fact::Started(started) => {
                 let run = Run {
+                    boot: started.boot,
                     started: now,
                     inherited: started.inherited,
                     is_ordered: self.backend == BackendKind::Store
@@ -161,14 +202,11 @@ impl Law for Replacement {
                 self.history(child).sent.insert(*state, now);
             }
             Observation::Replaced { child, state, retained, members } => {
-                return self.on_success(child, (*state, *retained), (now, members.clone()));
+                return self.on_success(child, *state, *retained, now, members.clone());
             }
             Observation::WritesLost => {
                 for history in self.histories.values_mut() {
-                    history.succeeded.clear();
-                    history.acked.clear();
-                    // A replacement in progress may have read or written what was lost.
-                    history.sent.clear();
+                    history.last_loss = Some(now);
                 }
             }
             _ => {}
