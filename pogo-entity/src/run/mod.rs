@@ -202,21 +202,29 @@ impl<'a> Runner<'a> {
                 || !self.commits.stored.outbox.is_empty()
                 || self.commits.relay.has_channels();
             let next = self.commits.until_reset(pin!(events.next(is_sending))).await?;
-            // The futures are boxed, because every waiting entity would pay for their size.
-            match next {
-                Some(Event::Alarm) => Box::pin(self.on_alarm()).await?,
-                Some(Event::Report(report)) => Box::pin(self.on_report(*report)).await?,
-                Some(Event::Request(request, to)) => match (&request.relayed, &request.watch) {
-                    (Some(relayed), _) => Box::pin(self.on_relayed(relayed, to)).await?,
-                    (None, Some(wait)) => self.on_wait(**wait, to),
-                    (None, None) => Box::pin(self.on_request(&request, to)).await?,
-                },
-                Some(Event::Stop) => return Ok(()),
-                // After a reset, the condition was that of the discarded draft.
-                Some(Event::Recheck) | None => {}
+            if matches!(next, Some(Event::Stop)) {
+                return Ok(());
             }
+            // The future is boxed, because every waiting entity would pay for its size.
+            Box::pin(self.on_event(next)).await?;
             self.publish_condition();
         }
+    }
+
+    /// `None` stands for a reset of the draft. As after a recheck, only the condition needs an update.
+    async fn on_event(&mut self, event: Option<Event>) -> Exit {
+        match event {
+            // The rare events are boxed again, so that a request allocates only what it needs.
+            Some(Event::Alarm) => Box::pin(self.on_alarm()).await?,
+            Some(Event::Report(report)) => Box::pin(self.on_report(*report)).await?,
+            Some(Event::Request(request, to)) => match (&request.relayed, &request.watch) {
+                (Some(relayed), _) => Box::pin(self.on_relayed(relayed, to)).await?,
+                (None, Some(wait)) => self.on_wait(**wait, to),
+                (None, None) => self.on_request(&request, to).await?,
+            },
+            Some(Event::Recheck | Event::Stop) | None => {}
+        }
+        Ok(())
     }
 
     fn on_wait(&mut self, wait: Wait, to: ReplyTo<Response>) {
