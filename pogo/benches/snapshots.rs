@@ -13,7 +13,7 @@ mod cluster;
 
 use std::time::{Duration, Instant};
 
-use pogo::{Supervisor, entity::Entity};
+use pogo::Supervisor;
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::MissedTickBehavior};
 

@@ -136,15 +136,21 @@ fn with_mutual_transfers(bank: &mut Bank) -> [ClusterSnapshot; 2] {
         bank.act(&name, Act::Add(50)).unwrap();
     }
     let earlier = save(&mut bank.sim);
+    // All purses send at the same time, because they are busy until then.
+    for name in names.clone().flatten() {
+        drop(bank.sim.spawn(bank.acting(&name, Act::Wait(SECOND))));
+    }
+    bank.run_for(SECOND / 2);
     for [a, z] in names {
         for (sender, receiver) in [(&a, &z), (&z, &a)] {
             // The first message keeps the receiver busy, so the transfer is still pending in the snapshot.
             let delay = Act::Notify(receiver.clone(), Act::Wait(SECOND * 2).into());
-            let acts = vec![Act::Wait(SECOND), Act::Add(50), delay, transfer(receiver, 7)];
+            let credit = Act::Send(receiver.clone(), Act::Add(7).into());
+            let acts = vec![Act::Add(50 - 7), delay, credit];
             drop(bank.sim.spawn(bank.acting(sender, Act::All(acts))));
         }
     }
-    bank.run_for(SECOND * 2);
+    bank.run_for(SECOND);
     assert!(["a0", "z0"].iter().all(|it| bank.stored(it)["outbox"].is_array()));
     [save(&mut bank.sim), earlier]
 }
