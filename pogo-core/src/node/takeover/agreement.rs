@@ -8,11 +8,12 @@ use std::time::Duration;
 use super::{Facts, Obstacle, QuorumChild, Takeover};
 use crate::{mutant::is_mutated, node::cluster::Members, time::Timestamp};
 
-/// Returns an obstacle unless the views of the voters have been equal since a voter last became eligible for children.
+/// Returns an obstacle if the voters have not agreed on a view since a voter last became eligible for children.
 ///
-/// This wait has no timeout, because two voters with different views could each consider themselves the owner.
+/// Two voters with different views could each consider themselves the owner. The wait therefore has no timeout, unless
+/// there are more than `AGREEMENT_MEMBERS` active voters.
 pub(in crate::node) fn disagreement(members: &Members) -> Option<Obstacle> {
-    // The views of very many voters are not compared. They get the time to settle instead (R6).
+    // Above that limit, the end of the settling period replaces the agreement (R6).
     let is_settled =
         members.have_voters_agreed() || (members.are_many_voters() && !members.is_settling());
     if is_settled || is_mutated("voters need not agree") {
@@ -21,10 +22,12 @@ pub(in crate::node) fn disagreement(members: &Members) -> Option<Obstacle> {
     Some(Obstacle::VotersDisagree)
 }
 
-/// Returns an obstacle to the start of a balanced child (R21), unless the views of the voters are equal now.
+/// Returns an obstacle to the start of a balanced child (R21) if the views of the voters differ now. The barrier does not
+/// apply if there are more than `AGREEMENT_MEMBERS` active voters.
 ///
-/// Such a child moves without its owner, which may see the old report disappear before the new one arrives. The old holder
-/// therefore makes every voter publish a new view when it withdraws its release. The new holder's view follows its report.
+/// A balanced child can move between two voters that do not own it. The owner may see the old report disappear before the
+/// new report arrives. The old holder therefore makes every voter publish a new view when it withdraws its release. The new
+/// holder publishes that view after its report, so equal views show that the owner has read the report.
 pub(in crate::node) fn view_barrier(members: &Members) -> Option<Obstacle> {
     if members.are_many_voters() || members.voters_agree() || is_mutated("view barrier is open") {
         return None;

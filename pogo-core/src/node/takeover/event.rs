@@ -20,7 +20,7 @@ pub(in crate::node) struct Facts<'a> {
     pub(in crate::node) members: &'a Members,
     /// The value of `quorum=N` in this member's URL.
     pub(in crate::node) configured_quorum: Option<NonZeroU32>,
-    /// How often this member has been cordoned or uncordoned.
+    /// A counter that changes when this member is cordoned, is uncordoned or raises a view barrier.
     pub(in crate::node) cordons: u32,
 }
 
@@ -42,11 +42,11 @@ pub(in crate::node) enum Event<'a> {
         ttl: Option<Duration>,
         window: Duration,
     },
-    /// This member has read the whole cluster state. `is_first` holds until its view has settled once.
+    /// This member has read the whole cluster state. `is_first` is true if its view has never settled.
     SnapshotRead {
         is_first: bool,
     },
-    /// The lease and the probe results have been read. Without a session, there is nothing new to read.
+    /// This member has read the lease and the probe results. The value is `None` if no session is open.
     ContactRead(Option<Contact>),
     /// A start waits for a lease or a quorum.
     StartAwaitsContact,
@@ -68,7 +68,8 @@ pub(in crate::node) enum Event<'a> {
     /// No earlier version of the child can still be running.
     EarlierVersionsEnded(&'a ChildId),
 
-    /// A member is about to be added or to change its status. The conditions of a waiver may hold only until then.
+    /// A member is about to be added or to change its status. The change may end the conditions of a waiver, so the
+    /// takeover evaluates the waivers first.
     MemberChanging,
     /// A member has been added, or has changed its status.
     MemberChanged {
@@ -77,7 +78,8 @@ pub(in crate::node) enum Event<'a> {
     },
     /// A member has published a view.
     ViewRead(BootId),
-    /// A failed voter is about to be removed. `only_here` has the candidates for an exemption from the wait.
+    /// A failed voter is about to be removed. `only_here` lists the children that this member owns and has not given to
+    /// another member. These children may be exempt from the takeover wait.
     VoterFailing {
         boot: BootId,
         only_here: Vec<QuorumChild>,
@@ -93,13 +95,13 @@ pub(in crate::node) enum Event<'a> {
         id: &'a MemberId,
         role: Role,
     },
-    /// A member may be running that this one could not reach when it joined.
+    /// This member could not reach a peer when it joined. That unidentified peer may still be running.
     UnidentifiedLoss,
-    /// An operator has forgotten or readmitted a voter. `has_settled` is false while this process first learns the names.
+    /// An operator has forgotten or readmitted a voter. `has_settled` is false if this member's view has never settled.
     ForgottenChanged {
         has_settled: bool,
     },
-    /// The published failures are current. `has_one_member_list` holds on a linearizable store.
+    /// The published failures are current. `has_one_member_list` is true if the backend is a linearizable store.
     FailuresRead {
         has_one_member_list: bool,
     },

@@ -1,12 +1,12 @@
 //! The children that need no takeover wait, because a lost voter cannot have started them.
 //!
 //! A voter starts only the children that it owns or that are released to it. Suppose that this member owns a child and has
-//! not released it, and that the lost voter's last view agreed. That voter can come to own the child in three ways, and each
-//! ends the exemption:
+//! not released it. Suppose also that the lost voter's last view agreed with this member's view. The lost voter can then
+//! become the owner in three ways, each of which ends the exemption:
 //!
 //! * The child's spec changes.
 //! * This member is cordoned.
-//! * That voter completes a takeover wait for this member, which has then lost its quorum.
+//! * The lost voter completes a takeover wait for this member. By then, this member has lost its quorum.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,12 @@ use crate::{
     record::Version,
 };
 
-/// The children that this member had to itself when some voters were lost.
+/// The children that only this member could run when the voters in `lost` failed.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Exemptions {
     lost: Vec<BootId>,
     children: BTreeMap<ChildId, Version>,
-    /// This member's count of cordons at that time.
+    /// The value of `Facts::cordons` when the last voter was added.
     cordons: u32,
 }
 
@@ -45,7 +45,7 @@ impl Exemptions {
         self.cordons = cordons;
     }
 
-    /// Forgets a voter that has returned.
+    /// Removes a voter that has returned.
     pub(super) fn forget(&mut self, boot: BootId) {
         self.lost.retain(|it| *it != boot);
     }

@@ -86,7 +86,7 @@ impl Liveness {
         if answers_needed == 0 {
             return Timestamp::MAX;
         }
-        // The quorum ends when the oldest answer that it needs becomes too old.
+        // The quorum expires one window after this member sent the oldest probe that the quorum needs.
         let mut newest_first = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
         let Some((probe_sent, _)) = newest_first.nth(answers_needed - 1) else {
             return Timestamp::ZERO;
@@ -94,7 +94,8 @@ impl Liveness {
         *probe_sent + self.window
     }
 
-    /// Returns whether the probe results lack a voter other than `me`. A store has no probes.
+    /// Returns whether a voter other than `me` is missing from the probe results. Returns false on a store, which has no
+    /// probes.
     pub(in crate::node) fn lacks_a_voter(&self, me: BootId, members: &Members) -> bool {
         let answered = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
         self.ttl.is_none()

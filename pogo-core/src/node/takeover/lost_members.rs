@@ -1,4 +1,4 @@
-//! Rule 3: the members that disappeared without leaving, and since when the views of the voters have lacked them.
+//! Rule 3: tracks the lost members, and how long each lost voter has been absent from the views of the voters.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -39,8 +39,10 @@ struct Loss {
 }
 
 impl LostMembers {
-    /// Returns since when `needed` views have lacked every lost voter that may still run a child, or `None` if there is no
-    /// such voter. The `harmless` voters cannot run the child.
+    /// Returns the time since which `needed` views have lacked every lost voter that may still run the child. The
+    /// `harmless` voters cannot run the child.
+    ///
+    /// Returns `Ok(None)` if no lost voter can run the child. Returns an obstacle if too few views lack a lost voter.
     pub(super) fn absent_since(
         &self,
         needed: usize,
@@ -80,7 +82,8 @@ impl LostMembers {
         self.voters(now).chain(self.non_voters(now))
     }
 
-    /// Iterates over the processes that are gone but not unknown, if a view still lists them.
+    /// Iterates over the lost voters and the members that have left. If a view lists one of them, it does not count as an
+    /// unknown voter.
     pub(super) fn boots(&self) -> impl Iterator<Item = &BootId> {
         self.left.iter().chain(self.voters.keys())
     }
@@ -145,7 +148,8 @@ impl LostMembers {
             let listing = views.iter().filter(|view| view.names(*boot)).count();
             let lacking = 1 + views.len() - listing;
             has_changed |= lacking != loss.absent_since.len();
-            // If fewer views lack the voter than before, this drops their times, which restarts the wait.
+            // If fewer views lack the voter than before, `resize` drops the last entries. A wait that needs a dropped entry
+            // restarts.
             loss.absent_since.resize(lacking, now);
             if listing > 0 && !is_mutated("relisted voter counts as stopped") {
                 loss.has_stopped = false;

@@ -2,21 +2,28 @@
 //!
 //! # Why two instances cannot overlap
 //!
-//! Only *voters* run quorum children. Each voter publishes a report of every child that it runs, and its *view*: the
-//! members that it sees. Its peers read these records in order. A voter is *lost* if it disappears without a graceful
-//! leave. It may have crashed, or it may still run its children behind a network partition.
+//! Only *voters* run quorum children. The *holder* of a child runs it. The *owner* is the voter to which placement assigns
+//! it.
+//!
+//! Each voter publishes a report of every child that it runs. It also publishes its *view*: the members that it sees. Peers
+//! read these records in the order of publication.
+//!
+//! A voter is *lost* if it disappears without a graceful leave. A lost voter may have crashed, or may still run its
+//! children behind a network partition. A voter is *unknown* if this member has no record of it as live, lost or left. A
+//! voter is *forgotten* if an operator has excluded it from all quorums.
 //!
 //! Let H hold a child, and let O want to start it. `size` is the child's quorum size, `grace` is the time that the child may
 //! take to stop, and `window` is the failure detection window.
 //!
 //! 1. **A holder fences itself** ([`liveness`], [`validity`]). H has a quorum while `size - 1` other voters have answered a
 //!    probe that H sent within the last `window`. Without a quorum, H starts nothing and stops its children within `grace`.
-//! 2. **A takeover leaves too few voters for a second quorum** ([`voters`]). A voter that has dropped H from its view no
-//!    longer gives H answers that count. O needs so many of these voters that the rest, including H, are fewer than `size`.
+//! 2. **A takeover leaves too few voters for a second quorum** ([`voters`]). If a voter has dropped H from its view, H can
+//!    no longer renew its quorum through that voter. O waits until enough voters have dropped H. The remaining voters,
+//!    including H, must be fewer than `size`.
 //! 3. **A successor waits for lost voters** ([`lost_members`], [`waits`]). Once O has read that many views without H, H
 //!    cannot renew its quorum. By rule 1, its instance ends within `window + grace`. O waits that long: the *takeover wait*.
-//! 4. **A successor also waits for voters that it may have missed** ([`unknown_voters`]). H may have joined while O was
-//!    absent or had no quorum. O therefore observes the same wait whenever it gains a quorum.
+//! 4. **A successor also waits for unknown voters** ([`unknown_voters`]). H may have joined while O was absent or had no
+//!    quorum. O therefore repeats the takeover wait whenever it gains a quorum.
 //! 5. **Connected voters agree on one owner** ([`agreement`]). If O does see H, it waits until their views are equal. O has
 //!    then read H's reports, and both compute the same owner. A child that H reports moves only after H has stopped it.
 //!
@@ -27,15 +34,21 @@
 //!           enough views lack H                       O starts the child
 //! ```
 //!
-//! On etcd and Redis, a renewal of H's lease replaces the probes. The store removes H from the views only after its last
-//! renewal, so the same wait suffices. The argument assumes that clocks run at nearly the same rate, and that H is not paused.
+//! On etcd and Redis, a renewal of H's lease replaces the probes. The store removes H from the views only after H's last
+//! renewal, so the same wait suffices.
+//!
+//! The argument assumes that clocks run at nearly the same rate, and that H is not paused. With more than
+//! `AGREEMENT_MEMBERS` active voters, rule 5 also assumes that the views converge within the settling period.
 //!
 //! [`waivers`] lists the cases that need no wait. [`prior_grace`] handles a `grace` that changes during a partition.
 //!
 //! # Interface
 //!
-//! [`Takeover`] is pure. Only [`Takeover::handle`] changes it: an [`Event`] goes in, and [`Effect`]s come out. Its queries
-//! return an [`Obstacle`]. It also watches the lease of strict children (R16), because one reading renews both deadlines.
+//! [`Takeover`] is a state machine without I/O. Only [`Takeover::handle`] changes it: that method takes an [`Event`] and
+//! returns [`Effect`]s. A query returns an [`Obstacle`] if a start must wait.
+//!
+//! A *reading* fetches the current lease and probe results from the backend. One reading updates both the lease and quorum
+//! deadlines, so `Takeover` also tracks the lease of strict children (R16).
 
 mod agreement;
 mod event;
@@ -70,7 +83,7 @@ use self::{
 };
 use crate::time::Timestamp;
 
-/// What one member knows about its own quorum, and about the voters that may run children out of its sight.
+/// The state of this member's quorums, and of the lost or unknown voters that may still run children.
 #[derive(Debug, Clone, Default, Hash)]
 pub(super) struct Takeover {
     liveness: Liveness,
@@ -78,7 +91,7 @@ pub(super) struct Takeover {
     runs: BTreeMap<Requirement, usize>,
     /// Each quorum size in use, with the time until which this member is known to have that quorum.
     quorums: BTreeMap<NonZeroU32, Timestamp>,
-    /// How often this member has gained a quorum.
+    /// The number of times that this member has gained a quorum.
     gains: u64,
     gained_at: Timestamp,
     /// When this member last saw a member join or disappear, including itself.

@@ -15,7 +15,7 @@ pub(in crate::node) enum Obstacle {
     QuorumTooSmall { voters: u32, size: NonZeroU32 },
     /// Too few views lack this lost voter, so the takeover wait has not begun (rule 3).
     LossUnconfirmed { member: MemberName },
-    /// Too few views are free of unknown voters, so the takeover wait has not begun (rule 4).
+    /// Too few views list only known voters, so the takeover wait has not begun (rule 4).
     UnknownVoter { size: NonZeroU32 },
     /// A lost or unknown voter may run the child until this time (rules 3 and 4).
     TakeoverWait { until: Timestamp },

@@ -24,14 +24,14 @@ pub(in crate::node) struct GraceChange {
 /// The children whose grace period has changed since they last started.
 #[derive(Debug, Clone, Default, Hash)]
 pub(in crate::node) struct PriorGraces {
-    /// The longest grace period of an earlier version, if the current version does not cover it.
+    /// The longest grace period of an earlier version, if it exceeds that of the current version.
     longest: BTreeMap<ChildId, Duration>,
     /// When this member learned that the grace period had become longer.
     lengthened: BTreeMap<ChildId, Timestamp>,
 }
 
 impl PriorGraces {
-    /// Returns how long an instance on a lost voter may take to stop, if the current version has the grace period `current`.
+    /// Returns how long an instance on a lost voter may take to stop. `current` is the grace period of the current version.
     pub(super) fn longest_of(&self, id: &ChildId, current: Duration) -> Duration {
         if is_mutated("earlier grace is ignored") {
             return current;

@@ -1,4 +1,4 @@
-//! Rule 4: since when the views of the voters have listed no voter that this member does not know.
+//! Rule 4: tracks how long the views of the voters have listed only voters that this member knows.
 //!
 //! A view that lists only known voters lacks every unknown one. Rule 3 therefore applies to all unknown voters at once.
 
@@ -16,7 +16,7 @@ pub(super) enum Absence {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct UnknownVoters {
-    /// Entry `n` holds for at least `n + 1` views, including this member's.
+    /// Entry `n` records how long at least `n + 1` views, including this member's, have listed no unknown voter.
     absences: Vec<Absence>,
     sightings: Option<Sightings>,
 }
@@ -25,7 +25,7 @@ pub(super) struct UnknownVoters {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Sightings {
     boots: BTreeSet<BootId>,
-    /// The absences before the first of these voters was listed.
+    /// A copy of `absences` from before a peer listed the first of these voters.
     earlier: Vec<Absence>,
 }
 
@@ -44,7 +44,7 @@ impl UnknownVoters {
         self.absences.fill(Absence::Proven);
     }
 
-    /// Forgets the voters that have been waited for.
+    /// Discards the sightings after the takeover wait has ended.
     pub(super) fn forget_sightings(&mut self) {
         self.sightings = None;
     }
@@ -73,7 +73,8 @@ impl UnknownVoters {
             sightings.boots.retain(|boot| !has_reported(*boot));
             sightings.earlier.truncate(1 + views.len());
         }
-        // A peer often sees a joining voter first. Once that voter has reported its children here, it needs no wait.
+        // A peer often sees a joining voter before this member does. If this member has since read the reports of every
+        // such voter, the earlier absences apply again.
         if let Some(sightings) = self.sightings.take_if(|it| it.boots.is_empty())
             && !is_mutated("joiner restarts the wait")
         {

@@ -1,7 +1,7 @@
 //! Rule 1: a run starts and continues only while its lease (R16) or its quorum (R17) is valid.
 //!
 //! Renewals cause no event. The takeover requests a reading of the lease and the probe results when the last known deadline
-//! is due, and periodically while a quorum is missing or a start waits.
+//! is due. It also polls while a quorum is missing or a start waits.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -34,13 +34,13 @@ impl Takeover {
         }
     }
 
-    /// Returns how often this member has gained a quorum. An instance remembers the value at its creation.
+    /// Returns the number of times that this member has gained a quorum. Each instance stores the value at its creation.
     pub(in crate::node) const fn gains(&self) -> u64 {
         self.gains
     }
 
-    /// Returns whether the quorum was interrupted since [`Self::gains`] had this value. An older instance must not start
-    /// another run, because another member may have taken its child.
+    /// Returns whether this member has gained a quorum since [`Self::gains`] returned `gains`. If so, an instance from that
+    /// time must not start another run, because another member may have taken its child.
     pub(in crate::node) fn was_interrupted_since(&self, gains: u64) -> bool {
         gains != self.gains && !is_mutated("instance outlives its quorum")
     }
@@ -61,7 +61,7 @@ impl Takeover {
         self.quorums.iter().map(|(size, until)| (*size, *until))
     }
 
-    /// Returns the smallest quorum in use, if this member lacks even that.
+    /// Returns the smallest quorum size in use if this member lacks a quorum of that size.
     #[cfg(feature = "runtime")]
     pub(in crate::node) fn missing_quorum(&self, now: Timestamp) -> Option<NonZeroU32> {
         let (size, until) = self.quorum_deadlines().next()?;
@@ -146,7 +146,7 @@ impl Takeover {
         self.effects.push(Effect::ReadContactBy(at));
     }
 
-    /// Requests a reading at `at`, unless that time has passed or never comes.
+    /// Requests a reading at `at` if that time is in the future and is not `Timestamp::MAX`.
     pub(super) fn schedule_reading(&mut self, at: Timestamp, now: Timestamp) {
         if now < at && at < Timestamp::MAX {
             self.effects.push(Effect::ReadContactBy(at));
@@ -163,7 +163,8 @@ impl Takeover {
             self.check_quorum(size, known_until, facts);
         }
         self.update_waits(facts);
-        // A new voter must count as soon as it answers, because the next departure is judged by the last reading.
+        // Poll faster until every voter has responded. If a voter departs, this member recomputes the quorum from the last
+        // reading, which must therefore include any new voter.
         if self.uses_quorum() && self.liveness.lacks_a_voter(facts.me, facts.members) {
             self.effects.push(Effect::ReadContactBy(facts.now + self.poll_interval() / 4));
         }
@@ -194,8 +195,8 @@ impl Takeover {
     }
 
     fn on_quorum_gained(&mut self, until: Timestamp, facts: Facts<'_>) {
-        // The first quorum dates from its evidence: a store's list of members, or the probes. A release that arrives before
-        // this member has read that evidence is therefore valid.
+        // Backdate the first quorum to the last membership change on a store, or to the send time of the probe otherwise. A
+        // release then remains valid if it arrived between that time and this reading.
         self.gained_at = if self.gains > 0 {
             facts.now
         } else if self.liveness.ttl.is_some() {

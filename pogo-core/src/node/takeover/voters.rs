@@ -16,11 +16,11 @@ use crate::{
 /// The members that may be part of a quorum, on either side of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(in crate::node) struct Voters {
-    /// The number of live members that are not forgotten.
+    /// The number of live voters that are not forgotten.
     pub(in crate::node) live: usize,
     /// The failed members that could be running behind a partition.
     pub(in crate::node) failed: BTreeSet<MemberName>,
-    /// Whether any member has failed and not returned, even one that is no longer a voter.
+    /// Whether any voter has failed and not returned. Forgotten voters count too.
     pub(in crate::node) is_any_missing: bool,
 }
 
@@ -75,7 +75,7 @@ fn published_names(
     members: &Members,
     names: fn(&FailuresRecord) -> &BTreeSet<MemberName>,
 ) -> BTreeSet<MemberName> {
-    // A non-voter may have missed a voter's graceful leave, and its view is part of no takeover.
+    // A non-voter may have missed a voter's graceful leave. Its view does not count towards a takeover.
     let voters = members.iter().filter(|it| it.role == Role::Voter);
     let names: BTreeSet<_> = voters.flat_map(|it| names(&it.failures)).collect();
     names.into_iter().cloned().collect()

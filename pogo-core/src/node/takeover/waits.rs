@@ -18,7 +18,7 @@ use crate::{
 /// The voters that a wait covers.
 #[derive(Clone, Copy)]
 struct Scope<'a> {
-    /// The lost voters that it does not cover.
+    /// The lost voters that the wait excludes.
     harmless: &'a [BootId],
     covers_unknown: bool,
 }
@@ -110,7 +110,7 @@ impl Takeover {
     }
 
     pub(super) fn on_spec_changing(&mut self, id: &ChildId, change: GraceChange, now: Timestamp) {
-        // If this member has never seen a quorum child that should run, only the record can name an earlier version.
+        // If no quorum is in use, only the next spec record supplies the grace period of an earlier version.
         if !self.uses_quorum() {
             self.prior_graces.forget(id);
         }
@@ -215,7 +215,8 @@ impl Takeover {
         if has_changed {
             self.effects.push(Effect::RetryStarts);
         }
-        // No wait ends here. The number of voters may have changed too, so `count_voters` must come first.
+        // The number of voters may have changed too, so no wait can end yet. This effect leads to `count_voters`, which
+        // recounts the voters before it updates the waits.
         self.effects.push(Effect::ShareFailures);
     }
 
@@ -224,7 +225,7 @@ impl Takeover {
         if !self.uses_quorum() {
             return;
         }
-        // The waiver is recorded, because its conditions no longer hold after a graceful leave.
+        // Record the waiver, because a later graceful leave may end its conditions.
         if self.unknown.is_awaited() && self.are_unknown_voters_ruled_out(facts) {
             self.unknown.rule_out();
             self.effects.extend([Effect::RetryStarts, Effect::ReasonsChanged]);
@@ -258,7 +259,8 @@ fn has_reported(members: &Members, boot: BootId) -> bool {
     let Some(member) = members.get(boot) else { return false };
     // A member publishes its view after its reports.
     let has_view = member.view.is_some();
-    // A member that still appears to be joining may already start children: views from before its loss agree with its own.
+    // A returning member may start children while it still appears to be joining. The views that its peers published before
+    // the loss may already equal its new view.
     let has_joined = member.info.status != MemberStatus::Joining;
     (has_view && has_joined) || is_mutated("returning voter need not report")
 }

@@ -1,4 +1,5 @@
-//! The cases that need no takeover wait. A waiver only saves time: safety does not depend on any of them.
+//! The cases that need no takeover wait. Removing a waiver only delays starts. Applying one wrongly can start a second
+//! instance.
 //!
 //! | Waiver | Skips the wait for | Code |
 //! |---|---|---|
@@ -31,7 +32,7 @@ impl Takeover {
         if !knew_the_owner || is_mutated("no child is exempt") {
             return;
         }
-        // The new exemptions also apply to the voters that were lost earlier.
+        // The new exemptions also apply to voters that were lost earlier. Exclude any child that still has to wait.
         only_here.retain(|child| self.wait_before_start(child, facts).is_none());
         self.exemptions.add(failing, only_here, facts.cordons);
     }
@@ -45,7 +46,7 @@ impl Takeover {
         })
     }
 
-    /// Returns whether the most voters that rule 2 allows are present, which leaves no room for an unknown one.
+    /// Returns whether `2 * size - 1` voters are present. Rule 2 allows no more, so no unknown voter can run a child.
     pub(super) fn are_all_voters_present(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
         let members = facts.members;
         // A present voter may have replaced a missing one that is only isolated.
@@ -66,7 +67,8 @@ impl Takeover {
 
     /// Returns whether enough peers have waited for every voter that was lost before this process joined.
     fn have_peers_waited(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
-        // A view that lists a new process is recent. After a break in its quorum, such a view could predate the break.
+        // If a view lists a new process, the view was published after that process joined. If the process has since lost
+        // and regained its quorum, the view may predate the interruption.
         let is_first_quorum = self.is_newcomer && self.gains == 1;
         if !is_first_quorum || !facts.members.have_voters_agreed() {
             return false;
@@ -88,9 +90,11 @@ impl Takeover {
         former.get() > 1 && self.quorums.contains_key(&former) && self.voters.is_majority(former)
     }
 
-    /// Returns whether this member still has the majority that the configured `size` replaces (R39).
+    /// Returns whether `size` is the configured size, and this member still has a quorum of another size that is a majority
+    /// (R39).
     ///
-    /// No other majority can have formed without this member, so it has missed no voter while it lacked a quorum of `size`.
+    /// If so, no majority can have formed without this member. This member has therefore missed no voter while it lacked a
+    /// quorum of `size`.
     pub(super) fn has_kept_another_majority(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
         if facts.configured_quorum != Some(size) || is_mutated("new size interrupts the quorum") {
             return false;
