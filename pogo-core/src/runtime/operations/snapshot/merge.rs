@@ -20,6 +20,7 @@ use super::{
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
+    mutant::is_mutated,
     node::{
         alarm_key,
         sets::plan::spec_key,
@@ -194,7 +195,9 @@ impl<'a> Merge<'a> {
         let (absent, known): (Vec<_>, Vec<_>) =
             planned.into_iter().partition(|it| it.stored.spec.is_none());
         let omitted = known.into_iter().filter(Planned::has_writes);
-        self.first_pass.omitted.extend(omitted.map(|it| it.child.saved.id));
+        if !is_mutated("restore holds no entity") {
+            self.first_pass.omitted.extend(omitted.map(|it| it.child.saved.id));
+        }
         let (ids, states): (Vec<_>, Vec<_>) =
             absent.into_iter().filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
         let stale = member.retrying(|| member.put_records(&states)).await?;
