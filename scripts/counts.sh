@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Counts what starts, a failover and a join cost three nodes together, and fails where one is above its bound. Counts are
-# the same however busy the machine is. Also counts the heap of an active entity. Needs valgrind.
+# the same however busy the machine is. Also counts the heap of an active entity. Needs valgrind. With --no-build, it uses the programs that are already built.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,7 +15,7 @@ BOUNDS=(
 ENTITIES=200
 ENTITY_BYTES=10400
 
-cargo build --locked --quiet --workspace --example counted --example counted_entities
+[[ ${1:-} == --no-build ]] || cargo build --locked --quiet --workspace --example counted --example counted_entities
 program=${CARGO_TARGET_DIR:-target}/debug/examples/counted
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

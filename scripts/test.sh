@@ -22,8 +22,8 @@ WAITING_STAGES=(agent network wan stores faults containers browser api alerts)
 LINT_STAGES=(fmt rules links scripts clippy minimal doc)
 # No test in the next two lists depends on real time, so they can run at the lowest priority. Each list often uses only one
 # core, so they also run beside each other. Only the second takes cargo's lock on the build directory.
-COMPUTING_STAGES=(compute sim)
-COMPILING_STAGES=(counts doctest package "${LINT_STAGES[@]}")
+COMPUTING_STAGES=(compute sim counts)
+COMPILING_STAGES=(doctest package "${LINT_STAGES[@]}")
 DEFAULT_STAGES=("${QUICK_STAGES[@]}" load "${WAITING_STAGES[@]}" sim counts doctest package)
 SOAK_STAGES=("${DEFAULT_STAGES[@]}" demo versions upgrade mutants msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.

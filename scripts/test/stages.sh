@@ -156,7 +156,7 @@ stage_sim() {
 }
 
 stage_counts() {
-    scripts/counts.sh
+    scripts/counts.sh --no-build
 }
 
 stage_network() {
