@@ -16,7 +16,7 @@ pub enum ItemError {
         id: ChildId,
     },
     /// The entity has no such item.
-    #[error("{id:?} has no item {item:?}: it may have been delivered or dropped")]
+    #[error("{id:?} has no item {item:?}: the id is wrong, or it was delivered or dropped")]
     #[non_exhaustive]
     NoItem {
         /// The entity's id.
