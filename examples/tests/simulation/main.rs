@@ -150,6 +150,7 @@ fn examples_keep_their_guarantees() {
 #[test]
 fn rare_cases_keep_their_guarantees() {
     for (seed, case) in [
+        (40, "an outdated run completes, although it has not seen an acknowledged write"),
         (85, "a member leaves a quorum that another has just joined"),
         (725, "a joiner receives a child before it has read its probe results"),
         (3293, "the clock is set back while an alarm is delivered"),
