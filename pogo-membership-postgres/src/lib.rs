@@ -1,0 +1,1 @@
+//! Pogo's membership over PostgreSQL.
