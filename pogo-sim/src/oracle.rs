@@ -13,7 +13,7 @@ use std::{
 };
 
 use pogo_core::{
-    id::{BootId, ChildId},
+    id::{BootId, ChildId, MemberName},
     record::Stamp,
     spec::Exclusivity,
     time::Timestamp,
@@ -47,6 +47,7 @@ pub struct Oracle {
     /// Whether children may stay idle in steady state, because no harness calls them.
     allows_idle: bool,
     quarantines: Vec<(Timestamp, ChildId, String)>,
+    waits: Vec<(Timestamp, ChildId, MemberName)>,
     /// The children that may have to wait because they ran at successive crashes (R11).
     pub(crate) suspects: BTreeSet<ChildId>,
 }
@@ -121,6 +122,16 @@ pub type ChangeIndex = usize;
 impl Oracle {
     pub(crate) fn note_quarantine(&mut self, at: Timestamp, child: ChildId, reason: String) {
         self.quarantines.push((at, child, reason));
+    }
+
+    pub(crate) fn note_wait(&mut self, at: Timestamp, child: ChildId, holder: MemberName) {
+        self.waits.push((at, child, holder));
+    }
+
+    /// Returns when holders have reported their children as in backoff or quarantined, oldest first.
+    #[doc(hidden)]
+    pub fn waits(&self) -> &[(Timestamp, ChildId, MemberName)] {
+        &self.waits
     }
 
     /// Returns when holders have reported their children as quarantined, and why, oldest first.

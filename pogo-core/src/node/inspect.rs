@@ -282,7 +282,7 @@ impl fmt::Display for PendingReason {
                 write!(f, "no live member allows {field} {value:?}")
             }
             Self::NoMemberAvailable => f.write_str(
-                "every member that could run it is cordoned, on probation after crashes, draining, joining, or an observer",
+                "every member that could run it is cordoned, on probation, draining, joining, or an observer",
             ),
             Self::ViewSettling => f.write_str("waiting for all members to see a new member"),
             Self::MassLoss => f.write_str(
@@ -325,7 +325,7 @@ pub struct MemberView {
     pub status: MemberStatus,
     /// Whether the member is excluded from receiving new children.
     pub cordoned: bool,
-    /// Whether the member has cordoned itself for a while, because it crashed repeatedly.
+    /// Whether the member has cordoned itself for a while, because it crashed or stalled repeatedly.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub probation: bool,
     /// Whether the member returned after it was forgotten. It is cordoned and part of no quorum.
@@ -403,7 +403,7 @@ pub struct Explanation {
     /// The due time of the child's alarm, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarm_at_ms: Option<u64>,
-    /// The members that are cordoned for a while because they crashed repeatedly.
+    /// The members that are cordoned for a while because they crashed or stalled repeatedly.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub on_probation: Vec<MemberName>,
     /// The members that are cordoned because they returned after they were forgotten.

@@ -208,6 +208,7 @@ impl Node {
         while let Some(change) = self.next_change() {
             self.emit_event(change);
         }
+        self.detect_stall(now.mono);
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.send_queue.set_time(self.now.mono);
         self.fire_timers();
@@ -334,7 +335,7 @@ impl Node {
             match timer {
                 Timer::Sync => self.on_sync(),
                 Timer::Settle => self.try_settle(),
-                Timer::Probation => self.failures.invalidate(),
+                Timer::Probation | Timer::StallCheck => self.failures.invalidate(),
                 Timer::MassLoss => self.end_mass_loss(),
                 Timer::Retry => {
                     self.send_queue.retry();

@@ -14,6 +14,8 @@ pub(super) enum Timer {
     Settle,
     /// Ends this member's probation (R11).
     Probation,
+    /// Reveals a stall of a member that was evicted repeatedly, by firing late (R11).
+    StallCheck,
     /// Ends the failover delay after a mass loss (R22).
     MassLoss,
     /// Retries failed backend requests.

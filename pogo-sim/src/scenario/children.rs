@@ -31,7 +31,7 @@ pub(super) const COMPLETED_STAYS_DONE: Scenario =
 
 fn poison(seed: u64) -> Plan {
     let mut builder = PlanBuilder::new(seed);
-    let hosts = members(0, 5);
+    let hosts = members(0, 8);
     builder.boot(&hosts, 500);
     builder.start(&hosts, &children(0, 20), ChildPlan::default());
     builder.wait(3_000, 5_000);
@@ -41,16 +41,17 @@ fn poison(seed: u64) -> Plan {
     builder.end()
 }
 
-/// Checks that exactly three members crashed, or up to four with packet loss. Gossip acknowledges a
-/// start after 100 ms if one peer has it (R3), so another peer may miss one crash.
+/// Checks that exactly three members crashed before the quarantine, or up to four with packet loss. Gossip
+/// acknowledges a start after 100 ms if one peer has it (R3), so another peer may miss one crash.
 fn three_crashes(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     let most = if plan.options.loss == 0 { 3 } else { 4 };
-    let crashes =
-        outcome.trace.iter().filter(|(_, fact)| matches!(fact, Fact::Crashed { .. })).count();
-    if (3..=most).contains(&crashes) {
-        Ok(())
-    } else {
-        Err(format!("{crashes} members crashed, not 3"))
+    let Some((quarantined, ..)) = outcome.oracle.quarantines().first() else {
+        return Err("no child was quarantined".to_owned());
+    };
+    let crashes = outcome.trace.iter().filter(|(_, fact)| matches!(fact, Fact::Crashed { .. }));
+    match crashes.filter(|(at, _)| at <= quarantined).count() {
+        count if (3..=most).contains(&count) => Ok(()),
+        count => Err(format!("{count} members crashed before the quarantine, not 3")),
     }
 }
 

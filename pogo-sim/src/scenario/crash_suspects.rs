@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use pogo_core::id::MemberName;
+
 use super::{
     Scenario,
     plan_builder::{PlanBuilder, children, members, picture_at},
@@ -18,6 +20,10 @@ pub(super) const FATAL_CHILD: Scenario =
 /// Ten random members crash, 4 to 30 s apart, and restart.
 pub(super) const RANDOM_CRASHES: Scenario =
     Scenario { name: "random-crashes", plan: random_crashes, check: None };
+
+/// Among 2 to 8 members with 1,000 children, ten random ones are killed, 0.5 to 60 s apart. They restart, or are replaced.
+pub(super) const RANDOM_KILLS: Scenario =
+    Scenario { name: "random-kills", plan: random_kills, check: None };
 
 const MEMBERS: usize = 5;
 const CHILDREN: usize = 50;
@@ -78,5 +84,38 @@ fn random_crashes(seed: u64) -> Plan {
         builder.op(Op::Boot(member));
     }
     builder.wait(15_000, 15_000);
+    builder.end()
+}
+
+fn random_kills(seed: u64) -> Plan {
+    let mut builder = PlanBuilder::new(seed);
+    // The wait of a child that moves is measured on the wall clocks.
+    let options = &mut builder.plan.options;
+    options.clock_skew = options.clock_skew.min(Duration::from_millis(500));
+    let size = 2 + usize::try_from(builder.below(7)).unwrap_or(0);
+    let mut up = members(0, size);
+    builder.boot(&up, 500);
+    let first = usize::try_from(builder.below(100_000)).unwrap_or(0);
+    builder.start(&up, &children(first, 1_000), ChildPlan::default());
+    let replaces = builder.chance(500);
+    let longest_gap = builder.pick(&[2_000, 15_000, 60_000, 60_000]).unwrap_or_default();
+    let mut booting: Vec<(u64, MemberName)> = Vec::new();
+    for replacement in members(size, 10) {
+        builder.wait(500, longest_gap);
+        // One member always survives, and observes the crash.
+        while up.len() + booting.iter().filter(|(joined, _)| *joined <= builder.now).count() < 2 {
+            builder.now += 500;
+        }
+        let now = builder.now;
+        up.extend(booting.extract_if(.., |(joined, _)| *joined <= now).map(|(_, member)| member));
+        let Some(member) = builder.take(&mut up, 1).pop() else { break };
+        builder.op(Op::Crash { member: member.clone(), silent: false });
+        let successor = if replaces { replacement } else { member };
+        let boots = now + 1_000 + builder.below(9_000);
+        builder.plan.at(boots, Op::Boot(successor.clone()));
+        booting.push((boots + 2_000, successor));
+    }
+    builder.plan.ops.sort_by_key(|(at, _)| *at);
+    builder.wait(40_000, 40_000);
     builder.end()
 }

@@ -1,4 +1,4 @@
-//! Scenarios in which a member keeps crashing or is replaced.
+//! Scenarios in which a member keeps crashing or stalling, or is replaced.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -24,6 +24,14 @@ pub(super) const CRASH_LOOP: Scenario =
 /// with another member, where it must form no quorum (S15) and revive no child (S5).
 pub(super) const REPLACE_MACHINE: Scenario =
     Scenario { name: "replace-machine", plan: replace_machine, check: Some(recovers) };
+
+/// A member stalls seven times, for longer than a failover. In the end, the others no longer stop children for it (R11).
+pub(super) const STALL_LOOP: Scenario =
+    Scenario { name: "stall-loop", plan: stall_loop, check: Some(children_stay_away) };
+
+/// A member is isolated five times, for longer than a failover. No member is put on probation (R11).
+pub(super) const PARTITION_LOOP: Scenario =
+    Scenario { name: "partition-loop", plan: partition_loop, check: Some(has_no_probation) };
 
 const CHILDREN: usize = 20;
 /// Enough milliseconds for a failover, including the takeover wait of quorum children.
@@ -65,6 +73,57 @@ fn member_is_blamed(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
         return Err(format!("{host} received no children after its probation"));
     }
     runs_exactly(plan, outcome, CHILDREN)
+}
+
+fn three_members_with_children(seed: u64) -> PlanBuilder {
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, 3);
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
+    builder.wait(3_000, 5_000);
+    builder
+}
+
+fn stall_loop(seed: u64) -> Plan {
+    let mut builder = three_members_with_children(seed);
+    for member in members(2, 1).into_iter().cycle().take(7) {
+        builder.op(Op::Pause { member, lasts: Duration::from_secs(15) });
+        builder.wait(17_000, 19_000);
+    }
+    builder.end()
+}
+
+/// Checks that no healthy member stops a child from the fourth stall on.
+fn children_stay_away(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
+    let mut stalls = Vec::new();
+    for (_, fact) in outcome.trace.iter().take_while(|(_, it)| *it != Fact::Phase("heal")) {
+        if let Fact::Paused { host } = fact {
+            stalls.push(host);
+        } else if let Fact::StopAsked { host, child, .. } = fact
+            && stalls.get(3).is_some_and(|stalled| *stalled != host)
+        {
+            return Err(format!("{host} stopped {child} after stall {}", stalls.len()));
+        }
+    }
+    runs_exactly(plan, outcome, CHILDREN)
+}
+
+fn partition_loop(seed: u64) -> Plan {
+    let mut builder = three_members_with_children(seed);
+    for member in members(2, 1).into_iter().cycle().take(5) {
+        builder.op(Op::Cut(vec![[member].into()]));
+        builder.wait(15_000, 16_000);
+        builder.op(Op::Heal);
+        builder.wait(6_000, 8_000);
+    }
+    builder.end()
+}
+
+fn has_no_probation(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
+    match outcome.trace.iter().find(|(_, fact)| matches!(fact, Fact::Cordon(_))) {
+        Some((at, fact)) => Err(format!("a probation began at {at:?}: {fact:?}")),
+        None => runs_exactly(plan, outcome, CHILDREN),
+    }
 }
 
 fn replace_machine(seed: u64) -> Plan {

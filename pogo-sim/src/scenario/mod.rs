@@ -74,6 +74,9 @@ pub const ALL: &[Scenario] = &[
     store_faults::STORE_FAULTS,
     crash_suspects::FATAL_CHILD,
     crash_suspects::RANDOM_CRASHES,
+    crash_suspects::RANDOM_KILLS,
+    failed_members::STALL_LOOP,
+    failed_members::PARTITION_LOOP,
 ];
 
 /// Looks up a scenario by name.

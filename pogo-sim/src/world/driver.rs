@@ -420,10 +420,13 @@ impl World {
             node::Event::Child(ChildInfo {
                 id,
                 member,
-                status: Status::Quarantined { last },
+                status: status @ (Status::Backoff { .. } | Status::Quarantined { .. }),
                 ..
             }) if member.as_ref() == Some(name) => {
-                self.oracle.note_quarantine(self.now, id.clone(), last.clone());
+                self.oracle.note_wait(self.now, id.clone(), host);
+                if let Status::Quarantined { last } = status {
+                    self.oracle.note_quarantine(self.now, id.clone(), last.clone());
+                }
             }
             node::Event::RunExited { id, completed: true, .. } if self.application.is_some() => {
                 self.note_completion(name, id);

@@ -22,8 +22,8 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum time for a member to restart and be crashed again by the same child.
 const KILLED_AGAIN: Duration = Duration::from_secs(60);
-/// The number of member crashes after which a child is quarantined (R11).
-const STRIKES: usize = 3;
+/// The number of member crashes after which a child is quarantined for the full time (R11).
+const STRIKES: usize = 6;
 /// The time after which the pause of an interrupted replacement ends (R41).
 const HOLD_TIME: Duration = Duration::from_secs(45);
 

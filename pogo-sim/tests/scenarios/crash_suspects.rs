@@ -1,4 +1,4 @@
-//! Measures how quickly a fatal child is found, and how often an innocent one is stopped (R11).
+//! Measures how quickly a fatal child is found, and for how long an innocent one is held back (R11).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -73,7 +73,7 @@ fn fatal_child_is_the_only_one_in_quarantine() {
             percentile(&mut longest, percent),
         );
     }
-    assert!(percentile(&mut crashes, 50) <= 6, "{crashes:?}");
+    assert!(percentile(&mut crashes, 50) <= 8, "{crashes:?}");
 }
 
 #[test]
@@ -85,4 +85,38 @@ fn random_crashes_rarely_quarantine_a_child() {
     let blamed = outcomes("random-crashes", clusters).filter(has_blamed).count() as u64;
     println!("{blamed} of {clusters} clusters have quarantined a child");
     assert!(blamed <= clusters / 100);
+}
+
+/// Returns the longest time from the backoff or quarantine of a child to its start, across moves. If its holder crashes
+/// meanwhile, another failover begins.
+fn longest_delay(outcome: &Outcome) -> Duration {
+    let mut waits = outcome.oracle.waits().iter().peekable();
+    let mut waiting = BTreeMap::new();
+    let mut longest = Duration::ZERO;
+    for (now, fact) in &outcome.trace {
+        while let Some((at, child, holder)) = waits.next_if(|(at, ..)| at < now) {
+            waiting.entry(child).or_insert((*at, holder)).1 = holder;
+        }
+        let oldest = waiting.values().map(|(since, _)| now.since(*since)).max();
+        longest = longest.max(oldest.unwrap_or_default());
+        if let Fact::Started(started) = fact {
+            waiting.remove(&started.child);
+        } else if let Fact::Crashed { host, .. } = fact {
+            waiting.retain(|_, (_, holder)| *holder != host);
+        }
+    }
+    longest
+}
+
+#[test]
+fn random_kills_hold_no_child_back_for_long() {
+    let runs = by_tier(10, 300);
+    let mut delays: Vec<_> = outcomes("random-kills", runs).map(|it| longest_delay(&it)).collect();
+    let late = delays.iter().filter(|it| **it > Duration::from_secs(20)).count() as u64;
+    for percent in [50, 90, 99, 100] {
+        println!("percentile {percent}: {:.1?}", percentile(&mut delays, percent));
+    }
+    println!("{late} of {runs} runs have held a child back for more than 20 s");
+    assert!(delays.iter().any(|it| !it.is_zero()), "no child was a suspect");
+    assert!(late <= runs / 100);
 }

@@ -62,8 +62,16 @@ fn crash_of_each_member_in_turn_loses_no_child() {
 }
 
 #[test]
-fn poison_child_crashes_at_most_three_members() {
+fn poison_child_is_quarantined_after_three_crashes() {
     holds_under("poison", 100);
+}
+
+#[test]
+fn repeated_stalls_lead_to_a_probation_and_partitions_do_not() {
+    for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
+        holds_on(backend, "stall-loop", 0..40);
+        holds_on(backend, "partition-loop", 0..20);
+    }
 }
 
 #[test]

@@ -2,12 +2,17 @@
 //!
 //! Three crashes during its start quarantine the child. Later crashes add to its [`Suspicion`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use super::suspicion::wait_limit;
 use crate::{
     id::{BootId, MemberId, MemberName},
     node::wire::{CrashesRecord, Suspicion},
     record::{Stamp, Version},
+    time::WallTime,
 };
 
 /// Number of member crashes at which a child is quarantined.
@@ -190,6 +195,19 @@ impl Crashes {
         u32::try_from(self.against(version).saturating_sub(QUARANTINE_THRESHOLD))
             .unwrap_or(MAX_EXTRA_DELAYS)
             .min(MAX_EXTRA_DELAYS)
+    }
+
+    /// Returns the limit of a quarantine for crashes during starts.
+    pub(in crate::node) fn wait_limit(&self, version: Version) -> Duration {
+        wait_limit(self.turn(version))
+    }
+
+    /// Returns the age of the shared record, or zero if it lacks the latest crash.
+    pub(in crate::node) fn age(&self, now: WallTime) -> Duration {
+        let deaths =
+            self.0.as_ref().filter(|it| it.newer_suspicion.is_none() && self.is_recorded());
+        let Some(stamp) = deaths.and_then(|it| it.stamp) else { return Duration::ZERO };
+        Duration::from_millis(now.as_millis().saturating_sub(stamp.version.hlc))
     }
 
     pub(in crate::node) fn is_recorded(&self) -> bool {

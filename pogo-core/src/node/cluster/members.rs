@@ -540,7 +540,12 @@ impl Members {
     }
 
     pub(in crate::node) fn views_agree(&self) -> bool {
-        !self.are_many() && self.agree(|role| role != Role::Client)
+        !self.are_many() && self.views_are_equal()
+    }
+
+    /// Like [`views_agree`](Self::views_agree), but in a cluster of any size.
+    pub(in crate::node) fn views_are_equal(&self) -> bool {
+        self.agree(|role| role != Role::Client)
     }
 
     /// Returns whether the other members with these roles have the same view as this one.

@@ -16,6 +16,10 @@ pub(in crate::node) const LONGEST_RUN: Duration = Duration::from_secs(90);
 const NAME_FROM: u32 = 3;
 /// The number of successive crashes from which the suspects start in turns.
 const SEPARATE_FROM: u32 = 4;
+/// The number of successive crashes from which the last suspect is quarantined.
+const QUARANTINE_FROM: u32 = 6;
+/// A series of crashes is no coincidence if random crashes produce it at most once in so many cases.
+const ODDS: usize = 256;
 /// The maximum number of turns after one crash.
 const TURNS: usize = 4;
 /// The number of crashes that a record lists.
@@ -29,11 +33,24 @@ pub(in crate::node) struct Suspect {
     pub(in crate::node) age: Duration,
 }
 
+/// Returns the limit of a wait, after so many crashes beyond the one that first delays the child.
+pub(super) const fn wait_limit(further_crashes: u32) -> Duration {
+    Duration::from_secs(4).saturating_mul(4_u32.saturating_pow(further_crashes))
+}
+
+/// Returns how many successive crashes of random `members` one of so many `children` may have in common by chance.
+pub(in crate::node) fn crashes_by_chance(children: usize, members: usize) -> u32 {
+    // The probability of k such crashes is at most children / members^k.
+    (children.max(1).saturating_mul(ODDS) - 1).ilog(members.max(2))
+}
+
 /// Returns the suspicion of each of the `suspects` after `member` has crashed with `running` children.
+/// `by_chance` is the result of [`crashes_by_chance`].
 pub(in crate::node) fn narrow(
     member: &MemberId,
     suspects: Vec<Suspect>,
     running: usize,
+    by_chance: u32,
 ) -> Vec<Suspicion> {
     let total = suspects.len();
     let is_alone = total == 1;
@@ -48,7 +65,9 @@ pub(in crate::node) fn narrow(
             Measure::Quarantine { retries } => {
                 Measure::Quarantine { retries: retries.saturating_add(1) }
             }
-            Measure::Separate { .. } if earlier.is_alone => Measure::Quarantine { retries: 0 },
+            Measure::Separate { .. } if earlier.is_alone && count >= QUARANTINE_FROM => {
+                Measure::Quarantine { retries: 0 }
+            }
             Measure::Watch if count < SEPARATE_FROM || is_one_member => Measure::Watch,
             // The last suspect waits while the cleared children run, in case one of them is the culprit.
             Measure::Watch | Measure::Separate { .. } if is_alone => {
@@ -61,7 +80,7 @@ pub(in crate::node) fn narrow(
         };
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let longest_run_ms = earlier.longest_run_ms.max(age_ms);
-        Suspicion { count, latest, longest_run_ms, is_alone, measure }
+        Suspicion { count, latest, longest_run_ms, is_alone, measure, by_chance }
     };
     let mut suspicions: Vec<_> = suspects.into_iter().enumerate().map(extend).collect();
     // Turns must have one length, or they would overlap.
@@ -81,6 +100,7 @@ impl Suspicion {
             longest_run_ms: 0,
             is_alone: false,
             measure: Measure::Watch,
+            by_chance: 0,
         }
     }
 
@@ -99,6 +119,12 @@ impl Suspicion {
 
     pub(in crate::node) const fn is_culprit(&self) -> bool {
         matches!(self.measure, Measure::Quarantine { .. })
+    }
+
+    /// Returns the limit of the child's wait. It grows only once while chance can explain the crashes.
+    pub(in crate::node) fn wait_limit(&self) -> Duration {
+        let unexplained = self.count.saturating_sub(self.by_chance);
+        wait_limit(self.count.saturating_sub(SEPARATE_FROM).min(unexplained.saturating_add(1)))
     }
 
     /// Returns how long the child must run without a crash to be cleared.
@@ -131,7 +157,7 @@ mod tests {
             let age = Duration::from_secs(30);
             let suspects =
                 suspicions.into_iter().take(*kept).map(|earlier| Suspect { earlier, age });
-            suspicions = narrow(&member(name, boot), suspects.collect(), running);
+            suspicions = narrow(&member(name, boot), suspects.collect(), running, 0);
         }
         suspicions
     }
@@ -158,6 +184,19 @@ mod tests {
     fn turn_outlasts_the_longest_run() {
         let suspicions = after(&[("a", 2), ("a", 2), ("b", 2), ("a", 2)], 9);
         assert_eq!(suspicions[0].trial(), Duration::from_secs(46));
+    }
+
+    #[test]
+    fn waits_stay_short_while_chance_can_explain_the_crashes() {
+        let limits = |children, members| {
+            let by_chance = crashes_by_chance(children, members);
+            [4, 5, 6, 7, 11, 12].map(|count| {
+                let suspicion = Suspicion { count, by_chance, ..Suspicion::first(&member("a", 0)) };
+                suspicion.wait_limit().as_secs()
+            })
+        };
+        assert_eq!(limits(50, 5)[..4], [4, 16, 64, 256]);
+        assert_eq!(limits(1_000, 3), [4, 16, 16, 16, 16, 64]);
     }
 
     #[test]

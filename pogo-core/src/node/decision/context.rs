@@ -22,6 +22,7 @@ const SHORTEST_REPORT_WAIT: Duration = Duration::from_millis(250);
 
 /// The member-wide inputs to planning.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(in crate::node) struct PlanContext<'a> {
     pub(super) me: BootId,
     pub(super) now: Timestamp,
@@ -37,6 +38,8 @@ pub(in crate::node) struct PlanContext<'a> {
     /// Whether another process took this member's name and no snapshot has been read since (R13).
     pub(super) name_taken: bool,
     pub(super) cordoned: bool,
+    /// Whether this member keeps stalling, and every peer knows that (R11).
+    pub(super) is_stalling: bool,
     pub(super) is_read_only: bool,
     /// Until when members may still write back state after the store last lost data (R15).
     pub(super) recovers_until: Timestamp,
@@ -115,6 +118,7 @@ impl Node {
             leaving: self.departure.leaving(),
             name_taken: self.session.is_displaced,
             cordoned: self.session.is_cordoned(),
+            is_stalling: self.failures.probation.yields_to_duplicates(),
             is_read_only: self.session.is_read_only,
             recovers_until: self.session.recovers_until,
         }

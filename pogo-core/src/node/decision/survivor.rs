@@ -121,6 +121,7 @@ fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Orderi
         .cmp(&b.version)
         .then(a.claim.cmp(&b.claim))
         .then_with(|| stays(a.by).cmp(&stays(b.by)))
+        .then_with(|| is_stalling(b.by, context).cmp(&is_stalling(a.by, context)))
         .then_with(|| {
             by_placement(ChildKey::new(local.spec().id.as_str()), a.by, b.by, context.members)
         })
@@ -131,6 +132,14 @@ fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Orderi
 /// regardless of placement score (R7). Peers receive a member's status before its later reports.
 fn is_draining(boot: BootId, members: &Members) -> bool {
     members.get(boot).is_some_and(|it| it.info.status == MemberStatus::Draining)
+}
+
+/// Returns whether a member is on probation because it keeps stalling (R11).
+fn is_stalling(boot: BootId, context: &PlanContext<'_>) -> bool {
+    if boot == context.me {
+        return context.is_stalling;
+    }
+    context.members.get(boot).is_some_and(|it| it.failures.stalling)
 }
 
 /// Compares two holders by placement score, even if they are currently ineligible.

@@ -94,6 +94,7 @@ impl Fixture {
             leaving: self.leaving,
             name_taken: false,
             cordoned: false,
+            is_stalling: false,
             is_read_only: false,
             recovers_until: Timestamp::ZERO,
         };

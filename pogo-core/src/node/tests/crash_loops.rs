@@ -53,6 +53,17 @@ fn crashes_of_different_members_quarantine_a_child() {
 }
 
 #[test]
+fn each_further_crash_multiplies_a_short_quarantine_by_four() {
+    for (crashes, limit) in [(3, 4), (4, 16), (5, 64)] {
+        let (mut solo, child) = after_crashes_of(&["c", "c", "d", "c", "d"][..crashes]);
+        solo.advance(Duration::from_secs(limit / 2));
+        assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
+        solo.advance(Duration::from_secs(limit / 2));
+        assert_eq!(solo.status(&child), Some(Status::Starting));
+    }
+}
+
+#[test]
 fn crash_loop_is_published_until_it_expires_or_the_member_leaves() {
     let is_published = |solo: &TestNode| solo.published[&OwnedKey::Failures.to_key()].is_some();
     for leaves in [false, true] {

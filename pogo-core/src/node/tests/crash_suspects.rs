@@ -74,9 +74,41 @@ fn suspects_start_in_turns_and_a_returning_member_ends_the_wait() {
 }
 
 #[test]
-fn last_suspect_is_quarantined_until_it_is_restarted() {
+fn first_turn_begins_after_four_seconds_but_its_trial_outlasts_the_longest_run() {
+    let mut solo = observer();
+    for name in ["b", "c", "d", "e"] {
+        crash(&mut solo, name, &["x", "y"], 30);
+    }
+    uncordon(&mut solo);
+    solo.ready("x");
+    solo.advance(Duration::from_secs(4));
+    solo.ready("y");
+    solo.advance(Duration::from_secs(45));
+    assert!(suspects(&solo).unwrap().ends_with(r#": "y""#));
+    solo.advance(Duration::from_secs(1));
+    assert_eq!(suspects(&solo), None);
+}
+
+#[test]
+fn move_does_not_restart_the_wait_for_a_turn() {
     let mut solo = observer();
     for name in ["b", "c", "d", "e", "f"] {
+        crash(&mut solo, name, &["x", "y"], 30);
+    }
+    solo.join("g");
+    solo.report("g", "y", ReportPhase::Backoff { last: String::new() });
+    solo.advance(Duration::from_secs(10));
+    solo.report("g", "y", ReportPhase::Released { to: boot("a"), lineage: None });
+    solo.advance(Duration::from_secs(5));
+    assert!(matches!(solo.status("y"), Some(Status::Backoff { .. })));
+    solo.advance(Duration::from_secs(2));
+    assert_eq!(solo.status("y"), Some(Status::Starting));
+}
+
+#[test]
+fn last_suspect_is_quarantined_until_it_is_restarted() {
+    let mut solo = observer();
+    for name in ["b", "c", "d", "e", "f", "g"] {
         crash(&mut solo, name, &["x"], 10);
     }
     uncordon(&mut solo);

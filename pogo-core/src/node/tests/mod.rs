@@ -38,6 +38,7 @@ mod safe_stops;
 #[cfg(feature = "runtime")]
 mod sets;
 mod signals;
+mod stalls;
 mod starting;
 mod state_loss;
 mod stopping;

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::{
     id::{ChildId, MemberId},
+    membership::Role,
     mutant::is_mutated,
     node::{
         Event, Inspect, Node,
@@ -97,13 +98,23 @@ impl Node {
             let most = suspects.iter().map(|(_, it)| it.earlier.count).max();
             suspects.retain(|(_, it)| Some(it.earlier.count) == most);
             let (children, suspects): (Vec<_>, Vec<_>) = suspects.into_iter().unzip();
-            let suspicions = suspicion::narrow(member, suspects, running.len());
+            let by_chance = self.crashes_by_chance(running.len());
+            let suspicions = suspicion::narrow(member, suspects, running.len(), by_chance);
             let suspects = children.into_iter().zip(suspicions);
             self.replace_suspects(
                 suspects.map(|((id, version), it)| (id, (version, it))).collect(),
             );
         }
         self.failures.last_crash = Some(LastCrash { member: member.clone(), children: running });
+    }
+
+    /// Returns how many successive crashes a child may have in common by chance, after a member has crashed with
+    /// `running` children.
+    fn crashes_by_chance(&self, running: usize) -> u32 {
+        let members = 1 + self.members.iter().filter(|it| it.role != Role::Client).count();
+        // The table also has idle and ended children.
+        let children = self.children.len().min(running.saturating_mul(members));
+        suspicion::crashes_by_chance(children, members)
     }
 
     /// Records the new `suspects`, and clears all others that are not quarantined.

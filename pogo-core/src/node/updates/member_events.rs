@@ -68,6 +68,9 @@ impl Node {
         }
         let change = self.members.set_view(boot, view);
         self.unblock_quorum_orphans();
+        if self.failures.probation.awaits_views() {
+            self.failures.invalidate();
+        }
         if change == ViewChange::None {
             // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {

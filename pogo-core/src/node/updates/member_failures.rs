@@ -32,9 +32,13 @@ impl Node {
     pub(super) fn on_member_failures(&mut self, boot: BootId, record: FailuresRecord) {
         let Some(member) = self.members.get_mut(boot) else { return };
         let before = std::mem::replace(&mut member.failures, record);
+        let has_new_rank = before.stalling != member.failures.stalling;
         if before.probation != member.failures.probation {
             let view = member.to_view(self.boot);
             self.emit_event(Event::Member(view));
+        }
+        if has_new_rank {
+            self.revisit_duplicates();
         }
         self.failures.invalidate();
     }
@@ -62,7 +66,9 @@ impl Node {
         let forgotten = self.session.member_records.iter().filter(|(_, (_, it))| it.forgotten);
         let record = FailuresRecord {
             crash_loops: self.failures.history.loops(),
+            evictions: self.failures.history.repeated_evictions(),
             probation: self.failures.probation.is_active(),
+            stalling: self.failures.probation.is_after_stalls(),
             missing: missing.cloned().collect(),
             forgotten: forgotten.map(|(name, _)| name.clone()).collect(),
         };

@@ -11,6 +11,7 @@ mod probation;
 mod quorum_children;
 mod rejections;
 mod shared_records;
+mod stalls;
 mod state_records;
 
 pub use self::crash_suspects::CrashSuspects;

@@ -37,6 +37,9 @@ pub(in crate::node) struct Suspicion {
     /// Whether no other child was a suspect of the last crash.
     pub(in crate::node) is_alone: bool,
     pub(in crate::node) measure: Measure,
+    /// How many successive crashes some child of this cluster may have in common by chance. 0.5.0 omits this field.
+    #[serde(default)]
+    pub(in crate::node) by_chance: u32,
 }
 
 /// What happens to a suspect before it starts again.

@@ -12,8 +12,14 @@ use crate::id::{BootId, MemberName};
 pub(in crate::node) struct FailuresRecord {
     /// The crashed processes of each member that keeps crashing.
     pub(in crate::node) crash_loops: BTreeMap<MemberName, Vec<BootId>>,
+    /// How often each member was declared failed and turned out to be alive, if that has happened repeatedly.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::node) evictions: BTreeMap<MemberName, usize>,
     /// Whether the publisher is on probation.
     pub(in crate::node) probation: bool,
+    /// Whether that probation follows stalls, so that the publisher's instances rank below their duplicates (R8).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::node) stalling: bool,
     /// The members that failed and have not returned. Empty if no child requires a quorum.
     pub(in crate::node) missing: BTreeSet<MemberName>,
     /// The members that an operator has forgotten. This repeats the shared records, which a

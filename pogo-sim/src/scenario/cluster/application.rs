@@ -28,6 +28,7 @@ pub(crate) fn plan(shape: Shape, seed: u64, has_faults: bool) -> Plan {
     let mut cluster = Cluster { builder, shape, hosts, ids: Vec::new(), twins: 0 };
     if has_faults {
         cluster.add_faults();
+        cluster.add_repeated_stalls(1);
     } else {
         cluster.add_rolling_restart();
     }

@@ -1,4 +1,6 @@
-//! Generates crash loops, fatal children and requests to forget members.
+//! Generates crash loops, repeated stalls, fatal children and requests to forget members.
+
+use std::time::Duration;
 
 use super::Cluster;
 use crate::plan::Op;
@@ -16,6 +18,23 @@ impl Cluster {
         if self.builder.chance(60) {
             self.builder.now = from + self.builder.below(self.shape.seconds * 250 + 1);
             fatal_child(self);
+        }
+        self.add_repeated_stalls(from);
+    }
+
+    /// In some plans, a member stalls up to four times, each time until the others have declared it failed.
+    pub(super) fn add_repeated_stalls(&mut self, from: u64) {
+        self.builder.switch_random_stream("repeated stalls");
+        let Some(member) = self.any_member().filter(|_| self.builder.chance(120)) else { return };
+        self.builder.now = from + self.builder.below(self.shape.seconds * 200 + 1);
+        let end = from + self.shape.seconds * 1_000;
+        for _ in 0..4 {
+            let millis = self.detection() + 1_000 + self.builder.below(4_000);
+            if self.builder.now < end {
+                let lasts = Duration::from_millis(millis);
+                self.builder.op(Op::Pause { member: member.clone(), lasts });
+            }
+            self.builder.wait(millis + 300, millis + 3_000);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Delays and clears a child to which member crashes are attributed (R11).
 
+use std::time::Duration;
+
 use super::{Local, Phase, exits::quarantine_until};
 use crate::{
     id::BootId,
@@ -8,44 +10,67 @@ use crate::{
         cluster::MAX_EXTRA_DELAYS,
         wire::Measure,
     },
+    time::Timestamp,
 };
 
 /// Returns the phase in which the new instance `local` waits. `waits` is the one that its own failures require.
+///
+/// If the child `has_moved` here, the time that it has spent on its previous holder counts towards the wait.
 pub(super) fn delay(
     view: &mut ChildView<'_>,
     local: &mut Local,
     waits: Option<Phase>,
+    has_moved: bool,
 ) -> Option<Phase> {
     let member = view.member;
-    let policy = &member.config.restart;
+    let now = member.now.mono;
     let crashes = &view.child.detail().crashes;
+    let waited = if has_moved { crashes.age(member.now.wall) } else { Duration::ZERO };
     let suspicion = crashes.suspicion(local.version);
-    let (why, extra_delays) = match suspicion.map(|it| (it.measure, it)) {
+    let (why, phase) = match suspicion.map(|it| (it.measure, it)) {
         _ if crashes.are_too_many(local.version, member.members.name(member.boot)) => {
             let count = crashes.against(local.version);
             let why = format!("{count} members crashed while starting this child");
-            // Children that started together share the blame for a crash, so retry them at different times.
-            (why, crashes.turn(local.version))
+            let extra_delays = crashes.turn(local.version);
+            let limit = crashes.wait_limit(local.version);
+            let until = limited_quarantine(view, extra_delays, limit).earlier_by(waited);
+            (why, Phase::Quarantined { until })
         }
         Some((Measure::Quarantine { retries }, suspicion)) => {
             let count = suspicion.count;
             let why = format!("{count} successive member crashes have only this child in common");
-            (why, retries.min(MAX_EXTRA_DELAYS))
+            let extra_delays = retries.min(MAX_EXTRA_DELAYS);
+            let limit = suspicion.wait_limit();
+            let until = limited_quarantine(view, extra_delays, limit).earlier_by(waited);
+            (why, Phase::Quarantined { until })
         }
         Some((Measure::Separate { turn: turn @ 1.. }, suspicion)) if waits.is_none() => {
             let count = suspicion.count;
             let why = format!(
                 "it was running at {count} successive member crashes; the suspects start in turns to find the cause"
             );
-            local.failures.blame(policy, why);
-            let until = member.now.mono + suspicion.trial().saturating_mul(turn);
-            return Some(Phase::Backoff { until });
+            // Only the wait is limited. A shorter trial would clear the culprit.
+            let wait = suspicion.trial().saturating_mul(turn).min(suspicion.wait_limit());
+            (why, Phase::Backoff { until: now + wait.saturating_sub(waited) })
         }
         Some(_) | None => return waits,
     };
-    local.failures.blame(policy, why);
-    let later = (policy.quarantine_retry / 3).saturating_mul(extra_delays);
-    Some(Phase::Quarantined { until: quarantine_until(view) + later })
+    let own_end = waits.as_ref().and_then(Phase::retries_at).unwrap_or(now);
+    if phase.retries_at() <= Some(own_end) {
+        return waits;
+    }
+    local.failures.blame(&member.config.restart, why);
+    Some(phase)
+}
+
+/// Returns the end of a quarantine that starts now, and lasts at most for `limit`.
+fn limited_quarantine(view: &mut ChildView<'_>, extra_delays: u32, limit: Duration) -> Timestamp {
+    let later = (view.member.config.restart.quarantine_retry / 3).saturating_mul(extra_delays);
+    // Children that started together share the blame for a crash, so retry them at different times.
+    let spread = u64::try_from((limit / 4).as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
+    let jitter = Duration::from_nanos(view.generators.rng.next_u64() % spread);
+    let latest = view.member.now.mono + limit.saturating_sub(jitter);
+    latest.min(quarantine_until(view) + later)
 }
 
 /// Stops blaming the child for the member `boot`, which was declared failed but is alive.

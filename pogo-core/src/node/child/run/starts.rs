@@ -57,7 +57,7 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
     if excessive {
         waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
     }
-    let waits = crashes::delay(view, &mut local, waits);
+    let waits = crashes::delay(view, &mut local, waits, !is_orphan);
     // A used release must stay unusable until its author's report changes.
     view.child.change_rare(|it| it.holds.retain(|hold| hold.awaited_member().is_some()));
     view.child.forget_claim_denial();
