@@ -1,13 +1,18 @@
 //! Support for the other crates of this workspace. Any release may change or remove these items.
 
+use std::sync::OnceLock;
+
+use tokio::time::Instant;
+
 use super::{
     child::{
         context::ChildContext,
         definition::Callable,
         entity_support::{EntitySettings, MetricLabels},
     },
-    handle::child_ref::ChildRef,
+    handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
 };
+use crate::id::BootId;
 
 /// Returns the same context with another state type.
 pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
@@ -27,4 +32,22 @@ pub const fn with_metric_labels(
 ) -> EntitySettings {
     settings.metric_labels = Some(labels);
     settings
+}
+
+/// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request.
+pub const fn noting_loss<'a, C: Callable>(
+    call: Calling<'a, C>,
+    lost_on: &'a OnceLock<BootId>,
+) -> Calling<'a, C> {
+    call.noting_loss(lost_on)
+}
+
+/// Returns whether `member` lists `process` among the members that can run children.
+pub fn is_live<B>(member: &Supervisor<B>, process: BootId) -> bool {
+    member.inner.router.processes().contains(process)
+}
+
+/// Returns when `member` last saw a member fail that could run children.
+pub fn last_member_failure<B>(member: &Supervisor<B>) -> Option<Instant> {
+    member.inner.router.processes().last_failure()
 }

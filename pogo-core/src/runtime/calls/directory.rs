@@ -1,11 +1,14 @@
 //! What the router needs to know about the cluster, and the trait through which it asks.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, OnceLock},
+};
 
 use futures_util::future::BoxFuture;
 
 use crate::{
-    id::{ChildId, MemberName},
+    id::{BootId, ChildId, MemberName},
     node::{ChildInfo, EntityMode, Reply},
     runtime::{error::Stopped, messages::command::PendingStream, primitives::fifo_watch},
     spec::ChildSpec,
@@ -48,11 +51,13 @@ pub(in crate::runtime) struct Target<'a> {
     pub(in crate::runtime) spec: Option<&'a Arc<ChildSpec>>,
     /// The mode of the child, if it is an entity (R38).
     pub(in crate::runtime) entity: Option<EntityMode>,
+    /// Receives the process that has failed or become unreachable while it had the request.
+    pub(in crate::runtime) lost_on: Option<&'a OnceLock<BootId>>,
 }
 
 impl<'a> From<&'a ChildId> for Target<'a> {
     fn from(id: &'a ChildId) -> Self {
-        Self { id, spec: None, entity: None }
+        Self { id, spec: None, entity: None, lost_on: None }
     }
 }
 

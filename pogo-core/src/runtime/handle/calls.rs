@@ -4,13 +4,17 @@ use std::{
     fmt,
     future::{Future, IntoFuture},
     pin::Pin,
+    sync::OnceLock,
     time::Duration,
 };
 
-use crate::runtime::{
-    calls::{directory::Target, error::CallError, request::Call, router::Router},
-    child::definition::Callable,
-    messages::response::Replied,
+use crate::{
+    id::BootId,
+    runtime::{
+        calls::{directory::Target, error::CallError, request::Call, router::Router},
+        child::definition::Callable,
+        messages::response::Replied,
+    },
 };
 
 /// Timeout of a call unless the caller sets one.
@@ -33,6 +37,11 @@ impl<'a, C: Callable> Calling<'a, C> {
         request: &'a C::Request,
     ) -> Self {
         Self { router, target, call: Call { kind, request }, within: DEFAULT_TIMEOUT }
+    }
+
+    pub(in crate::runtime) const fn noting_loss(mut self, lost_on: &'a OnceLock<BootId>) -> Self {
+        self.target.lost_on = Some(lost_on);
+        self
     }
 
     /// Sets the timeout of the call. The child can read the remaining time.

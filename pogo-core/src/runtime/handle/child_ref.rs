@@ -147,7 +147,7 @@ impl<B> Supervisor<B> {
         within: Duration,
     ) -> Result<Replied<Box<RawValue>>, CallError> {
         let entity = Some(EntityMode { consistency, exclusivity: spec.exclusivity });
-        let target = Target { id: &spec.id, spec: Some(spec), entity };
+        let target = Target { id: &spec.id, spec: Some(spec), entity, lost_on: None };
         self.inner.router.send(target, &Untyped(request), within).await
     }
 }
@@ -212,7 +212,7 @@ impl<C: Callable> ChildRef<C> {
     }
 
     const fn target(&self) -> Target<'_> {
-        Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity }
+        Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity, lost_on: None }
     }
 }
 

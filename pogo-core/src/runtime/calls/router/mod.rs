@@ -6,6 +6,7 @@
 mod attempt;
 mod local;
 mod pool;
+mod processes;
 pub(in crate::runtime) mod progress;
 mod remote;
 mod wake;
@@ -22,7 +23,7 @@ use std::{
 
 use tokio::{runtime::Handle, time::Instant};
 
-use self::{attempt::AttemptError, pool::Pool, progress::Progress};
+use self::{attempt::AttemptError, pool::Pool, processes::Processes, progress::Progress};
 use super::{
     counter::CallCounter,
     directory::{Absence, ChildStatus, Directory, Target},
@@ -55,6 +56,7 @@ pub(in crate::runtime) struct Router {
     pub(in crate::runtime) directory: Box<dyn Directory>,
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     pool: Pool,
+    processes: Mutex<Processes>,
     pub(in crate::runtime) timer: CallTimer,
     counter: CallCounter,
     /// Whether this member is draining or shutting down.
@@ -75,6 +77,7 @@ impl Router {
             directory,
             statuses: Mutex::default(),
             pool: Pool::new(runtime),
+            processes: Mutex::default(),
             timer,
             counter: CallCounter::default(),
             is_leaving: AtomicBool::new(false),
@@ -85,11 +88,14 @@ impl Router {
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
     pub(in crate::runtime) fn observe(&self, event: &Event) {
         let (member, has_failed) = if let Event::MemberGone { member, reason } = event {
-            (member, *reason != DownReason::Left)
+            let has_failed = *reason != DownReason::Left;
+            self.processes().remove(member, has_failed);
+            (member, has_failed)
         } else if let Event::Member(member) = event {
             if member.is_me && member.status == MemberStatus::Draining {
                 self.is_leaving.store(true, Ordering::Relaxed);
             }
+            self.processes().add(&member.id, member.role);
             (&member.id, false)
         } else if let Event::Health { health } = event {
             return self.is_degraded.store(*health != Health::Healthy, Ordering::Relaxed);
@@ -97,6 +103,10 @@ impl Router {
             return;
         };
         self.pool.set_failed(&member.name, has_failed);
+    }
+
+    pub(in crate::runtime) fn processes(&self) -> MutexGuard<'_, Processes> {
+        lock(&self.processes)
     }
 
     /// Delivers a request to a child, and waits for the reply if the request expects one.
@@ -167,7 +177,7 @@ impl Router {
             }
             let tried = match self.local_runs.run(id) {
                 Some(run) => self.call_local(&run, call, deadline, progress).await,
-                None => self.call_remote(id, call, deadline, progress).await,
+                None => self.call_remote(&target, call, deadline, progress).await,
             };
             match tried {
                 Ok(replied) => return Ok(replied),

@@ -16,7 +16,7 @@ use crate::{
     node::{ChildInfo, PendingReason, Status},
     runtime::{
         calls::{
-            directory::ChildStatus,
+            directory::{ChildStatus, Target},
             error::CallError,
             outbound::{Outbound, SendError},
             request::CallRequest,
@@ -32,11 +32,12 @@ impl Router {
     /// Makes one attempt to call the child on the member that runs it according to the local view.
     pub(super) async fn call_remote<E: CallRequest>(
         &self,
-        id: &ChildId,
+        target: &Target<'_>,
         call: &E,
         deadline: Instant,
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, AttemptError> {
+        let id = target.id;
         let status = self.status(id).await?;
         let is_degraded = self.is_degraded.load(Ordering::Relaxed);
         let member = holder(id, call.kind(), status.borrow().as_ref(), is_degraded)?;
@@ -63,6 +64,8 @@ impl Router {
             replies: E::REPLIES,
         };
         progress.set_may_be_delivered(true);
+        // By the time of a loss, another process may have the member's name.
+        let process = target.lost_on.and_then(|_| self.processes().of(&member));
         // A move alone is no reason to give up. News of the move can overtake the response, and only the
         // response says whether the old instance read the request.
         let failed_over = async {
@@ -76,7 +79,12 @@ impl Router {
         };
         let answer = match answer {
             Ok(answer) => answer,
-            Err(SendError::ClosedAfterSend) => return Err(AttemptError::lost(id)),
+            Err(SendError::ClosedAfterSend) => {
+                if let Some((lost_on, process)) = target.lost_on.zip(process) {
+                    lost_on.get_or_init(|| process);
+                }
+                return Err(AttemptError::lost(id));
+            }
             Err(before) => {
                 progress.set_may_be_delivered(false);
                 let busy = AttemptError::Fatal(CallError::Busy { id: id.clone() });

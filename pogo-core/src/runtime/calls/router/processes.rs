@@ -1,0 +1,44 @@
+//! Tracks the processes of the members, so that a caller can tell which of them have failed during its call.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use crate::{
+    id::{BootId, MemberId, MemberName},
+    membership::Role,
+};
+
+/// The members that can run children.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct Processes {
+    live: BTreeMap<MemberName, BootId>,
+    last_failure: Option<Instant>,
+}
+
+impl Processes {
+    pub(super) fn add(&mut self, member: &MemberId, role: Role) {
+        if role != Role::Client {
+            self.live.insert(member.name.clone(), member.boot);
+        }
+    }
+
+    pub(super) fn remove(&mut self, member: &MemberId, has_failed: bool) {
+        if self.of(&member.name) == Some(member.boot) {
+            self.live.remove(&member.name);
+            self.last_failure = has_failed.then(Instant::now).or(self.last_failure);
+        }
+    }
+
+    pub(super) fn of(&self, member: &MemberName) -> Option<BootId> {
+        self.live.get(member).copied()
+    }
+
+    pub(in crate::runtime) fn contains(&self, process: BootId) -> bool {
+        self.live.values().any(|it| *it == process)
+    }
+
+    pub(in crate::runtime) const fn last_failure(&self) -> Option<Instant> {
+        self.last_failure
+    }
+}
