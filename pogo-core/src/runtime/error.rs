@@ -163,9 +163,9 @@ impl fmt::Debug for StartError {
 
 const fn claims_remedy(claims: Guarantee) -> &'static str {
     if matches!(claims, Guarantee::BestEffort) {
-        "use etcd, or add `accept_best_effort_claims=yes` to the Redis URL"
+        "use etcd, or PostgreSQL with `lossless=yes`, or add `accept_best_effort_claims=yes` to the URL"
     } else {
-        "use quorum mode, or etcd"
+        "use quorum mode, etcd or PostgreSQL"
     }
 }
 

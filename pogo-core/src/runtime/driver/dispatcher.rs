@@ -53,6 +53,8 @@ pub(in crate::runtime) struct Dispatcher {
     pub(in crate::runtime) signals: SignalWatchers,
     /// Whether the node is ready. Dropping it tells the handles that the supervisor has stopped.
     pub(in crate::runtime) ready: fifo_watch::Sender<bool>,
+    /// Whether the backend is degraded only because its store has no space.
+    pub(super) is_store_full: bool,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
     direct: DirectRequests,
@@ -67,6 +69,7 @@ impl Dispatcher {
             observers: Observers::new(),
             signals: SignalWatchers::default(),
             ready: fifo_watch::Sender::new(false),
+            is_store_full: false,
             replies: BTreeMap::new(),
             last: RequestId::new(0),
             direct: DirectRequests::NONE,
@@ -119,6 +122,9 @@ impl Dispatcher {
                     Some(peer) => return Some(Action::Connect(peer.id, reply)),
                     None => drop(reply.send(None)),
                 }
+            }
+            Command::IsStoreFull(reply) => {
+                let _sent = reply.send(self.is_store_full);
             }
             Command::StopDeadline(spec, reply) => {
                 let _sent = reply.send(StopDeadline::at(now, node, &spec, contact()));

@@ -156,13 +156,20 @@ impl Driver {
             }
             SessionInput::NameTaken => self.handle(Input::NameTaken),
             SessionInput::RejoinFailed(reason) => self.handle(Input::RejoinFailed(reason)),
-            SessionInput::Event(event) => self.handle(Input::Membership(event)),
-            SessionInput::Ended => self.handle(Input::Membership(Event::Evicted)),
+            SessionInput::Event(event) => self.on_event(event),
+            SessionInput::Ended => self.on_event(Event::Evicted),
             SessionInput::Answer(request, answer) => {
                 let input = self.dispatcher.route(request, answer);
                 self.handle(input)
             }
         }
+    }
+
+    fn on_event(&mut self, event: Event) -> bool {
+        if matches!(event, Event::Full | Event::Health(_) | Event::Evicted) {
+            self.dispatcher.is_store_full = event == Event::Full;
+        }
+        self.handle(Input::Membership(event))
     }
 
     fn joined(&mut self) -> bool {
@@ -254,7 +261,7 @@ impl Driver {
             self.lacks_listener = false;
             tracing::warn!(
                 target: LOG,
-                "calls to children on other members will fail; on etcd and Redis, set `calls=HOST:PORT` and \
+                "calls to children on other members will fail; on a store, set `calls=HOST:PORT` and \
                  `calls_key=FILE` in each member's URL"
             );
         }

@@ -23,9 +23,12 @@ pub(super) async fn check(
     id: ChildId,
     entity: Option<EntityMode>,
 ) -> Result<Absence, Stopped> {
+    let is_store_full = ask(&commands, Command::IsStoreFull).await?;
     let child = id.clone();
     let local = read(&commands, move |node| {
-        let doubt = node.isolation().map(|it| format!("it may exist, but {it}"));
+        // A full store is degraded, but still serves the read below.
+        let isolation = node.isolation().filter(|_| !is_store_full);
+        let doubt = isolation.map(|it| format!("it may exist, but {it}"));
         let is_apart = entity.is_some() && node.has_never_reached_cluster();
         let doubt = doubt.or_else(|| {
             is_apart.then(|| "it may exist, but this member has not reached its seeds".to_owned())

@@ -30,6 +30,8 @@ pub(in crate::runtime) enum Command {
     Backend(MembershipRequest, oneshot::Sender<Answer>),
     /// Runs a closure with read-only access to the node.
     Read(Box<dyn FnOnce(Inspect<'_>) + Send>),
+    /// Returns whether the store has reported that it has no space.
+    IsStoreFull(oneshot::Sender<bool>),
     /// Lists the members with their addresses.
     Members(oneshot::Sender<Vec<MemberView>>),
     /// Publishes new allow-lists.
