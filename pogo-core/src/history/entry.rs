@@ -237,6 +237,11 @@ pub fn is_commit(key: &Key, record: &Record) -> bool {
     is_state_key(key) && Entry::read(record).is_some_and(is_durable)
 }
 
+/// Returns whether a record is an entry that only a quorum can acknowledge.
+pub fn is_quorum_state(key: &Key, record: &Record) -> bool {
+    is_state_key(key) && Entry::read(record).is_some_and(|it| it.history.origin == Origin::Quorum)
+}
+
 /// Decodes the next trailer, if there is one.
 fn take_trailer<T: DeserializeOwned>(rest: &mut &[u8]) -> Result<Option<T>, RecordError> {
     if rest.is_empty() {

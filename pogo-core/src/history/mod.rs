@@ -58,7 +58,7 @@ pub(crate) use self::{
     writer::{Author, Draft, Step, Writer},
 };
 pub use self::{
-    entry::{is_commit, is_completion},
+    entry::{is_commit, is_completion, is_quorum_state},
     keys::is_state_key,
     merge::after_state_merge,
     state_summary::StateSummary,

@@ -223,6 +223,17 @@ impl History {
             && branches.any(|it| it != Branch::OF_MARKER && other.reaches(it, 0))
     }
 
+    /// Returns whether `loser` is a single write to a quorum, which this history has continued without. A successor reads
+    /// from a quorum, so it would have found that write if it had been acknowledged.
+    pub(crate) fn has_skipped_write(&self, loser: &Self) -> bool {
+        let parent = loser.position.sequence.saturating_sub(1);
+        let branch =
+            loser.ancestors.last().filter(|it| it.1 == parent).map_or(loser.branch, |it| it.0);
+        loser.origin == Origin::Quorum
+            && loser.position.decisions == self.position.decisions
+            && (parent == 0 || self.reaches(branch, parent))
+    }
+
     /// Returns whether replacing `loser` with this entry discards changes of a child that was not stopped.
     pub(crate) fn has_diverged_from(&self, loser: &Self) -> bool {
         !self.contains(loser) && !self.life.excludes(loser.life)

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::QuorumHealth;
 use crate::{
     history::StateSummary,
     id::{Kind, MemberId},
@@ -60,6 +61,9 @@ pub enum Event {
     /// The store has no space for shared records. This follows a degraded `Health`, and holds until the next one.
     /// Entities then refuse their writes instead of waiting, as they do while the store is read-only.
     Full,
+    /// The state of the voters has changed. Only a backend with a list of voters sends this. `None` means that no member
+    /// uses the list any more.
+    Quorum(Option<Arc<QuorumHealth>>),
 }
 
 /// A write to or removal of an owned record, which exists only as long as its member's session.

@@ -10,6 +10,7 @@ mod capabilities;
 mod dump;
 mod error;
 mod event;
+mod quorum_health;
 mod requests;
 mod role;
 #[cfg(feature = "runtime")]
@@ -33,6 +34,7 @@ pub use self::{
     dump::{DumpCursor, DumpPage},
     error::MembershipError,
     event::{DownReason, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate},
+    quorum_health::QuorumHealth,
     requests::{Answer, Answers, MembershipRequest},
     role::Role,
     view_diff::{Gone, ViewDiff},

@@ -80,6 +80,7 @@ impl ViewDiff {
             | Event::Evicted
             | Event::ReadOnly(_)
             | Event::Full
+            | Event::Quorum(_)
             | Event::Health(_)
             | Event::Lost(..)
             | Event::StrangerLost => {}

@@ -34,6 +34,10 @@ pub(super) fn own_modes(config: &Config, session: &Session) -> BTreeMap<Kind, Ex
 /// Returns the quorum size of new entities. A larger size applies once all voters have it, and a smaller one once the
 /// surplus voters have left (R39).
 pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
+    if let Some(size) = node.session.listed_quorum() {
+        return Some(size);
+    }
+    // The voters of 0.5.0 have no list.
     let published = node.members.voters().filter_map(|it| it.record.as_ref()?.quorum);
     let size = published.min().or_else(|| node.session.configured_quorum())?;
     let voters = Voters { live: node.members.voters().count(), ..node.takeover.voters().clone() };

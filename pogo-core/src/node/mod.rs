@@ -108,10 +108,12 @@ pub use self::{
     config::EntityMode,
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored, state_json},
-    wire::Declaration,
+    wire::{Declaration, is_forgotten},
 };
 #[doc(hidden)]
-pub use crate::history::{StateSummary, after_state_merge, is_commit, is_completion, is_state_key};
+pub use crate::history::{
+    StateSummary, after_state_merge, is_commit, is_completion, is_quorum_state, is_state_key,
+};
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{

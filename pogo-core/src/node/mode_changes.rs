@@ -193,6 +193,18 @@ fn obstacle(node: &Node, old: Exclusivity, new: Exclusivity) -> Option<String> {
     if node.session.has_central_store() {
         return None;
     }
+    if let Some(health) = node.session.quorum.as_ref().filter(|it| it.has_list) {
+        if let Some((name, reason)) = health.unusable.first_key_value() {
+            return Some(format!("the voter {name} is needed, but {reason}"));
+        }
+        let is_from_url = node
+            .session
+            .configured_quorum()
+            .is_some_and(|size| new == Exclusivity::Quorum { size });
+        if is_from_url && node.session.configured_quorum() != Some(health.needed) {
+            return Some("every listed voter needs the same `quorum=N` first".to_owned());
+        }
+    }
     // A member that has just restarted does not know who is missing, so the smaller cluster must be complete.
     let complete = [old, new].into_iter().filter_map(size).min().map_or(0, |it| 2 * it - 1);
     if voters < complete {

@@ -218,6 +218,7 @@ impl Replay {
             | Event::Summaries(_)
             | Event::ReadOnly(_)
             | Event::Full
+            | Event::Quorum(_)
             | Event::StrangerLost => {}
         }
     }

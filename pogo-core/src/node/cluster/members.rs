@@ -29,6 +29,8 @@ const AGREEMENT_MEMBERS: usize = 50;
 pub(in crate::node) struct Member {
     pub(in crate::node) info: MemberInfo,
     pub(in crate::node) role: Role,
+    /// Whether the member has been a voter before a change.
+    has_voted: bool,
     /// The mode of children whose spec names none. A non-voter runs none of them if that is quorum mode.
     default_mode: Exclusivity,
     /// The member's metadata record. Releases before 0.2.0 publish none.
@@ -56,6 +58,7 @@ impl Member {
         let allowed = Allowed::of(&info.metadata.kinds);
         Self {
             role: info.metadata.role(),
+            has_voted: false,
             default_mode,
             info,
             record: None,
@@ -79,6 +82,16 @@ impl Member {
     /// Returns whether the member counts towards a quorum.
     fn votes(&self) -> bool {
         self.role == Role::Voter && !self.is_forgotten
+    }
+
+    /// Returns the role in which the member may still act. It publishes a view once it has noticed the loss of its vote (R42).
+    pub(in crate::node) fn acting_role(&self) -> Role {
+        let is_unaware = |view: &ViewRecord| !view.quorum.non_voters.contains(&self.info.id.boot);
+        if self.has_voted && self.view.as_ref().is_some_and(is_unaware) {
+            Role::Voter
+        } else {
+            self.role
+        }
     }
 
     fn is_cordoned(&self) -> bool {
@@ -342,6 +355,8 @@ impl Members {
                         member.allowed.apply(record);
                     }
                 }
+                member.has_voted |= member.role == Role::Voter;
+                member.role = info.metadata.role();
                 member.info = info;
             }
             None => {
@@ -550,7 +565,8 @@ impl Members {
 
     /// Returns whether the other members with these roles have the same view as this one.
     fn agree(&self, counts: fn(Role) -> bool) -> bool {
-        let others = || self.iter().filter(|it| it.info.id.boot != self.me && counts(it.role));
+        let others =
+            || self.iter().filter(|it| it.info.id.boot != self.me && counts(it.acting_role()));
         // A joining member may have read its snapshot before this member joined, and could start
         // the same children.
         if others().any(|it| it.info.status == MemberStatus::Joining) {

@@ -1,10 +1,10 @@
 //! The state of this member's backend session.
 
-use std::{collections::BTreeMap, num::NonZeroU32};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use crate::{
     id::{MemberId, MemberName},
-    membership::{self, Capabilities, Health, ViewDiff},
+    membership::{self, Capabilities, Health, QuorumHealth, Role, ViewDiff},
     node::wire::MemberRecord,
     record::Stamp,
     time::Timestamp,
@@ -19,6 +19,10 @@ pub(in crate::node) struct Session {
     pub(in crate::node) state: SessionState,
     pub(in crate::node) diff: ViewDiff,
     pub(in crate::node) health: Health,
+    /// The state of the voters, if the backend lists them (R42).
+    pub(in crate::node) quorum: Option<Arc<QuorumHealth>>,
+    /// The role that such a backend has given this member in place of the configured one.
+    pub(in crate::node) granted_role: Option<Role>,
     /// When the backend last recovered from degradation (R22).
     pub(in crate::node) degraded_at: Option<Timestamp>,
     /// The number of members when the degradation began.
@@ -73,6 +77,8 @@ impl Default for Session {
             state: SessionState::NotJoined,
             diff: ViewDiff::default(),
             health: Health::Healthy,
+            quorum: None,
+            granted_role: None,
             degraded_at: None,
             members_when_degraded: 0,
             mass_loss: false,
@@ -120,6 +126,11 @@ impl Session {
     /// Returns the value of `quorum=N` in this member's URL.
     pub(in crate::node) fn configured_quorum(&self) -> Option<NonZeroU32> {
         self.capabilities.as_ref()?.quorum
+    }
+
+    /// Returns the quorum size in the list of voters, if there is one.
+    pub(in crate::node) fn listed_quorum(&self) -> Option<NonZeroU32> {
+        self.quorum.as_ref().filter(|it| it.has_list).map(|it| it.needed)
     }
 
     /// Returns whether the backend orders all writes of a record, even during a partition.

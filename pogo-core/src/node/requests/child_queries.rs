@@ -51,7 +51,7 @@ impl Inspect<'_> {
 
     /// Returns the children that have a retained losing state, sorted by id.
     pub fn forked_children(&self) -> Vec<ChildId> {
-        let forks = self.node().forks.unresolved(&self.node().children);
+        let forks = self.node().forks.losses(&self.node().children, &self.node().session);
         let mut ids: Vec<_> = forks.map(|(id, _)| id.clone()).collect();
         ids.dedup();
         ids

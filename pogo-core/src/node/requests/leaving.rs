@@ -157,7 +157,8 @@ impl Node {
     }
 
     fn is_flushed(&self) -> bool {
-        !self.session.is_live() || (self.publisher.is_idle() && !self.send_queue.has_puts())
+        let is_idle = self.publisher.is_idle() && !self.send_queue.has_puts();
+        !self.session.is_live() || (is_idle && !self.is_needed_by_candidate())
     }
 
     /// Leaves the cluster, which tells the other members that no child runs here.

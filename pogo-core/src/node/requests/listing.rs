@@ -217,8 +217,9 @@ impl<'a> Inspect<'a> {
     /// depends on the member's own lease instead (R17).
     #[cfg(feature = "runtime")]
     pub(crate) fn miscounting_member(self) -> Option<MemberName> {
-        let is_at_risk =
-            self.0.members.own_role() != crate::membership::Role::Voter && !self.has_store();
+        let is_at_risk = self.0.members.own_role() != crate::membership::Role::Voter
+            && self.0.session.granted_role.is_none()
+            && !self.has_store();
         is_at_risk.then(|| self.0.members.lacking(crate::node::Feature::Voters).min().cloned())?
     }
 
@@ -456,7 +457,15 @@ impl Node {
         if let Some(reason) = context.member_blocker().and_then(|it| it.reason()) {
             return reason;
         }
-        let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
+        let Some(owner) = child.owner() else {
+            // The members that could run it may be candidates (R42).
+            let is_lost = self.session.quorum.as_ref().is_some_and(|it| it.is_lost());
+            let lacking = self.member_facts().state_quorum(spec).filter(|_| is_lost);
+            return lacking.map_or_else(
+                || self.unplaceable_reason(spec),
+                |size| PendingReason::NoQuorum { size },
+            );
+        };
         let mut starter = child.local_release();
         if starter.is_none()
             && let Some(blocker) = context.start_blocker(child, spec)

@@ -50,7 +50,9 @@ impl Node {
                     self.on_synced(&gone);
                 }
             }
-            membership::Event::MemberUp(info) if info.id.boot == self.boot => {}
+            membership::Event::MemberUp(info) if info.id.boot == self.boot => {
+                self.on_own_role(info.metadata.role())
+            }
             membership::Event::MemberUp(info) => self.on_member_info(info),
             membership::Event::MemberDown(member, reason) => self.on_member_down(&member, reason),
             membership::Event::Shared(records) => {
@@ -80,6 +82,7 @@ impl Node {
                 self.session.is_full = false;
                 self.on_health(health);
             }
+            membership::Event::Quorum(health) => self.on_quorum_health(health),
             membership::Event::Full => self.session.is_full = true,
             membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
         }

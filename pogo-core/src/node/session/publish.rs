@@ -3,7 +3,7 @@
 //! Only one batch is in flight at a time, so retries cannot reorder updates. Changes made meanwhile
 //! are combined into the next batch.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
 
@@ -231,7 +231,7 @@ impl Node {
     pub(in crate::node) fn set_my_status(&mut self, status: MemberStatus) {
         let Some(me) = self.session.me.clone() else { return };
         let status = if self.is_leaving() { MemberStatus::Draining } else { status };
-        let info = MemberInfo { id: me, status, metadata: Arc::new(self.config.metadata.clone()) };
+        let info = MemberInfo { id: me, status, metadata: self.granted_metadata() };
         self.publisher.set_status(status);
         self.on_member_info(info);
         self.on_member_metadata(self.boot, self.own_metadata());

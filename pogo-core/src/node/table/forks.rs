@@ -6,7 +6,7 @@ use super::Children;
 use crate::{
     history::Branch,
     id::ChildId,
-    node::{child::Forks, wire::fork_key},
+    node::{child::Forks, cluster::Session, wire::fork_key},
     record::{Key, Stamp},
     time::Timestamp,
 };
@@ -51,12 +51,13 @@ impl ForkTable {
         })
     }
 
-    /// Iterates over the child and stamp of each unresolved fork, in id order.
-    pub(in crate::node) fn unresolved(
+    /// Iterates over the child and stamp of each fork that needs attention, in id order.
+    pub(in crate::node) fn losses(
         &self,
         children: &Children,
+        session: &Session,
     ) -> impl Iterator<Item = (&ChildId, Stamp)> {
         let known = self.by_child.iter().filter_map(|(id, it)| Some((id, it, children.get(id)?)));
-        known.flat_map(|(id, forks, child)| forks.unresolved(child).map(move |(it, _)| (id, it)))
+        known.flat_map(|(id, forks, child)| forks.losses(child, session).map(move |it| (id, it)))
     }
 }

@@ -76,6 +76,8 @@ pub(in crate::node) enum Event<'a> {
         boot: BootId,
         is_new: bool,
     },
+    /// A live member has gained or lost its vote (R42).
+    RoleChanged(BootId),
     /// A member has published a view.
     ViewRead(BootId),
     /// A failed voter is about to be removed. `only_here` lists the children that this member owns and has not given to

@@ -34,6 +34,8 @@ struct Loss {
     has_name_left: bool,
     /// Whether the longest wait for this voter has ended, and no view has listed it since.
     has_stopped: bool,
+    /// Whether the voter cannot have received a child.
+    is_childless: bool,
     /// Entry `n` is the time since which at least `n + 1` views, including this member's, have lacked the voter.
     absent_since: Vec<Timestamp>,
 }
@@ -58,7 +60,9 @@ impl LostMembers {
                 // The voters that still see the lost one may be giving it a quorum.
                 return Err(Obstacle::LossUnconfirmed { member: loss.name.clone() });
             };
-            latest = latest.max(Some(*since));
+            if !loss.is_childless {
+                latest = latest.max(Some(*since));
+            }
         }
         Ok(latest)
     }
@@ -107,9 +111,25 @@ impl LostMembers {
                 at: now,
                 has_name_left: false,
                 has_stopped: false,
+                is_childless: false,
                 absent_since: Vec::new(),
             };
             self.voters.insert(id.boot, loss);
+        }
+    }
+
+    pub(super) fn mark_childless(&mut self, boot: BootId) {
+        self.voters.entry(boot).and_modify(|loss| loss.is_childless = true);
+    }
+
+    pub(super) fn clear_childless(&mut self) {
+        self.voters.values_mut().for_each(|loss| loss.is_childless = false);
+    }
+
+    /// Removes this member's view from the counts, because it was not the view of a voter.
+    pub(super) fn discount_own_view(&mut self) {
+        for loss in self.voters.values_mut().filter(|it| !it.absent_since.is_empty()) {
+            loss.absent_since.remove(0);
         }
     }
 

@@ -51,6 +51,7 @@
 //! deadlines, so `Takeover` also tracks the lease of strict children (R16).
 
 mod agreement;
+mod childless;
 mod event;
 mod exemptions;
 mod liveness;
@@ -78,8 +79,8 @@ pub(super) use self::{
     voters::{Voters, forgotten_names},
 };
 use self::{
-    exemptions::Exemptions, lost_members::LostMembers, prior_grace::PriorGraces,
-    unknown_voters::UnknownVoters,
+    childless::Childless, exemptions::Exemptions, lost_members::LostMembers,
+    prior_grace::PriorGraces, unknown_voters::UnknownVoters,
 };
 use crate::time::Timestamp;
 
@@ -93,6 +94,8 @@ pub(super) struct Takeover {
     quorums: BTreeMap<NonZeroU32, Timestamp>,
     /// The number of times that this member has gained a quorum.
     gains: u64,
+    /// The value of `gains` when this member last gained its vote.
+    gains_as_candidate: u64,
     gained_at: Timestamp,
     /// When this member last saw a member join or disappear, including itself.
     members_changed_at: Timestamp,
@@ -102,6 +105,7 @@ pub(super) struct Takeover {
     lost: LostMembers,
     unknown: UnknownVoters,
     exemptions: Exemptions,
+    childless: Childless,
     prior_graces: PriorGraces,
     /// The longest grace period of any quorum child that this member has seen.
     longest_grace: Duration,
@@ -141,6 +145,7 @@ impl Takeover {
 
             Event::MemberChanging => self.update_waits(facts),
             Event::MemberChanged { boot, is_new } => self.on_member_changed(boot, is_new, facts),
+            Event::RoleChanged(boot) => self.on_role_changed(boot, facts),
             Event::ViewRead(boot) => self.on_view_read(boot, facts),
             Event::VoterFailing { boot, only_here } => self.exempt(boot, only_here, facts),
             Event::MemberGone { id, role, reason } => self.on_member_gone(id, role, reason, facts),

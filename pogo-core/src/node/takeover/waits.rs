@@ -3,8 +3,8 @@
 use std::{num::NonZeroU32, time::Duration};
 
 use super::{
-    Effect, Exemptions, Facts, GraceChange, Obstacle, QuorumChild, Takeover, UnknownVoters, Voters,
-    grace, unknown_voters::Absence,
+    Childless, Effect, Exemptions, Facts, GraceChange, Obstacle, QuorumChild, Takeover,
+    UnknownVoters, Voters, grace, unknown_voters::Absence,
 };
 use crate::{
     id::{BootId, ChildId, MemberId},
@@ -118,6 +118,7 @@ impl Takeover {
     }
 
     pub(super) fn on_member_changed(&mut self, boot: BootId, is_new: bool, facts: Facts<'_>) {
+        self.track_childless(boot, is_new, facts);
         self.end_loss_if_returned(boot, facts.members);
         if !is_new {
             return;
@@ -129,7 +130,23 @@ impl Takeover {
         self.recheck_quorums(facts);
     }
 
+    pub(super) fn on_role_changed(&mut self, boot: BootId, facts: Facts<'_>) {
+        if boot == facts.me && facts.members.own_role() == Role::Voter {
+            // No voter has waited for the agreement of a candidate, so this member begins like a new process.
+            self.is_newcomer = true;
+            self.gains_as_candidate = self.gains;
+            self.quorums.values_mut().for_each(|until| *until = Timestamp::ZERO);
+            self.assume_missed_voters();
+            self.lost.discount_own_view();
+        }
+        self.count_views(facts);
+        self.recheck_quorums(facts);
+        // The last reading may lack the answer of a new voter.
+        self.effects.extend([Effect::PublishView, Effect::ReadContactBy(facts.now)]);
+    }
+
     pub(super) fn on_view_read(&mut self, boot: BootId, facts: Facts<'_>) {
+        self.track_childless(boot, false, facts);
         self.end_loss_if_returned(boot, facts.members);
         self.count_views(facts);
     }
@@ -152,6 +169,9 @@ impl Takeover {
             self.recheck_quorums(facts);
             self.on_loss(id, role, facts);
         }
+        if self.childless.boots.remove(&id.boot) {
+            self.lost.mark_childless(id.boot);
+        }
     }
 
     pub(super) fn on_loss(&mut self, id: &MemberId, role: Role, facts: Facts<'_>) {
@@ -171,6 +191,8 @@ impl Takeover {
     /// voter may have joined and taken any child.
     pub(super) fn assume_missed_voters(&mut self) {
         self.unknown = UnknownVoters::default();
+        self.childless = Childless::default();
+        self.lost.clear_childless();
         self.exemptions = Exemptions::default();
     }
 
@@ -210,8 +232,9 @@ impl Takeover {
         let mut known = members.boots();
         known.extend(self.lost.boots());
         known.sort_unstable();
-        has_changed |=
-            self.unknown.count_views(&views, &known, |boot| has_reported(members, boot), now);
+        let has_known_children =
+            |boot| has_reported(members, boot) || self.childless.boots.contains(&boot);
+        has_changed |= self.unknown.count_views(&views, &known, has_known_children, now);
         if has_changed {
             self.effects.push(Effect::RetryStarts);
         }
@@ -231,6 +254,14 @@ impl Takeover {
             self.effects.extend([Effect::RetryStarts, Effect::ReasonsChanged]);
         }
         let grace = self.longest_grace.max(grace(Shutdown::default()));
+        if !self.childless.knows_all_holders && facts.members.is_voter(facts.me) {
+            let lost: Vec<_> = self.lost.boots().copied().collect();
+            let unknown = Scope { harmless: &lost, covers_unknown: true };
+            let has_ended = self
+                .quorum_sizes()
+                .all(|size| self.wait(size, grace, unknown, facts.now).is_none());
+            self.childless.knows_all_holders = has_ended;
+        }
         let everyone = Scope { harmless: &[], covers_unknown: true };
         let mut awaits_nobody = facts.members.is_voter(facts.me);
         for (size, quorum_until) in self.quorum_deadlines().collect::<Vec<_>>() {

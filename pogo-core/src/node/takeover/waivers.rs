@@ -6,6 +6,7 @@
 //! | Graceful leave | The voter that left | [`Takeover::on_member_gone`] |
 //! | Finished wait | Lost voters that no view has listed since | [`Takeover::update_waits`] |
 //! | Exemption | A lost voter, for the children that it cannot have started | [`Takeover::exempt`] |
+//! | Childless | A lost voter that was never eligible for children | [`super::childless`] |
 //! | Joiner | An unknown voter that has since reported its children here | [`super::unknown_voters`] |
 //! | All voters present | Unknown voters | [`Takeover::are_all_voters_present`] |
 //! | Peers have waited | Unknown voters | [`Takeover::have_peers_waited`] |
@@ -69,7 +70,7 @@ impl Takeover {
     fn have_peers_waited(&self, size: NonZeroU32, facts: Facts<'_>) -> bool {
         // If a view lists a new process, the view was published after that process joined. If the process has since lost
         // and regained its quorum, the view may predate the interruption.
-        let is_first_quorum = self.is_newcomer && self.gains == 1;
+        let is_first_quorum = self.is_newcomer && self.gains == self.gains_as_candidate + 1;
         if !is_first_quorum || !facts.members.have_voters_agreed() {
             return false;
         }

@@ -51,7 +51,13 @@ impl Node {
             self.notify_takeover(takeover::Event::LossLearned { id: &info.id, role });
         }
         let kept = self.members.keeps(boot);
+        let has_new_role = !is_new && self.members.role(boot) != info.metadata.role();
         let change = self.members.upsert(info);
+        if has_new_role {
+            // The owners of quorum children change, so the voters must agree again (R42).
+            self.begin_settling(Role::Voter);
+            self.notify_takeover(takeover::Event::RoleChanged(boot));
+        }
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
         self.notify_takeover(takeover::Event::MemberChanged { boot, is_new });
@@ -126,6 +132,7 @@ impl Node {
         if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
             self.before_voter_fails(boot);
         }
+        let role = self.role_at_failure(boot);
         let Some(member) = self.members.remove(boot) else { return };
         if member.role == Role::Client {
             self.session.members_when_degraded =
@@ -158,7 +165,6 @@ impl Node {
             self.set_rejection(child, boot, None);
         }
         self.publisher.view_changed();
-        let role = member.role;
         self.notify_takeover(takeover::Event::MemberGone { id: &member.info.id, role, reason });
         if is_mutated("observers miss a departure") {
             return;

@@ -96,6 +96,7 @@ impl Node {
     /// Returns whether a member with this name is known to have failed.
     pub(in crate::node) fn has_failed(&self, name: &MemberName) -> bool {
         self.members.forgotten().contains(name)
+            || self.session.quorum.as_ref().is_some_and(|it| it.unusable.contains_key(name))
             || self.takeover.lost().names(self.now.mono).any(|lost| lost == name)
             || self.members.iter().any(|member| member.failures.missing.contains(name))
     }

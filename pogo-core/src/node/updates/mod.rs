@@ -13,6 +13,7 @@ mod rejections;
 mod shared_records;
 mod stalls;
 mod state_records;
+mod voter_list;
 
 pub use self::crash_suspects::CrashSuspects;
 pub(in crate::node) use self::member_failures::MemberFailures;

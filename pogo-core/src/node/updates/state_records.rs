@@ -76,7 +76,7 @@ impl Node {
 
     /// Reports the forks that the backend has retained while this member was joining.
     pub(in crate::node) fn report_recent_forks(&mut self) {
-        let recent = self.forks.unresolved(&self.children).filter(|(_, stamp)| {
+        let recent = self.forks.losses(&self.children, &self.session).filter(|(_, stamp)| {
             Delivery::of(*stamp) == Delivery::UNREPORTED
                 && self.age_of(Delivery::written_at(*stamp), None) < RECENT
         });

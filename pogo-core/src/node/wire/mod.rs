@@ -36,7 +36,7 @@ use crate::{
     history::Branch,
     id::{BootId, ChildId, FencingToken, MemberName, SetName, StateSequence},
     packed::{ENCODE_BUFFER_BYTES, take_packed},
-    record::{Key, Version},
+    record::{Key, Record, Version},
     spec::AppStatus,
 };
 pub(super) use crate::{
@@ -103,6 +103,12 @@ pub(crate) fn alarm_key(id: &ChildId) -> Key {
 
 pub(super) fn member_key(name: &MemberName) -> Key {
     Key::joined("member/", name.as_str())
+}
+
+/// Returns whether an operator has forgotten a member, according to the shared records that `read` returns.
+pub fn is_forgotten<'a>(name: &MemberName, read: impl FnOnce(Key) -> Option<&'a Record>) -> bool {
+    let value = read(member_key(name)).and_then(|it| it.value.as_ref());
+    value.is_some_and(|it| from_json::<MemberRecord>(it).is_ok_and(|it| it.forgotten))
 }
 
 pub(crate) fn set_key(name: &SetName) -> Key {

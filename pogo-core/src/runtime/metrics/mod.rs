@@ -16,7 +16,10 @@ use self::{
         MetricsRegistry,
     },
 };
-use crate::{id::MemberName, membership::Storage};
+use crate::{
+    id::MemberName,
+    membership::{QuorumHealth, Storage},
+};
 
 /// A snapshot of a member's metrics. `Display` writes the Prometheus text format. Counters start at
 /// zero when the supervisor starts.
@@ -59,6 +62,8 @@ pub struct Metrics {
     pub members_failed: u64,
     /// Whether the backend is healthy.
     pub backend_healthy: bool,
+    /// The state of the voters, if the cluster has `quorum=N`.
+    pub quorum: Option<QuorumHealth>,
     /// The size and quota of the store, if the backend tracks them.
     pub storage: Option<Storage>,
     /// Downtime of children before they resumed running on this member.
@@ -131,6 +136,15 @@ impl Metrics {
         registry.add(Gauge, "pogo_local_children", help, self.local_children);
         let help = "1 if the backend is healthy, otherwise 0.";
         registry.add(Gauge, "pogo_backend_healthy", help, self.backend_healthy.into());
+        if let Some(quorum) = &self.quorum {
+            let counts = [
+                (["usable"], quorum.usable as u64),
+                (["listed"], quorum.listed() as u64),
+                (["needed"], quorum.needed.get().into()),
+            ];
+            let help = "Voters that are usable, listed, and needed for a quorum.";
+            registry.add_counts(Gauge, "pogo_voters", help, ["count"], counts);
+        }
         if let Some(storage) = self.storage {
             registry.add(
                 Gauge,

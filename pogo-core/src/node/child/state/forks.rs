@@ -9,6 +9,7 @@ use crate::{
     node::{
         Feature, Output, StateUsage,
         child::{Child, ChildView, Effect, Phase},
+        cluster::Session,
         send_queue::ChildWrite,
         wire::{RecordError, fork_key},
     },
@@ -78,6 +79,17 @@ impl Forks {
         self.retained().filter(|(_, it)| is_unresolved(child, it))
     }
 
+    /// Iterates over the stamps of the unresolved forks whose changes a client may have seen.
+    pub(in crate::node) fn losses(
+        &self,
+        child: &Child,
+        session: &Session,
+    ) -> impl Iterator<Item = Stamp> {
+        self.unresolved(child)
+            .filter(|(_, it)| !is_unacknowledged(child, it, session))
+            .map(|(stamp, _)| stamp)
+    }
+
     /// Applies a record unless a newer one is known.
     pub(in crate::node) fn merge(
         &mut self,
@@ -117,6 +129,13 @@ fn is_unresolved(child: &Child, fork: &History) -> bool {
         })
 }
 
+/// Returns whether a retained entry is a write that no quorum has acknowledged, so that nothing is lost. Without a list of
+/// voters, a lost disk has the same effect on an acknowledged write (R42).
+fn is_unacknowledged(child: &Child, fork: &History, session: &Session) -> bool {
+    session.listed_quorum().is_some()
+        && child.state_head().is_some_and(|it| it.history.has_skipped_write(fork))
+}
+
 /// Delivers a fork that is addressed to this member, or reports one that no member has reported.
 pub(in crate::node) fn on_new_fork(view: &mut ChildView<'_>, fork: &NewFork) {
     if view.child.live_spec().is_some_and(|(spec, _)| view.member.defers_to_store(spec))
@@ -151,7 +170,9 @@ pub(super) fn store_fork(view: &mut ChildView<'_>, loser: &Entry) -> bool {
 
 /// Retains an entry that lost, and reports the loss.
 pub(super) fn retain_fork(view: &mut ChildView<'_>, loser: &Entry) {
-    if !store_fork(view, loser) {
+    if !store_fork(view, loser)
+        || is_unacknowledged(view.child, &loser.history, view.member.session)
+    {
         return;
     }
     // A child that merges receives the final state of the other instance.

@@ -89,3 +89,38 @@ fn new_size_does_not_interrupt_a_kept_majority() {
     voter.notify(Event::QuorumUsed(THREE));
     assert!(!voter.takeover.was_interrupted_since(gains));
 }
+
+/// Returns a voter that has seen process 2 join on probation.
+fn with_childless_peer() -> Voter {
+    let mut voter = Voter::with_peers(&[1]);
+    voter.pass(WAIT, &[1]);
+    voter.see(2, MemberStatus::Joining);
+    voter.read_view(boot(2), voter.members.view(1));
+    voter.see(2, MemberStatus::Active);
+    voter
+}
+
+#[test]
+fn crash_during_a_join_or_a_probation_needs_no_wait() {
+    let mut voter = with_childless_peer();
+    voter.lose(2);
+    assert_eq!(voter.ticks_until_start(), 0);
+    voter.peer_lists(1, &[0, 1, 12]);
+    voter.see(12, MemberStatus::Joining);
+    voter.lose(12);
+    assert_eq!(voter.ticks_until_start(), 0);
+}
+
+#[test]
+fn voter_may_have_children_after_its_probation_or_a_break_in_the_quorum() {
+    let mut voter = with_childless_peer();
+    voter.read_view(boot(2), voter.members.view(2));
+    voter.lose(2);
+    assert_eq!(voter.ticks_until_start(), WAIT);
+
+    let mut voter = with_childless_peer();
+    voter.pass(2, &[]);
+    voter.pass(2 * WAIT, &[1]);
+    voter.lose(2);
+    assert_eq!(voter.ticks_until_start(), WAIT);
+}

@@ -50,7 +50,9 @@ impl MetricsCollector {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
             self.missing.remove(&member.id.name);
-            if member.role != Role::Voter {
+            if member.role == Role::Voter {
+                self.non_voters.remove(&member.id.boot);
+            } else {
                 self.non_voters.insert(member.id.boot, member.role);
             }
         } else if let Event::MemberGone { member, reason } = event {
@@ -129,6 +131,7 @@ impl MetricsCollector {
         Metrics {
             members_missing: missing_names.len() as u64,
             missing_names,
+            quorum: node.quorum_health().cloned(),
             blocked_names: watchdog::blocked(seen.iter().map(|it| &it.id.name), node),
             members,
             children,
