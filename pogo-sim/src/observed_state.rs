@@ -207,12 +207,17 @@ impl Picture {
     /// Returns whether a child's start timeouts span enough time for quarantine. The number of
     /// attempts is irrelevant, because an outage may separate them. Allows for clock jumps and 1%
     /// drift.
-    pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
-        let both = self.late.get(child).zip(self.patience);
+    pub fn has_exceeded_failure_timeout(&self, child: &ChildId) -> bool {
+        let Some(timeout) = self.patience else { return false };
+        let Some((first, last)) = self.late.get(child) else { return false };
         let jumped = self.jumped_since_late.get(child).copied().unwrap_or_default();
-        both.is_some_and(|((first, last), patience)| {
-            last.since(*first).mul_f64(1.01) + jumped >= patience
-        })
+        last.since(*first).mul_f64(1.01) + jumped >= timeout
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `has_exceeded_failure_timeout`")]
+    pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
+        self.has_exceeded_failure_timeout(child)
     }
 
     /// Returns the changes that may take effect at this event. A change can take effect as early as

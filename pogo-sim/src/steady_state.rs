@@ -153,7 +153,7 @@ pub fn is_healthy(child: &ChildId, picture: &Picture, oracle: &Oracle) -> bool {
 fn failure_allowances(child: &ChildId, picture: &Picture, oracle: &Oracle) -> Allowances {
     let struck = picture.strikes.get(child).is_some_and(|boots| boots.len() >= STRIKES);
     let failed = picture.failures.get(child).is_some_and(|count| *count >= FAILURES)
-        || picture.has_outlasted_patience(child);
+        || picture.has_exceeded_failure_timeout(child);
     let by_spec = match oracle.expected(child) {
         Expected::Present(plan) => plan.is_healthy(),
         Expected::Absent => true,

@@ -90,7 +90,7 @@ impl NetworkBehaviour for Behaviour {
         let Some(ip) = remote.ip_addr().filter(|_| !is_relayed(remote)) else { return Ok(()) };
         if self.unauthenticated.values().filter(|it| **it == ip).count()
             >= MAX_UNAUTHENTICATED_PER_IP
-            && !pogo_core::mutant::is_mutated("strangers are not counted")
+            && !pogo_core::mutant::is_mutated("unauthenticated connections are not counted")
         {
             self.counters.note(|it| it.crowded_out += 1);
             return Err(ConnectionDenied::new(Crowded));

@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn child_with_two_start_timeouts_must_run_unless_they_span_the_quarantine_threshold() {
-        for (patience, apart, jump, is_excused) in [
+        for (timeout, apart, jump, is_excused) in [
             (Some(60), 59, 0, false),
             (Some(60), 60, 0, true),
             (Some(60), 40, 19, false),
@@ -300,7 +300,7 @@ mod tests {
             (None, 60, 0, false),
         ] {
             let mut world = world();
-            world.picture.patience = patience.map(std::time::Duration::from_secs);
+            world.picture.patience = timeout.map(std::time::Duration::from_secs);
             for (number, second) in [(1, 1), (2, 1 + apart)] {
                 world.at(second);
                 let by = std::time::Duration::from_secs(jump);
@@ -315,7 +315,7 @@ mod tests {
             assert_eq!(
                 world.rests().is_ok(),
                 is_excused,
-                "{apart} s apart, threshold {patience:?}"
+                "{apart} s apart, timeout {timeout:?}"
             );
         }
     }

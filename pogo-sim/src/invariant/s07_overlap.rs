@@ -157,9 +157,8 @@ impl Overlap {
         other: &Instance,
         picture: &Picture,
     ) -> bool {
-        let (Some(host), Some(ready)) = (picture.hosts.get(&started.host), other.ready) else {
-            return false;
-        };
+        let Some(host) = picture.hosts.get(&started.host) else { return false };
+        let Some(ready) = other.ready else { return false };
         // A report disappears with its member's session or with the backend's data, and takes time to return.
         let rejoined = self.evicted.get(&other.boot).copied().unwrap_or_default();
         let published = ready.max(rejoined.min(now)).max(self.last_data_loss).max(host.gained);

@@ -52,8 +52,8 @@ impl RestartHistory {
     /// Returns whether the child has failed for long enough to be quarantined.
     fn needs_quarantine(&self, policy: &RestartPolicy) -> bool {
         // Allow for clock drift, and for the node noticing an exit late.
-        let patience = policy.patience.map(|it| it.mul_f64(1.01) + Duration::from_millis(10));
-        self.fails.is_some_and(|(first, last)| patience.is_some_and(|it| last.since(first) >= it))
+        let timeout = policy.patience.map(|it| it.mul_f64(1.01) + Duration::from_millis(10));
+        self.fails.is_some_and(|(first, last)| timeout.is_some_and(|it| last.since(first) >= it))
     }
 }
 
