@@ -141,6 +141,17 @@ pub enum Observation {
         /// The children whose stored state is unchanged.
         intact: BTreeSet<ChildId>,
     },
+    /// A replacement begins, or is about to write. Its entry gets a rank from the wall clock between these times.
+    ReplacementClock {
+        /// The child whose state is replaced.
+        child: ChildId,
+        /// The number of the new state.
+        state: u64,
+        /// The Unix time on its member, in seconds.
+        second: u64,
+    },
+    /// This process is about to receive stored records in the response to a read, or to a write that has conflicted.
+    RecordsReturning(BootId),
 }
 
 /// The offers of one rebalancing pass, and the cluster as its member knew it.

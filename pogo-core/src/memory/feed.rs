@@ -147,6 +147,11 @@ impl Feed {
         self.pending.values().any(|it| matches!(it, Event::MemberDown(..)))
     }
 
+    /// Iterates over the events that the simulated network delays beyond `now`.
+    pub(super) fn in_transit(&self, now: Timestamp) -> impl Iterator<Item = &Event> {
+        self.pending.range((now, u64::MAX)..).map(|(_, event)| event)
+    }
+
     /// Returns when the next event is due.
     pub(super) fn next_at(&self, held: bool) -> Option<Timestamp> {
         let health = self.health.front().map(|(at, _)| *at);

@@ -41,6 +41,9 @@ impl Hub {
             }
             MembershipRequest::GetFromQuorum(keys, size) => {
                 self.check_quorum(session, *size)?;
+                if *size == EVERY_MEMBER {
+                    self.check_delivered(at, session, keys)?;
+                }
                 self.read(session, keys)
             }
             MembershipRequest::Dump(_, quorum) => {
@@ -119,6 +122,36 @@ impl Hub {
         };
         if self.sides.is_divided() && !has_quorum {
             return Err(unavailable("the quorum is on the other side of a partition"));
+        }
+        Ok(())
+    }
+
+    /// Fails while a spec, fork or report is in transit for the child whose state is among `keys`.
+    ///
+    /// On gossip, a member responds to a read after it has received the reader's earlier writes, and has sent its own.
+    /// A replacement relies on that (R41). Other events do not count, because some may always be in transit.
+    fn check_delivered(
+        &self,
+        at: Timestamp,
+        session: SessionId,
+        keys: &[Key],
+    ) -> Result<(), MembershipError> {
+        let Some(child) = keys.iter().find_map(claim_of_state) else { return Ok(()) };
+        let is_awaited = |key: &Key| match key.as_str().split_once('/') {
+            Some(("spec" | "r", id)) => id == child.as_str(),
+            Some(("fork", rest)) => {
+                rest.split_once('/').is_some_and(|(_, id)| id == child.as_str())
+            }
+            Some(_) | None => false,
+        };
+        let has_awaited = |event: &Event| {
+            matches!(event, Event::Shared(all) if all.iter().any(|(key, _)| is_awaited(key)))
+                || matches!(event, Event::Owned(_, all) if all.iter().any(|it| is_awaited(&it.key)))
+        };
+        let side = self.open_session(session)?.side;
+        let members = self.sessions.values().filter(|it| it.side == side && !it.dead);
+        if members.flat_map(|it| it.feed.in_transit(at)).any(has_awaited) {
+            return Err(unavailable("a member has not received the child's latest records"));
         }
         Ok(())
     }

@@ -69,6 +69,8 @@ allowances! {
         "An entry that an instance has not inherited supersedes it, even if no other instance runs (R9)."
     OutdatedReport "outdated-report"
         "Members rank duplicates by reports, which may describe an instance that has ended (R8)."
+    ConnectTimeout "connect-timeout"
+        "A partition does not heal while the network's delay makes every connection attempt time out (R8)."
 
     // Placement.
     FormerOwner "former-owner"
@@ -93,6 +95,8 @@ allowances! {
         "After a fault or an expired deadline, the holders of a group may not see each other's stops (R30)."
     DrainDuringFault "drain-during-fault"
         "A fault can hide a child's end from its holder until a drain has stopped it, and the result then omits it (R23)."
+    ChangedDuringDrain "changed-during-drain"
+        "If a client pauses or replaces a child during its move, the drain no longer hands it over or lists it (R23, R32)."
     RouteInFlight "route-in-flight"
         "A call waits until its member has the report of the new instance (R29)."
 
@@ -106,13 +110,15 @@ allowances! {
     UnobservedCrashes "unobserved-crashes"
         "A crash that no peer observes is not counted, so its cause is never quarantined (R11)."
     CountersLost "counters-lost"
-        "If the next holder gets no release that it may use, it counts a child's failures from zero (R11, R17)."
+        "A member counts a child's failures from zero unless it gets a usable release that has them (R11, R17, R31)."
     LoadsChanged "loads-changed"
         "If a failing child completes, moves or is rejected, the members rebalance the others (R21)."
 
     // Records.
     CollectedRecord "collected-record"
         "The record of an ended child is deleted after the retention (R19)."
+    IndependentCollection "independent-collection"
+        "On gossip, each member keeps the record of an ended child until every peer that it knows has it (R19)."
     MissedStartMarker "missed-start-marker"
         "A member that was unreachable can miss the start marker of a temporary child (R5)."
     ReplicaEnded "replica-ended"
@@ -133,6 +139,8 @@ allowances! {
         "A state that the backend refuses keeps its child on the holder, and is lost if the child is paused (R30)."
     ReplacedState "replaced-state"
         "An operator's state takes the place of the states that were written before it (R41)."
+    OverriddenHold "overridden-hold"
+        "A client's change wins against the hold of a replacement, so a concurrent writer's state can become a fork (R9, R41)."
     UnreplicatedWrite "unreplicated-write"
         "Without a store, a write reaches only the members to which its writer is connected (R3, R9)."
     ForkedHistory "forked-history"

@@ -312,11 +312,7 @@ mod tests {
                 world.see(&Fact::StopAsked { host, child, run, reason: "restarted" }).unwrap();
                 world.exits("a", number).unwrap();
             }
-            assert_eq!(
-                world.rests().is_ok(),
-                is_excused,
-                "{apart} s apart, timeout {timeout:?}"
-            );
+            assert_eq!(world.rests().is_ok(), is_excused, "{apart} s apart, timeout {timeout:?}");
         }
     }
 

@@ -20,10 +20,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{
-    Allowance, Counted, Law, Ledger, Violation,
-    knowledge::{Knowledge, all_reachable},
-};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation, knowledge::Knowledge};
 use crate::{
     observation::Observation,
     observed_state::{Instance, Picture},
@@ -42,7 +39,7 @@ pub(super) struct DuplicatesEnd {
     /// Above this delay, connection attempts time out and separated members cannot reconnect.
     too_slow: Duration,
     /// The deadline by which each duplicated child must have a single instance.
-    due: BTreeMap<ChildId, Timestamp>,
+    due: BTreeMap<ChildId, Deadline>,
     stale: Stale,
     /// The process and time at which an instance of each child was last superseded.
     yielded: BTreeMap<ChildId, (BootId, Timestamp)>,
@@ -61,6 +58,17 @@ pub(super) struct DuplicatesEnd {
     checkpoint_writers: BTreeMap<ChildId, BTreeSet<BootId>>,
     /// When each instance last received a state record. A restore or a handled alarm supersedes it at that moment (R9).
     state_arrivals: BTreeMap<(BootId, ChildId), Timestamp>,
+    /// The process that last received records in a response, and the time of that.
+    last_response: Option<(BootId, Timestamp)>,
+    /// The children for which an operator has written a state.
+    replaced: BTreeSet<ChildId>,
+}
+
+#[derive(Debug)]
+struct Deadline {
+    at: Timestamp,
+    /// The reasons why the duplicates may outlive it.
+    allowances: Allowances,
 }
 
 /// The deadlines that the last fact may have changed. They are recomputed at the next fact, when
@@ -90,6 +98,8 @@ impl DuplicatesEnd {
             refused: BTreeSet::new(),
             checkpoint_writers: BTreeMap::new(),
             state_arrivals: BTreeMap::new(),
+            last_response: None,
+            replaced: BTreeSet::new(),
         }
     }
 
@@ -121,21 +131,22 @@ impl DuplicatesEnd {
         }
     }
 
-    fn deadline(&self, instances: &[Instance], picture: &Picture) -> Option<Timestamp> {
-        // An instance that blocks its thread cannot be stopped, so it does not count.
-        let blocked = instances.iter().filter(|one| one.is_blocked()).count();
-        let is_apart = !all_reachable(picture) || picture.delay > self.too_slow;
-        if is_apart || instances.len() - blocked < 2 {
+    fn deadline(&self, instances: &[Instance], picture: &Picture) -> Option<Deadline> {
+        if picture.divided {
             return None;
         }
         // No instance yields to a blocked one (R8).
         let free = instances.iter().filter(|one| !one.is_blocked());
+        let allowances = Allowance::BlockedInstance.when(free.clone().count() < 2)
+            | Allowance::StalledProcess.when(picture.has_stalled())
+            | Allowance::ConnectTimeout.when(picture.delay > self.too_slow);
         let first_ready = free.filter_map(|instance| instance.ready).min()?;
         let youngest = instances.iter().map(|instance| instance.since).max()?;
         let grace = instances.iter().map(|instance| instance.plan.grace).max()?;
         let from = picture.disturbed.max(first_ready).max(youngest);
         // Reconnecting takes several round trips, which the detection bound includes.
-        Some(self.knowledge.detected_by(from, picture) + self.reaction + grace)
+        let at = self.knowledge.detected_by(from, picture) + self.reaction + grace;
+        Some(Deadline { at, allowances })
     }
 
     /// Checks that a superseded instance yields to one that has been ready and does not also yield.
@@ -149,7 +160,8 @@ impl DuplicatesEnd {
         let boot = picture.hosts.get(host).map_or(BootId::from_random(0), |it| it.boot);
         let may_see_state =
             self.checkpoint_writers.get(child).is_some_and(|all| all.iter().any(|it| *it != boot))
-                || self.state_arrivals.get(&(boot, child.clone())) == Some(&now);
+                || self.state_arrivals.get(&(boot, child.clone())) == Some(&now)
+                || (self.replaced.contains(child) && self.last_response == Some((boot, now)));
         let other_causes = Allowance::SupersededByState.when(may_see_state)
             | Allowance::NameLost.when(self.refused.contains(host));
         let others = || picture.of(child).iter().filter(|one| one.boot != boot);
@@ -202,9 +214,10 @@ impl DuplicatesEnd {
             .collect();
     }
 
-    fn check(&self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
-        match self.due.iter().find(|(_, end)| **end < now) {
-            Some((child, end)) => {
+    fn check(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
+        self.due.retain(|_, due| now <= due.at || !self.ledger.accepts(false, due.allowances));
+        match self.due.iter().find(|(_, due)| due.at < now) {
+            Some((child, Deadline { at: end, .. })) => {
                 let hosts: Vec<_> =
                     picture.of(child).iter().map(|instance| instance.host.as_str()).collect();
                 self.broken(
@@ -309,6 +322,10 @@ impl Law for DuplicatesEnd {
             self.checkpoint_writers.entry(child.clone()).or_default().insert(*boot);
         } else if let Observation::StateArriving(boot, child) = observation {
             self.state_arrivals.insert((*boot, child.clone()), now);
+        } else if let Observation::RecordsReturning(boot) = observation {
+            self.last_response = Some((*boot, now));
+        } else if let Observation::Replacing { child, .. } = observation {
+            self.replaced.insert(child.clone());
         }
         Ok(())
     }

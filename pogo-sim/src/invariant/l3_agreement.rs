@@ -3,18 +3,34 @@
 
 use std::collections::BTreeSet;
 
-use pogo_core::{id::BootId, time::Timestamp};
+use pogo_core::{
+    id::{BootId, ChildId},
+    time::Timestamp,
+};
 
 use super::{Counted, Law, Ledger, Violation};
 use crate::{
-    observed_state::Picture,
+    observed_state::{Instance, Picture},
     oracle::Oracle,
     steady_state::{Rest, is_healthy},
 };
 
+pub(crate) const AGREEMENT: &str = "L3 agreement";
+
 #[derive(Debug, Default)]
 pub(super) struct Agreement {
     ledger: Ledger,
+}
+
+impl Agreement {
+    fn check_running(&self, child: &ChildId, instances: &[Instance]) -> Result<(), Violation> {
+        if instances.iter().all(Instance::is_running) {
+            return Ok(());
+        }
+        let hosts: Vec<&str> = instances.iter().map(|one| one.host.as_str()).collect();
+        let hosts = hosts.join(" and ");
+        self.broken(Some(child), format_args!("the child is still starting or stopping on {hosts}"))
+    }
 }
 
 impl Counted for Agreement {
@@ -25,7 +41,7 @@ impl Counted for Agreement {
 
 impl Law for Agreement {
     fn name(&self) -> &'static str {
-        "L3 agreement"
+        AGREEMENT
     }
 
     fn may_rest(
@@ -34,23 +50,17 @@ impl Law for Agreement {
         picture: &Picture,
         oracle: &Oracle,
     ) -> Result<(), Violation> {
+        // This only ends an attempt early. `at_rest` repeats the check, and counts its allowances.
         let moving = picture.instances.iter().find(|(child, all)| {
             all.iter().any(|one| !one.is_running()) && is_healthy(child, picture, oracle)
         });
-        match moving {
-            Some((child, all)) => {
-                let hosts: Vec<&str> = all.iter().map(|one| one.host.as_str()).collect();
-                let hosts = hosts.join(" and ");
-                self.broken(
-                    Some(child),
-                    format_args!("the child is still starting or stopping on {hosts}"),
-                )
-            }
-            None => Ok(()),
-        }
+        moving.map_or(Ok(()), |(child, all)| self.check_running(child, all))
     }
 
     fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
+        for (child, all) in &rest.picture.instances {
+            self.ledger.excuse(self.check_running(child, all), rest.failure_allowances(child))?;
+        }
         let live: BTreeSet<BootId> = rest.picture.hosts.values().map(|host| host.boot).collect();
         let Some((first, example)) = rest.nodes.first_key_value() else { return Ok(()) };
         for (host, node) in &rest.nodes {

@@ -71,6 +71,7 @@ pub use self::{
 pub(crate) use self::{
     allowance::{Allowance, Allowances},
     b0_backend_contract::BACKEND_CONTRACT,
+    l3_agreement::AGREEMENT,
     s12_local_consistency::LOCAL_CONSISTENCY,
 };
 use self::{knowledge::Knowledge, ledger::Ledger};

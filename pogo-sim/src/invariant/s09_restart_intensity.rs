@@ -1,9 +1,8 @@
 //! S9: restarts follow the restart policy (R10, R11). The backoff grows, a child that keeps failing
 //! is quarantined, and a hanging start times out.
 //!
-//! Restarts are counted per version and process, since the first start or the last view change. A
-//! quarantine survives a planned move, because the release carries the failure counters. After a
-//! crash, a shutdown or another fault, there may be no release and the count may restart.
+//! Restarts are counted per version and process. A quarantine survives a planned move, because the release carries the
+//! failure counters.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +10,7 @@ use std::{
 };
 
 use pogo_core::{
-    id::{BootId, ChildId, RunId},
+    id::{BootId, ChildId, MemberName, RunId},
     node::{RestartPolicy, Status},
     record::Stamp,
     spec::Exclusivity,
@@ -19,7 +18,7 @@ use pogo_core::{
 };
 
 use super::{
-    Allowance, Counted, Law, Ledger, Violation,
+    Allowance, Allowances, Counted, Law, Ledger, Violation,
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
@@ -46,6 +45,8 @@ struct RestartHistory {
     fails: Option<(Timestamp, Timestamp)>,
     /// Whether another member ran the child during or just before the last instance.
     ran_elsewhere: bool,
+    /// The reasons why the process may have other counters. If there is one, the next start begins a new history.
+    allowances: Allowances,
 }
 
 impl RestartHistory {
@@ -54,6 +55,40 @@ impl RestartHistory {
         // Allow for clock drift, and for the node noticing an exit late.
         let timeout = policy.patience.map(|it| it.mul_f64(1.01) + Duration::from_millis(10));
         self.fails.is_some_and(|(first, last)| timeout.is_some_and(|it| last.since(first) >= it))
+    }
+
+    /// Records a restart after a failure at the time `failed`. Returns an error if the policy forbids it.
+    fn restart(
+        &mut self,
+        now: Timestamp,
+        failed: Timestamp,
+        policy: &RestartPolicy,
+    ) -> Result<(), String> {
+        let waited = now.since(failed);
+        if waited >= policy.quarantine_retry {
+            self.starts.clear();
+            return Ok(());
+        }
+        if self.needs_quarantine(policy) {
+            return Err(format!("the child restarted after {waited:?} but should be quarantined"));
+        }
+        let doubled = policy.first_delay.saturating_mul(1 << self.tries.min(20));
+        // Jitter may halve the delay. Also allow for clock drift.
+        let least = doubled.min(policy.longest_delay).mul_f64(0.495);
+        self.tries += 1;
+        // A restart that waited for a quorum counts from its failure, which may be much earlier.
+        self.starts.push_back(now.min(failed + policy.longest_delay));
+        // The node counts failures, and a restart follows up to `longest_delay` later.
+        let window = policy.window.saturating_sub(policy.longest_delay);
+        self.starts.retain(|at| now.since(*at) < window);
+        let restarts = self.starts.len();
+        if policy.intensity.is_some_and(|most| restarts > most as usize) {
+            return Err(format!("{restarts} restarts within {window:?}"));
+        }
+        if waited < least {
+            return Err(format!("restart {} came after {waited:?}, not {least:?}", self.tries));
+        }
+        Ok(())
     }
 }
 
@@ -77,6 +112,8 @@ struct Quarantine {
     since: Timestamp,
     /// Whether the next holder may get no release with the failure counters.
     may_be_lost: bool,
+    /// The reasons why the process may have counted fewer failures.
+    allowances: Allowances,
 }
 
 impl RestartIntensity {
@@ -110,51 +147,34 @@ impl RestartIntensity {
         self.check_move(now, started, picture)?;
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
-        let chain = self.chains.entry(key.clone()).or_default();
+        let chain = self.chains.entry(key).or_default();
         // The instance may have been superseded by one that handed the child back with its own
         // counters.
         let has_met =
             picture.hosts.get(&started.host).is_some_and(|it| now <= it.gained + picture.delay * 4);
         let is_back = (chain.ran_elsewhere || has_met)
             && chain.ends.back().is_some_and(|end| started.decided < now.since(*end));
-        if chain.stamp != stamp || elsewhere || is_back || !picture.is_restart(child, *boot) {
+        if chain.stamp != stamp || elsewhere || !picture.is_restart(child, *boot) {
             *chain = RestartHistory { stamp, ..RestartHistory::default() };
             return Ok(());
         }
-        let Some(end) = chain.ends.back() else { return Ok(()) };
-        self.ledger.count();
-        let waited = now.since(*end);
-        if waited >= self.policy.quarantine_retry {
-            chain.starts.clear();
-            return Ok(());
+        let allowances = chain.allowances | Allowance::CountersLost.when(is_back);
+        let result = match chain.ends.back().copied() {
+            Some(end) => self.ledger.excuse(chain.restart(now, end, &self.policy), allowances),
+            None => Ok(()),
+        };
+        if !allowances.is_empty() {
+            *chain = RestartHistory { stamp, ..RestartHistory::default() };
         }
-        if chain.needs_quarantine(&self.policy) {
-            return self.broken(
-                Some(child),
-                format_args!("the child restarted after {waited:?} but should be quarantined"),
-            );
+        result.or_else(|what| self.broken(Some(child), format_args!("{what}")))
+    }
+
+    /// Applies an allowance to the next restart of each child on `host`.
+    fn allow_on(&mut self, host: &MemberName, allowance: Allowance, picture: &Picture) {
+        let Some(host) = picture.hosts.get(host) else { return };
+        for (_, chain) in self.chains.iter_mut().filter(|((boot, _), _)| *boot == host.boot) {
+            chain.allowances.insert(allowance);
         }
-        let doubled = self.policy.first_delay.saturating_mul(1 << chain.tries.min(20));
-        // Jitter may halve the delay. Also allow for clock drift.
-        let least = doubled.min(self.policy.longest_delay).mul_f64(0.495);
-        chain.tries += 1;
-        // A restart that waited for a quorum counts from its failure, which may be much earlier.
-        chain.starts.push_back(now.min(*end + self.policy.longest_delay));
-        // The node counts failures, and a restart follows up to `longest_delay` later.
-        let window = self.policy.window.saturating_sub(self.policy.longest_delay);
-        chain.starts.retain(|at| now.since(*at) < window);
-        let restarts = chain.starts.len();
-        let tries = chain.tries;
-        if self.policy.intensity.is_some_and(|most| restarts > most as usize) {
-            return self.broken(Some(child), format_args!("{restarts} restarts within {window:?}"));
-        }
-        if waited < least {
-            return self.broken(
-                Some(child),
-                format_args!("restart {tries} came after {waited:?}, not {least:?}"),
-            );
-        }
-        Ok(())
     }
 
     /// Checks that a move does not end a quarantine.
@@ -190,7 +210,8 @@ impl RestartIntensity {
         }
         let may_be_lost = before.may_be_lost || (stays && is_unseen) || is_troubled || came_later;
         let allowances = Allowance::CountersLost.when(may_be_lost || is_quorum)
-            | Allowance::RestartInPlace.when(is_restart);
+            | Allowance::RestartInPlace.when(is_restart)
+            | before.allowances;
         if self.ledger.accepts(is_over, allowances) {
             return Ok(());
         }
@@ -247,8 +268,9 @@ impl RestartIntensity {
         }
         chain.ends.retain(|at| now.since(*at) < self.policy.window);
         if self.policy.intensity.is_some_and(|most| chain.ends.len() > most as usize) {
-            let RestartHistory { stamp, .. } = *chain;
-            let quarantine = Quarantine { boot: ended.boot, stamp, since: now, may_be_lost: false };
+            let RestartHistory { stamp, allowances, .. } = *chain;
+            let quarantine =
+                Quarantine { boot: ended.boot, stamp, since: now, may_be_lost: false, allowances };
             self.quarantined.insert(child.clone(), quarantine);
         }
     }
@@ -295,8 +317,12 @@ impl Law for RestartIntensity {
     ) -> Result<(), Violation> {
         // Failures that lead to a rejection count only on that member (R31).
         if let Observation::Rejected(_, child) = observation {
-            self.quarantined.remove(child);
-            self.chains.retain(|(_, id), _| id != child);
+            if let Some(quarantine) = self.quarantined.get_mut(child) {
+                quarantine.may_be_lost = true;
+            }
+            for (_, chain) in self.chains.iter_mut().filter(|((_, id), _)| id == child) {
+                chain.allowances.insert(Allowance::CountersLost);
+            }
         }
         Ok(())
     }
@@ -323,10 +349,9 @@ impl Law for RestartIntensity {
                         || picture.hosts.get(host).is_some_and(|host| host.leaving);
                 }
             }
-            Fact::Views { host, .. } | Fact::Jumped { host, .. } => {
-                let boot = picture.hosts.get(host).map(|host| host.boot);
-                self.chains.retain(|(of, _), _| Some(*of) != boot);
-            }
+            // A child in backoff can move away and return without a run.
+            Fact::Views { host, .. } => self.allow_on(host, Allowance::CountersLost, picture),
+            Fact::Jumped { host, .. } => self.allow_on(host, Allowance::ClockJump, picture),
             _ => {}
         }
         Ok(())
@@ -349,7 +374,8 @@ impl Law for RestartIntensity {
             }
             for (host, node) in &rest.nodes {
                 let Some(listed) = node.children.get(child) else { continue };
-                if !matches!(listed.status, Status::Quarantined { .. } | Status::Starting) {
+                let holds = matches!(listed.status, Status::Quarantined { .. } | Status::Starting);
+                if !self.ledger.accepts(holds, chain.allowances) {
                     return self.broken(
                         Some(child),
                         format_args!(

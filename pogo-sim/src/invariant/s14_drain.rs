@@ -1,21 +1,16 @@
 //! S14: a leaving member stops all its children, reports what happened to each, and meets its
 //! deadline.
 //!
-//! Time during a pause does not count, and a member that is never healed is exempt. The result may
-//! omit a child that a client changes or stops during the drain.
+//! The result must list each child that was running when the drain began, and that the drain has stopped.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::{ChildId, MemberName},
-    spec::Restart,
     time::Timestamp,
 };
 
-use super::{Allowance, Counted, Law, Ledger, Violation};
+use super::{Allowance, Allowances, Counted, Law, Ledger, Violation};
 use crate::{
     observed_state::{Instance, Picture},
     oracle::Oracle,
@@ -30,8 +25,12 @@ const FINAL_WRITES: Duration = Duration::from_secs(7);
 struct Leaver {
     since: Timestamp,
     until: Timestamp,
-    /// The children that it ran when it began to leave and that no client has changed since.
-    ran: BTreeSet<ChildId>,
+    /// The total length of its completed pauses since it began to leave.
+    paused_for: Duration,
+    /// Whether a pause has already been counted as the reason for missing `until`.
+    is_excused: bool,
+    /// The children that it ran when it began to leave, with the reasons why the result may omit each.
+    ran: BTreeMap<ChildId, Allowances>,
 }
 
 #[derive(Debug)]
@@ -68,25 +67,47 @@ impl Drain {
         let longest = here.iter().map(|(_, one)| one.plan.grace).max().unwrap_or_default();
         let given = deadline.unwrap_or_default() + longest * 2 + self.handover;
         let until = now + given + FINAL_WRITES + self.slack;
-        let alone = here.iter().filter(|(child, one)| {
-            picture.of(child).len() == 1 && one.is_running() && one.plan.is_healthy()
-        });
-        let ran = alone
-            .filter(|(_, one)| one.plan.restart == Restart::Permanent)
-            .filter(|(child, one)| {
-                self.terminated.get(*child).is_none_or(|at| *at + self.slack < one.since)
-            })
-            .map(|(child, _)| (*child).clone())
-            .collect();
-        self.leavers.insert(host.clone(), Leaver { since: now, until, ran });
+        let mut ran = BTreeMap::new();
+        for (child, one) in here.into_iter().filter(|(_, one)| one.is_running()) {
+            let is_stopped =
+                self.terminated.get(child).is_some_and(|at| *at + self.slack >= one.since);
+            let may_end = is_stopped || one.plan.may_complete();
+            ran.insert(child.clone(), Allowance::EndedChild.when(may_end));
+        }
+        let leaver =
+            Leaver { since: now, until, paused_for: Duration::ZERO, is_excused: false, ran };
+        self.leavers.insert(host.clone(), leaver);
     }
 
-    /// Extends the member's deadline by the time for which it was paused.
+    /// Records the length of a pause that has just ended.
     fn resume(&mut self, now: Timestamp, host: &MemberName, picture: &Picture) {
-        let paused = picture.hosts.get(host).and_then(|host| host.paused);
-        if let (Some(leaver), Some(paused)) = (self.leavers.get_mut(host), paused) {
-            leaver.until = leaver.until + now.since(paused.max(leaver.since));
+        let Some(leaver) = self.leavers.get_mut(host) else { return };
+        let Some(paused) = picture.hosts.get(host).and_then(|host| host.paused) else { return };
+        leaver.paused_for += now.since(paused.max(leaver.since));
+    }
+
+    /// Applies an allowance to `child` in the result of each drain in progress.
+    fn allow(&mut self, child: &ChildId, allowance: Allowance) {
+        for allowances in self.leavers.values_mut().filter_map(|it| it.ran.get_mut(child)) {
+            allowances.insert(allowance);
         }
+    }
+
+    /// Checks that no member has exceeded its deadline by more than the length of its pauses.
+    fn check_deadlines(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
+        for (host, leaver) in self.leavers.iter_mut().filter(|(_, it)| it.until < now) {
+            let is_paused = picture.hosts.get(host).is_some_and(|it| it.paused.is_some());
+            let is_stalled = is_paused || now <= leaver.until + leaver.paused_for;
+            if is_stalled && leaver.is_excused {
+                continue;
+            }
+            if !self.ledger.accepts(false, Allowance::StalledProcess.when(is_stalled)) {
+                let what = format!("{host} has been leaving since {:?}", leaver.since);
+                return self.broken(None, format_args!("{what}"));
+            }
+            leaver.is_excused = true;
+        }
+        Ok(())
     }
 
     /// Returns a child that a member should have stopped before it left.
@@ -126,19 +147,14 @@ impl Drain {
         let is_ending = |child: &ChildId| {
             picture.open.values().flatten().any(|(id, wanted)| id == child && wanted.is_none())
         };
-        let is_accounted_for = |child| {
-            self.ledger.accepts(
-                named.contains(child),
-                fault | Allowance::EndedChild.when(is_ending(child)),
-            )
-        };
-        match leaver.ran.iter().find(|child| gave_up(child) && !is_accounted_for(child)) {
-            Some(child) => self.broken(
-                Some(child),
-                format_args!("{host} omitted the child from its drain result"),
-            ),
-            None => Ok(()),
+        for (child, earlier) in leaver.ran.iter().filter(|(child, _)| gave_up(child)) {
+            let allowances = *earlier | fault | Allowance::EndedChild.when(is_ending(child));
+            if !self.ledger.accepts(named.contains(child), allowances) {
+                let what = format_args!("{host} omitted the child from its drain result");
+                return self.broken(Some(child), what);
+            }
         }
+        Ok(())
     }
 }
 
@@ -161,12 +177,12 @@ impl Law for Drain {
         match fact {
             Fact::Leaving { host, deadline } => self.begin(now, host, *deadline, picture),
             Fact::Asked { .. } | Fact::Replied { .. } => {
-                let ended = changes.iter().filter(|(_, wanted)| wanted.is_none());
-                self.terminated.extend(ended.map(|(child, _)| (child.clone(), now)));
-                let is_new = matches!(fact, Fact::Asked { .. });
-                for (child, _) in changes.iter().filter(|(_, wanted)| is_new || wanted.is_none()) {
-                    for leaver in self.leavers.values_mut() {
-                        leaver.ran.remove(child);
+                for (child, wanted) in changes {
+                    if wanted.is_none() {
+                        self.terminated.insert(child.clone(), now);
+                        self.allow(child, Allowance::EndedChild);
+                    } else if matches!(fact, Fact::Asked { .. }) {
+                        self.allow(child, Allowance::ChangedDuringDrain);
                     }
                 }
             }
@@ -188,15 +204,7 @@ impl Law for Drain {
             }
             _ => {}
         }
-        let is_paused =
-            |host: &MemberName| picture.hosts.get(host).is_some_and(|host| host.paused.is_some());
-        let overdue = |(host, leaver): &(&_, &Leaver)| leaver.until < now && !is_paused(host);
-        match self.leavers.iter().find(overdue) {
-            Some((host, leaver)) => {
-                self.broken(None, format_args!("{host} has been leaving since {:?}", leaver.since))
-            }
-            None => Ok(()),
-        }
+        self.check_deadlines(now, picture)
     }
 
     fn may_rest(&mut self, _: Timestamp, picture: &Picture, _: &Oracle) -> Result<(), Violation> {

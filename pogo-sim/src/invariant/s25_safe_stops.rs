@@ -6,7 +6,10 @@
 //! A full store is not a fault here. A child's own failure is a fault of that child only. A pause cannot be undone, so it
 //! loses state that is too large or that a full store refuses.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
@@ -38,21 +41,34 @@ pub(super) struct SafeStops {
     failed_twice: BTreeSet<ChildId>,
     /// The children that were ready until a move stopped them, and whose successor is not ready yet.
     moving: BTreeSet<ChildId>,
+    holds: BTreeMap<ChildId, Holds>,
+}
+
+/// Tracks whether a replacement may have written a child's state without the protection of its hold (R41).
+#[derive(Debug, Default)]
+struct Holds {
+    /// Until when a client's last change may be unknown to another member.
+    changing_until: Timestamp,
+    /// Until when the entry of the last replacement may be unknown to another member.
+    writing_until: Timestamp,
+    /// Whether a client has paused the child. Replacements then take no hold, and do not wait for each other.
+    was_paused: bool,
+    is_overridden: bool,
 }
 
 impl SafeStops {
     pub(super) fn new(options: Options) -> Self {
-        let (serving, failed, moving, paused) = Default::default();
         Self {
             ledger: Ledger::default(),
             options,
             has_seen_fault: false,
             has_seen_full_store: false,
-            paused,
-            serving,
-            failed,
+            paused: BTreeSet::new(),
+            serving: BTreeSet::new(),
+            failed: BTreeSet::new(),
             failed_twice: BTreeSet::new(),
-            moving,
+            moving: BTreeSet::new(),
+            holds: BTreeMap::new(),
         }
     }
 
@@ -112,6 +128,32 @@ impl SafeStops {
     fn loss_allowances(&self, child: &ChildId, picture: &Picture) -> Allowances {
         Allowance::StateAfterFault.when(self.has_seen_fault || self.failed.contains(child))
             | Allowance::UnstoredState.when(self.is_lost_to_pause(child, picture))
+            | Allowance::OverriddenHold
+                .when(self.holds.get(child).is_some_and(|it| it.is_overridden))
+    }
+
+    /// Returns the time for a write to reach every member, and for their reports to return.
+    fn propagation_time(&self, picture: &Picture) -> Duration {
+        self.options.slack() + picture.delay * 4
+    }
+
+    fn on_change(&mut self, now: Timestamp, child: &ChildId, request: &str, picture: &Picture) {
+        if request.starts_with("Hold(") || request.starts_with("Release(") {
+            return;
+        }
+        let until = now + self.propagation_time(picture);
+        let holds = self.holds.entry(child.clone()).or_default();
+        holds.was_paused |= request.starts_with("Pause(");
+        holds.is_overridden |= now < holds.writing_until;
+        holds.changing_until = until;
+    }
+
+    fn on_replacing(&mut self, now: Timestamp, child: &ChildId, picture: &Picture) {
+        let until = now + self.propagation_time(picture);
+        let holds = self.holds.entry(child.clone()).or_default();
+        let is_concurrent = holds.was_paused && now < holds.writing_until;
+        holds.is_overridden |= is_concurrent || now < holds.changing_until;
+        holds.writing_until = until;
     }
 
     fn on_failure(&mut self, child: &ChildId) {
@@ -171,21 +213,22 @@ impl Law for SafeStops {
 
     fn on_observation(
         &mut self,
-        _: Timestamp,
+        now: Timestamp,
         observation: &Observation,
-        _: &Picture,
+        picture: &Picture,
     ) -> Result<(), Violation> {
         match observation {
             Observation::RequestRead(boot, run) => drop(self.serving.insert((*boot, *run))),
             Observation::RequestAnswered(boot, run) => drop(self.serving.remove(&(*boot, *run))),
             Observation::PauseRequested(child) => drop(self.paused.insert(child.clone())),
+            Observation::Replacing { child, .. } => self.on_replacing(now, child, picture),
             Observation::DeadlineExpired => self.has_seen_fault = true,
             _ => {}
         }
         Ok(())
     }
 
-    fn on_fact(&mut self, _: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+    fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         // A member that leaves can take a quorum with it.
         let loses_quorum = matches!(fact, Fact::Stopped { .. }) && Self::is_at_quorum(picture);
         self.has_seen_fault = self.has_seen_fault || loses_quorum || is_fault(fact, picture);
@@ -212,8 +255,9 @@ impl Law for SafeStops {
             | Fact::Stuck { child, .. }
             | Fact::StopAsked { child, reason: "other", .. } => self.on_failure(child),
             Fact::Exited { child, .. } => self.ledger.pass(self.loss_allowances(child, picture)),
-            Fact::Asked { changes, .. } => {
+            Fact::Asked { changes, what, .. } => {
                 for (child, plan) in changes {
+                    self.on_change(now, child, what, picture);
                     self.moving.remove(child);
                     // A client's stop deletes the state.
                     if plan.is_none() {

@@ -36,6 +36,7 @@ struct History {
     writers: BTreeMap<u64, (BootId, RunId)>,
     /// When each replacement last sent its state.
     sent: BTreeMap<u64, Timestamp>,
+    ranks: BTreeMap<u64, Rank>,
     succeeded: BTreeMap<u64, Success>,
     /// The time of each acknowledged checkpoint, if the child has one history.
     acked: BTreeMap<u64, Timestamp>,
@@ -56,12 +57,30 @@ struct Run {
 
 #[derive(Debug)]
 struct Success {
+    lowest_rank: u64,
     sent: Timestamp,
     at: Timestamp,
     members: Vec<BootId>,
 }
 
+/// The bounds on the rank of a replacement's entry (R41).
+#[derive(Debug, Clone, Copy)]
+struct Rank {
+    lowest: u64,
+    highest: u64,
+}
+
 impl History {
+    /// Records the clock of the replacement that writes `state`. It may also have read, and so outrank, any other one.
+    fn note_clock(&mut self, state: u64, second: u64) {
+        let others =
+            self.ranks.iter().filter(|(it, _)| **it != state && self.sent.contains_key(it));
+        let above_others = others.map(|(_, it)| it.highest + 1).max().unwrap_or_default();
+        let rank = self.ranks.entry(state).or_insert(Rank { lowest: second, highest: second });
+        rank.lowest = rank.lowest.min(second);
+        rank.highest = rank.highest.max(second).max(above_others);
+    }
+
     /// Returns the reasons why the backend may lack an entry that was `written` at that time.
     fn allowances(&self, written: Timestamp) -> Allowances {
         Allowance::EndedChild.when(self.may_end)
@@ -73,11 +92,13 @@ impl History {
         std::iter::successors(Some(run), |it| self.runs.get(self.writers.get(&it.inherited?)?))
     }
 
-    /// Returns whether `run` continues a replacement from a member that `success` did not know. Either may win when they meet.
-    fn continues_unknown_replacement(&self, run: &Run, success: &Success) -> bool {
+    /// Returns whether `run` continues a replacement that `success` need not outrank, from a member that it did not know.
+    fn continues_concurrent_replacement(&self, run: &Run, success: &Success) -> bool {
         let Some(first) = self.lineage(run).last() else { return false };
-        let is_replacement = first.inherited.is_some_and(|it| self.sent.contains_key(&it));
-        is_replacement && !first.is_ordered && !success.members.contains(&first.boot)
+        let Some(rank) = first.inherited.and_then(|it| self.ranks.get(&it)) else { return false };
+        rank.highest >= success.lowest_rank
+            && !first.is_ordered
+            && !success.members.contains(&first.boot)
     }
 
     /// Returns whether `run` continues a state that was current before the time `sent`.
@@ -113,7 +134,7 @@ impl Replacement {
             let unknown =
                 Allowance::UnknownMember.when(!run.is_ordered && !it.members.contains(boot));
             let fork =
-                Allowance::ForkedHistory.when(history.continues_unknown_replacement(&run, it));
+                Allowance::ForkedHistory.when(history.continues_concurrent_replacement(&run, it));
             let allowances = history.allowances(it.sent) | unknown | fork;
             !self.ledger.accepts(!history.precedes(&run, it.sent), allowances)
         });
@@ -132,7 +153,8 @@ impl Replacement {
     ) -> Result<(), Violation> {
         let history = self.histories.entry(child.clone()).or_default();
         let Some(&sent) = history.sent.get(&state) else { return Ok(()) };
-        history.succeeded.insert(state, Success { sent, at, members });
+        let lowest_rank = history.ranks.get(&state).map_or(0, |it| it.lowest);
+        history.succeeded.insert(state, Success { lowest_rank, sent, at, members });
         let Some((&latest, &acked)) = history.acked.iter().rfind(|(_, at)| **at < sent) else {
             return Ok(());
         };
@@ -201,6 +223,9 @@ impl Law for Replacement {
             Observation::Replacing { child, state } => {
                 self.history(child).sent.insert(*state, now);
             }
+            Observation::ReplacementClock { child, state, second } => {
+                self.history(child).note_clock(*state, *second);
+            }
             Observation::Replaced { child, state, retained, members } => {
                 return self.on_success(child, *state, *retained, now, members.clone());
             }
@@ -247,6 +272,30 @@ mod tests {
     #[test]
     fn fork_must_have_the_last_acknowledged_checkpoint() {
         assert_eq!([None, Some(1), Some(2)].map(|it| replaced(it).is_ok()), [false, false, true]);
+    }
+
+    #[test]
+    fn replacement_on_an_unknown_member_may_win_only_if_it_is_not_outranked() {
+        let replace = |world: &mut World<Replacement>, host, state, second| {
+            let members = vec![boot(host)];
+            for observation in [
+                Observation::ReplacementClock { child: child(), state, second },
+                Observation::Replacing { child: child(), state },
+                Observation::Replaced { child: child(), state, retained: None, members },
+            ] {
+                world.observe(&observation).unwrap();
+            }
+        };
+        for (second, may_win) in [(99, true), (100, true), (101, false)] {
+            let mut world = World::of(Replacement::new(BackendKind::Gossip), &["a", "b"]);
+            replace(&mut world, "a", 1, 100);
+            start(&mut world, "a", Some(1));
+            world.at(2);
+            replace(&mut world, "b", 2, second);
+            keep(&mut world, "a", 3).unwrap();
+            start(&mut world, "b", Some(3));
+            assert_eq!(keep(&mut world, "b", 4).is_ok(), may_win, "{second}");
+        }
     }
 
     #[test]

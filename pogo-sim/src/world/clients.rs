@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{
     id::{BootId, ChildId, Kind, MemberName, RequestId},
     node::{Reply, Request, RequestError, StartChildError, StartMode, Started, Terminated},
+    record::Stamp,
     spec::ChildSpec,
 };
 
@@ -60,6 +61,8 @@ struct Call {
     ask: Attempt,
     host: MemberName,
     changes: Vec<(ChildId, ChangeIndex)>,
+    /// The member's record of each changed child at the time of the request.
+    bases: BTreeMap<ChildId, Stamp>,
 }
 
 /// The pending requests of all simulated clients.
@@ -232,7 +235,11 @@ impl World {
         if let Some(member) = ask.action.cordons() {
             self.record(Fact::Cordon(member.clone()));
         }
-        self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
+        let bases = changes
+            .iter()
+            .filter_map(|(it, _)| Some((it.clone(), self.record_at(host, it)?.0)))
+            .collect();
+        self.clients.calls.insert(id, Call { ask, host: host.clone(), changes, bases });
         Some((id, request))
     }
 
@@ -416,7 +423,7 @@ impl World {
                     let outcome = Outcome::Accepted { at: self.now, stamp };
                     self.oracle.answered(&child, change, outcome);
                     if let Some(stamp) = stamp {
-                        self.check_replicated(host, &child, stamp);
+                        self.check_replicated(host, &child, stamp, call.bases.get(&child).copied());
                     }
                 }
                 Verdict::Refused => self.oracle.answered(&child, change, Outcome::Refused),

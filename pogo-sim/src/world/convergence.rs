@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::World;
 use crate::{
-    invariant::Violation,
+    invariant::{AGREEMENT, Allowance, Violation},
     plan::{BackendKind, Options},
     steady_state::{Known, Listed, NodeView, Rest},
 };
@@ -115,7 +115,21 @@ impl World {
         };
         let checked = self.laws.at_rest(self.now, &rest);
         self.missing = checked.as_ref().err().and_then(|violation| Missing::of(violation, self));
-        checked
+        checked?;
+        self.check_collection()
+    }
+
+    /// Checks that the members also agree on the collected records, which [`Self::agreed_record`] omits (L3).
+    fn check_collection(&self) -> Result<(), Violation> {
+        let processes = self.expected_hosts().filter_map(|name| self.process(name));
+        let mut digests = processes.map(|(_, up)| up.node.inspect().specs_digest());
+        let Some(first) = digests.next() else { return Ok(()) };
+        let allowances = Allowance::IndependentCollection.when(self.collects_independently());
+        if self.laws.accepts(AGREEMENT, digests.all(|it| it == first), allowances) {
+            return Ok(());
+        }
+        let what = "only some members have collected a record".to_owned();
+        Err(Violation { law: AGREEMENT, child: None, what })
     }
 
     /// Checks that no child is still paused for a replacement of its state (R41).
@@ -156,7 +170,7 @@ impl World {
         for (name, other) in ups {
             if other.view().digest != one.view().digest {
                 let what = format!("the views of {first} and {name} differ");
-                return Err(Violation { law: "L3 agreement", child: None, what });
+                return Err(Violation { law: AGREEMENT, child: None, what });
             }
             if self.specs_digest(other) != self.specs_digest(one) {
                 let differs = |child: &&ChildId| {
@@ -164,7 +178,7 @@ impl World {
                 };
                 let child = self.oracle.children().find(differs).cloned();
                 let what = format!("the specs of {first} and {name} differ");
-                return Err(Violation { law: "L3 agreement", child, what });
+                return Err(Violation { law: AGREEMENT, child, what });
             }
         }
         Ok(())

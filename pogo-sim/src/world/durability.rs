@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
     node::MembershipRequest,
-    record::{Stamp, Version},
+    record::Stamp,
     time::Timestamp,
 };
 
@@ -28,10 +28,22 @@ const JUST_ENDED: Duration = Duration::from_secs(2);
 
 impl World {
     /// Checks that a change that a gossip member acknowledged has been replicated to another
-    /// member.
-    pub(super) fn check_replicated(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
+    /// member. `stamp` is from that member's current record, and `base` from its record before the change.
+    pub(super) fn check_replicated(
+        &mut self,
+        host: &MemberName,
+        child: &ChildId,
+        mut stamp: Stamp,
+        base: Option<Stamp>,
+    ) {
         // The member may already have combined its change with another, which raises only the hash (R32).
-        let stamp = Stamp { version: Version { hash: 0, ..stamp.version }, ..stamp };
+        stamp.version.hash = 0;
+        // It may also have stamped its update again, above a concurrent start. That is a further write (R2).
+        if let Some(base) = base
+            && stamp.version.is_update()
+        {
+            stamp.version.hlc = base.version.hlc.min(stamp.version.hlc);
+        }
         if self.options.backend != BackendKind::Gossip {
             return;
         }
@@ -41,32 +53,30 @@ impl World {
         let is_alone = !seen.sees.keys().any(|boot| {
             *boot != seen.boot && seen.sees_member(*boot) && !self.is_client_process(*boot)
         });
-        // A member that is unsynced, leaving, paused or slow may have the change without showing
-        // it.
-        let all_show = self.picture.hosts.values().all(|other| {
-            other.synced && !other.leaving && other.paused.is_none() && other.slow.is_zero()
-        });
-        // The change may also be in a slow process's backlog.
-        let all_show = all_show && !self.has_backlog();
-        // A pause or partition may have delayed the exited peer's acknowledgement.
-        let heard = if self.last_end == Timestamp::ZERO {
-            self.last_end
-        } else {
-            self.last_end.max(self.picture.disturbed)
-        };
-        let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay + self.longest_clog;
-        if !is_own || is_alone || !all_show {
+        if !is_own || is_alone {
             return;
         }
         let is_replicated = self.is_held_elsewhere(host, child, stamp);
         if !self.laws.accepts(
             BACKEND_CONTRACT,
             is_replicated,
-            Allowance::ReplicaEnded.when(!nobody_ended),
+            Allowance::ReplicaEnded.when(self.may_replica_have_ended()),
         ) {
             let what = format!("acknowledges a change to {child} that no other member has");
             self.record(Fact::BackendBroke { host: host.clone(), what });
         }
+    }
+
+    /// Returns whether a peer may have exited between its acknowledgement of a write and the reply to the client.
+    fn may_replica_have_ended(&self) -> bool {
+        if self.last_end == Timestamp::ZERO {
+            return false;
+        }
+        // A pause, a slow process or a partition may have delayed the acknowledgement.
+        let heard = self.last_end.max(self.picture.disturbed);
+        self.now <= heard + JUST_ENDED + self.picture.delay + self.longest_clog
+            || self.picture.has_stalled()
+            || self.has_backlog()
     }
 
     /// Returns whether a member may legitimately miss an existing child. With gossip, a member that
@@ -213,7 +223,8 @@ impl World {
     }
 
     fn is_held_elsewhere(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {
-        self.expected_hosts()
+        self.hosts
+            .keys()
             .any(|other| other != host && !is_client(other) && self.has(other, child, stamp))
     }
 

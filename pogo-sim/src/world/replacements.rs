@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName},
+    membership::{Answer, PutOutcome},
     node::{MembershipRequest, is_state_key, state_json},
     runtime::Supervisor,
 };
@@ -33,6 +34,7 @@ impl World {
         self.replaced.insert(child.clone());
         self.exported += 1;
         let state = self.exported;
+        self.observe_clock(&host, &child, state);
         let id = child.clone();
         let set = async move |member: Supervisor<()>| {
             let result = member.set_raw_state(&id, Bytes::copy_from_slice(&state.to_le_bytes()));
@@ -48,6 +50,21 @@ impl World {
         if let Some(handles) = self.handles(&host) {
             handles.replacements.insert(child, Replacement { state, retained: None });
         }
+    }
+
+    /// Informs the invariants if a response has stored records. It can deliver a new state before the feed does.
+    pub(super) fn observe_response(&mut self, host: &MemberName, answer: &Answer) {
+        let is_conflict = |it: &PutOutcome| matches!(it, PutOutcome::Stale { current: Some(_) });
+        let has_records = matches!(answer, Answer::Got(all) if all.iter().any(Option::is_some))
+            || matches!(answer, Answer::Put(all) if all.iter().any(is_conflict));
+        if has_records && let Some(process) = self.picture.hosts.get(host) {
+            self.observe(&Observation::RecordsReturning(process.boot));
+        }
+    }
+
+    fn observe_clock(&mut self, host: &MemberName, child: &ChildId, state: u64) {
+        let second = self.clock(host).wall.as_millis() / 1_000;
+        self.observe(&Observation::ReplacementClock { child: child.clone(), state, second });
     }
 
     fn note_replaced(&mut self, host: &MemberName, child: ChildId, replacement: &Replacement) {
@@ -71,6 +88,7 @@ impl World {
             if !is_state_key(&put.key) {
                 replacement.retained = Some(state);
             } else if state == replacement.state {
+                self.observe_clock(host, &child, state);
                 self.observe(&Observation::Replacing { child, state });
             }
         }

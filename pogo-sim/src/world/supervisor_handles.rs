@@ -197,6 +197,7 @@ impl World {
 
     /// Delivers a backend response to the node, and to the handle that has requested it.
     pub(super) fn route_answer(&mut self, host: &MemberName, id: RequestId, answer: Answer) {
+        self.observe_response(host, &answer);
         if self.note_direct_response(host, id, &answer) {
             self.wake_tasks(host);
         }

@@ -171,6 +171,9 @@ impl<B> Supervisor<B> {
             let stopped = self.await_subject(id, |it| hold.why_running(it)).await?;
             // Every live member responds to this read after it has received the pause. One that has just begun a start, or
             // a replacement of its own, has sent that record by then.
+            if stopped.quorum.is_some() && stopped.every_member.is_some() {
+                self.read_states(id, stopped.every_member).await?;
+            }
             let found = self.read_states(id, stopped.quorum.or(stopped.every_member)).await?;
             let subject = self.subject(id).await?;
             if !hold.covers(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
