@@ -1,12 +1,12 @@
-//! Ends the pause of a replacement that has not ended it itself (R41).
+//! Confirms that the peers have seen the pause of a replacement, and ends a pause that its owner has not ended (R41).
 //!
 //! Each member measures the time from when it first saw the hold. The owner measures it from before its request, so its
 //! time ends first, however the wall clocks differ.
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::{Node, child::state, timers::Timer};
-use crate::id::ChildId;
+use super::{Feature, Node, child::state, timers::Timer};
+use crate::id::{ChildId, Kind};
 
 /// How long a replacement can keep its child paused. It exceeds the time for which it waits for the child to stop.
 pub(super) const HOLD_TIME: Duration = Duration::from_secs(45);
@@ -20,6 +20,19 @@ pub(super) const STATE_IS_BEING_REPLACED: &str = "its state is being replaced; i
 impl Node {
     fn hold_of(&self, id: &ChildId) -> Option<NonZeroU32> {
         self.children.get(id)?.activation().held_by
+    }
+
+    /// Asks each peer that could start a child of this kind to echo a new barrier round.
+    pub(super) fn ask_for_echoes(&mut self, kind: &Kind) {
+        let round = self.generators.next_stop_number();
+        for member in self.members.iter() {
+            let peer = member.info.id.boot;
+            let must_echo =
+                peer != self.boot && member.offers(kind) && member.supports(Feature::SafeStops);
+            if must_echo && self.disruptions.barrier.ask(peer, round) {
+                self.publisher.barrier_changed();
+            }
+        }
     }
 
     /// Starts or cancels the expiry, after the owner of the child's hold has changed to `owner`.

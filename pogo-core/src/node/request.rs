@@ -67,6 +67,9 @@ pub enum Request {
     /// Resumes a child if the replacement with this number has paused it. The reply is [`Reply::Restarted`].
     #[doc(hidden)]
     Release(ChildId, NonZeroU32),
+    /// Asks the peers that run this kind to echo a barrier. The reply is [`Reply::Member`], and does not wait for them.
+    #[doc(hidden)]
+    Barrier(crate::id::Kind),
 }
 
 /// How a start request treats an existing child with the same id.

@@ -41,7 +41,7 @@ impl Generators {
     }
 
     /// Returns a number for a barrier round or a wait for requests.
-    pub(super) const fn next_stop_number(&mut self) -> u64 {
+    pub(in crate::node) const fn next_stop_number(&mut self) -> u64 {
         self.last_stop += 1;
         self.last_stop
     }

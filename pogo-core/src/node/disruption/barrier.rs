@@ -3,6 +3,8 @@
 //! A holder announces a stop in its report, and then asks the group's other holders to echo a round number. Owned
 //! records arrive in order, so an echo follows every announcement that its member made before it saw this one. Of two
 //! concurrent announcements, each holder therefore sees the other's before it acts.
+//!
+//! On a store, a replacement uses the same round trip to learn that every peer has seen its hold (R41).
 
 use std::collections::BTreeMap;
 
@@ -43,6 +45,12 @@ impl Barrier {
 
     pub(in crate::node) fn has_echoed(&self, peer: BootId, round: u64) -> bool {
         self.echoed.get(&peer) >= Some(&round)
+    }
+
+    /// Returns whether every peer has echoed the latest round that it was asked for.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn is_complete(&self) -> bool {
+        self.record.asks.iter().all(|(peer, round)| self.has_echoed(*peer, *round))
     }
 
     /// Asks a peer to echo `round`. Returns whether this member's record has changed.

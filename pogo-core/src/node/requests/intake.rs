@@ -46,6 +46,10 @@ impl Node {
             Request::Release(id, owner) => {
                 self.open_one(request, id, Change::Transition(Transition::Release(owner)));
             }
+            Request::Barrier(kind) => {
+                self.ask_for_echoes(&kind);
+                self.emit(Output::Reply(request, Reply::Member(Ok(()))));
+            }
             Request::Activate { id, spec } => self.on_wake(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
@@ -76,6 +80,7 @@ impl Node {
             | Request::Uncordon(_)
             | Request::Forget(_)
             | Request::List(_)
+            | Request::Barrier(_)
             | Request::Drain { .. } => Reply::Member(Err(stopping())),
         };
         self.emit(Output::Reply(request, reply));

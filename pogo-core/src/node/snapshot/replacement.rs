@@ -99,6 +99,11 @@ impl Inspect<'_> {
         })
     }
 
+    /// Returns whether the live peers have echoed every barrier of this member.
+    pub(crate) fn has_all_echoes(self) -> bool {
+        self.node().disruptions.barrier.is_complete()
+    }
+
     /// Returns the number of a hold after this process has requested `count` others. The random boot id makes it differ from
     /// those of other members.
     pub(crate) fn hold_number(self, count: u64) -> NonZeroU32 {

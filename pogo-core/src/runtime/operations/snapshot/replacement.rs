@@ -29,6 +29,8 @@ use crate::{
 const STOP_INTERVAL: Duration = Duration::from_millis(10);
 /// How long before the expiry of its hold a replacement must have sent the new state.
 const WRITE_MARGIN: Duration = Duration::from_secs(10);
+/// How long a replacement on a store waits for an unresponsive member that reports no instance. Calls to the child wait meanwhile.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The result of [`Supervisor::set_state`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,22 +171,46 @@ impl<B> Supervisor<B> {
         for _ in 0..ATTEMPTS {
             self.acquire(id, hold).await?;
             let stopped = self.await_subject(id, |it| hold.why_running(it)).await?;
-            // Every live member responds to this read after it has received the pause. One that has just begun a start, or
-            // a replacement of its own, has sent that record by then.
-            if stopped.quorum.is_some() && stopped.every_member.is_some() {
+            // Every live member responds after it has received the pause. One that has just begun a start, or a replacement
+            // of its own, has sent that record by then. On gossip, the read of the state is that round trip.
+            let has_echoes = stopped.has_central_store && self.await_barrier(&stopped.kind).await?;
+            if stopped.every_member.is_some() {
                 self.read_states(id, stopped.every_member).await?;
             }
-            let found = self.read_states(id, stopped.quorum.or(stopped.every_member)).await?;
+            let found = self.read_states(id, stopped.quorum).await?;
             let subject = self.subject(id).await?;
             if !hold.covers(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
                 continue;
             }
             let puts = self.plan_replacement(id, &found, &subject, source)?;
             if self.store_replacement(id, puts, &subject, hold).await? {
+                if has_echoes {
+                    // A member that read the new state before its feed had the fork would report its own copy as lost.
+                    self.await_barrier(&subject.kind).await?;
+                }
                 return Ok(found.name_of_current());
             }
         }
         Err(refused(id, "it keeps being resumed, or an instance keeps writing; try again"))
+    }
+
+    /// Waits until the peers that run `kind` have received this member's writes to the store, and their reports have arrived.
+    ///
+    /// Returns `false` after a timeout. The caller may continue then, because compare-and-set fences an instance that it misses.
+    async fn await_barrier(&self, kind: &Kind) -> Result<bool, ChildStateError> {
+        let reply = self.inner.request(Request::Barrier(kind.clone())).await;
+        if !matches!(reply, Ok(Reply::Member(Ok(())))) {
+            return Ok(false);
+        }
+        let clock = self.clock();
+        let deadline = clock.now().mono + BARRIER_TIMEOUT;
+        while clock.now().mono < deadline {
+            if self.read(move |node| node.has_all_echoes()).await? {
+                return Ok(true);
+            }
+            self.inner.ask(|reply| Command::Sleep(STOP_INTERVAL, reply)).await?;
+        }
+        Ok(false)
     }
 
     /// Waits for any other replacement, and then pauses the child unless it is paused.
