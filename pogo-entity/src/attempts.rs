@@ -1,19 +1,24 @@
 //! Sends the attempts of one call until its outcome is known or its time is up.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
 use pogo_core::{
+    id::BootId,
+    invisible::Escaped,
     node::Feature,
-    runtime::{CallError, ChildRef, Supervisor},
+    runtime::{
+        CallError, ChildRef, Supervisor,
+        internal::{last_member_failure, noting_loss},
+    },
 };
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    Cause, Request, Response,
+    Cause, LOG, Request, Response,
     error::Failure,
     kind::{AnyEntity, Settings},
     protocol::{
@@ -59,6 +64,7 @@ impl Client {
             began: self.instant(),
             within,
             ticket: None,
+            first_loss: None,
         };
         if !self.has_tickets() {
             // A member that is still joining knows neither the features of its peers nor the time of a failover.
@@ -93,6 +99,8 @@ struct Attempts<'a> {
     began: Instant,
     within: Option<Duration>,
     ticket: Option<Ticket>,
+    /// The first process that has failed or become unreachable while it had the request, with any ticket.
+    first_loss: Option<BootId>,
 }
 
 impl Attempts<'_> {
@@ -105,7 +113,12 @@ impl Attempts<'_> {
             self.request.set_ticket(
                 self.ticket.map(|it| Ticket { is_repeat: inquiry.is_in_doubt(), ..it }),
             );
-            let result = self.child.call(&self.request).within(left).replied().await;
+            let lost_on = OnceLock::new();
+            let call = noting_loss(self.child.call(&self.request), &lost_on);
+            let result = call.within(left).replied().await;
+            if lost_on.get().is_some_and(|process| self.is_second_loss(*process)) {
+                return self.give_up_after_crashes();
+            }
             let is_undecodable = matches!(result, Err(CallError::Illegible { .. }));
             let response = result.map_or_else(|it| self.response_for(&it), |it| it.reply);
             let step = if let Response::Resend(nonce) = response {
@@ -115,6 +128,9 @@ impl Attempts<'_> {
                 // A member without tickets has just joined.
                 self.close_ticket();
                 Step::Repeat
+            } else if is_busy(&response) && !inquiry.is_in_doubt() && self.overlaps_failover() {
+                // The calls that have waited for the successor arrive at once, which is no lasting overload.
+                Step::Restart
             } else {
                 inquiry.observe(observation(&response), self.client.settings.is_repeatable)
             };
@@ -139,6 +155,34 @@ impl Attempts<'_> {
                 );
             }
         }
+    }
+
+    /// Counts an attempt that was lost on `process`. Returns whether the request may now have crashed two members.
+    fn is_second_loss(&mut self, process: BootId) -> bool {
+        // The further attempts of any other kind run no handler.
+        self.client.settings.is_repeatable && *self.first_loss.get_or_insert(process) != process
+    }
+
+    fn give_up_after_crashes(&self) -> Response {
+        let entity = self.child.id();
+        let handler = self.request.name();
+        tracing::warn!(target: LOG, entity = %Escaped(entity), handler, "two members failed while they had a call; it is not repeated, because it may be the cause");
+        let reason = format!(
+            "two members failed while they had this call of {handler:?} to {entity:?}; it is not repeated, because its input may have crashed them"
+        );
+        // Either attempt of a write may have been stored.
+        if self.is_write {
+            Response::Unknown(reason)
+        } else {
+            Response::NotApplied(Failure::permanent(Cause::Crashed, reason))
+        }
+    }
+
+    /// Returns whether a member has failed during this call, or at most one failover before it.
+    fn overlaps_failover(&self) -> bool {
+        let member = &self.client.member;
+        last_member_failure(member)
+            .is_some_and(|at| self.began.saturating_duration_since(at) <= member.failover_time())
     }
 
     fn timeout(&self) -> Duration {
@@ -216,6 +260,10 @@ impl Drop for Attempts<'_> {
     fn drop(&mut self) {
         self.close_ticket();
     }
+}
+
+const fn is_busy(response: &Response) -> bool {
+    matches!(response, Response::NotApplied(Failure { cause: Cause::Busy, .. }))
 }
 
 fn observation(response: &Response) -> Observation {

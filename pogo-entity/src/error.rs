@@ -37,6 +37,9 @@ pub enum EntityError<E = Never> {
     },
     /// The call ended before it could learn whether the write was applied. Only a write with a [key](crate::Call::key) is
     /// safe to repeat.
+    ///
+    /// The call has timed out, or two members have failed while they had it. If its input has crashed them, each repetition
+    /// crashes two more.
     #[error("the request may or may not have been applied: {reason}")]
     #[non_exhaustive]
     Unknown {
@@ -82,6 +85,7 @@ impl<E> EntityError<E> {
 /// | `InvalidRequest`, which includes a handler that calls its own entity | No |
 /// | `Panicked` | No. The panic affects no other request, and is logged and counted in `pogo_tasks_failed_total` |
 /// | `TimedOut` | No. The call has timed out by then, so mainly the senders of messages see this cause |
+/// | `Crashed` | No. If the input is the cause, each further call crashes two members |
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -119,6 +123,9 @@ pub enum Cause {
     TimedOut,
     /// An operator has [cancelled](crate::pending::drop_item) the message.
     Cancelled,
+    /// Members have failed while they ran the handler of a read or a message. Its input may be the cause, for example of a
+    /// stack overflow, so it is not repeated. A write ends as [`EntityError::Unknown`] instead.
+    Crashed,
 }
 
 /// The result of a [message](crate::Context::send) whose handler returns `Reply<T, E>`.
@@ -132,8 +139,8 @@ pub enum DeliveryError<E = Never> {
     /// The receiver's handler returned this error.
     #[error("the receiver rejected the message: {0:?}")]
     Rejected(E),
-    /// The receiver's handler has timed out, or has failed in several attempts, for example with a panic. A message
-    /// that an operator has [cancelled](Cause::Cancelled) fails too.
+    /// The receiver's handler has timed out, has [crashed](Cause::Crashed) its member, or has failed in several attempts,
+    /// for example with a panic. A message that an operator has [cancelled](Cause::Cancelled) fails too.
     #[error("the message was not applied: {reason}")]
     #[non_exhaustive]
     Failed {

@@ -123,7 +123,7 @@ const fn of_response(response: &Response) -> Option<TurnOutcome> {
 
 const fn of_cause(cause: Cause) -> TurnOutcome {
     match cause {
-        Cause::Other | Cause::Cancelled => TurnOutcome::Failed,
+        Cause::Other | Cause::Cancelled | Cause::Crashed => TurnOutcome::Failed,
         Cause::Unavailable | Cause::Interrupted | Cause::Busy | Cause::Paused => {
             TurnOutcome::Unavailable
         }

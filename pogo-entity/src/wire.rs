@@ -144,6 +144,9 @@ pub(crate) struct Message {
     /// Asks the receiver to store a failure, unless it has a result. Release 0.5.0 ignores this.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_cancelled: bool,
+    /// Whether an earlier attempt may have crashed a member. Release 0.5.0 neither sets nor reads this.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_suspect: bool,
 }
 
 /// The response to a request from a relay.

@@ -6,6 +6,7 @@ mod account;
 mod cancellations;
 mod cart;
 mod consistency;
+mod fatal_transfers;
 mod fencing;
 mod journal;
 #[path = "../../service_monitor/monitor.rs"]

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::id::ChildId;
+use pogo_core::id::{BootId, ChildId};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -14,6 +14,8 @@ use super::{
 
 /// An upper bound on the stored size of a row without results.
 pub(crate) const ROW_BYTES: usize = 84;
+/// The stored size of a start marker.
+pub(crate) const MARKER_BYTES: usize = 48;
 
 /// Returns an upper bound on the stored size of a row's sender. Escapes can double the size of an id.
 pub(crate) fn sender_bytes(sender: &ChildId) -> usize {
@@ -56,6 +58,15 @@ pub(crate) struct Row<R> {
     /// Only operators need this. Release 0.5.0 neither sends nor keeps it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sender: Option<ChildId>,
+    /// The start marker: the process that has begun to handle the message after the results. Release 0.5.0 drops it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    started_by: Option<BootId>,
+}
+
+impl<R> Row<R> {
+    const fn is_empty(&self) -> bool {
+        self.results.is_empty() && self.started_by.is_none()
+    }
 }
 
 /// What a header has caused.
@@ -87,15 +98,17 @@ impl<R> Inbox<R> {
         let Some(row) = self.0.get_mut(&header.channel) else { return unchanged };
         if header.confirmed > row.confirmed {
             let count = usize::try_from(header.confirmed - row.confirmed).unwrap_or(usize::MAX);
+            row.started_by = row.started_by.filter(|_| count <= row.results.len());
             row.results.drain(..count.min(row.results.len()));
             row.confirmed = header.confirmed;
         } else if header.confirmed < row.confirmed && is_current {
             // The sender was restored from an older state. A refusal would block its channel for ever.
             row.results.clear();
+            row.started_by = None;
         } else {
             return unchanged;
         }
-        if row.results.is_empty() {
+        if row.is_empty() {
             self.0.remove(&header.channel);
         }
         generations.advance(header.channel);
@@ -104,17 +117,38 @@ impl<R> Inbox<R> {
 
     /// Returns the results of the first messages of a current attempt. Its other messages are new.
     pub(crate) fn results(&self, header: &Header) -> &[R] {
+        self.row(header).map_or(&[], |it| &it.results)
+    }
+
+    fn row(&self, header: &Header) -> Option<&Row<R>> {
         // The row is at an earlier position if a refused write has undone the admission.
-        self.0
-            .get(&header.channel)
-            .filter(|it| it.confirmed == header.confirmed)
-            .map_or(&[], |it| &it.results)
+        self.0.get(&header.channel).filter(|it| it.confirmed == header.confirmed)
+    }
+
+    fn row_mut(&mut self, &Header { channel, confirmed, .. }: &Header) -> &mut Row<R> {
+        let empty = || Row { confirmed, results: Vec::new(), sender: None, started_by: None };
+        self.0.entry(channel).or_insert_with(empty)
     }
 
     /// Records the result of the first new message. The same commit must store the changes of its handler.
     pub(crate) fn record(&mut self, header: &Header, result: R) {
-        let empty = || Row { confirmed: header.confirmed, results: Vec::new(), sender: None };
-        self.0.entry(header.channel).or_insert_with(empty).results.push(result);
+        let row = self.row_mut(header);
+        row.results.push(result);
+        row.started_by = None;
+    }
+
+    /// Returns the process that has begun to handle the first new message, and has stored no outcome.
+    pub(crate) fn started_by(&self, header: &Header) -> Option<BootId> {
+        self.row(header)?.started_by
+    }
+
+    /// Sets or removes the start marker of the first new message.
+    pub(crate) fn set_started_by(&mut self, header: &Header, process: Option<BootId>) {
+        let row = self.row_mut(header);
+        row.started_by = process;
+        if row.is_empty() {
+            self.0.remove(&header.channel);
+        }
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (UniqueId, &Row<R>)> {
@@ -141,6 +175,9 @@ impl<R> Inbox<R> {
     pub(crate) fn bytes(&self, result_bytes: impl Fn(&R) -> usize) -> usize {
         let results = self.0.values().flat_map(|it| &it.results);
         let senders = self.0.values().filter_map(|it| it.sender.as_ref()).map(sender_bytes);
-        self.0.len() * ROW_BYTES + results.map(result_bytes).chain(senders).sum::<usize>()
+        let markers = self.0.values().filter(|it| it.started_by.is_some()).count();
+        self.0.len() * ROW_BYTES
+            + markers * MARKER_BYTES
+            + results.map(result_bytes).chain(senders).sum::<usize>()
     }
 }

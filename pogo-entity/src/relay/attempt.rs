@@ -6,7 +6,7 @@ use futures_util::{
     FutureExt,
     future::{AbortRegistration, Abortable, Aborted},
 };
-use pogo_core::invisible::Escaped;
+use pogo_core::{invisible::Escaped, runtime::CallError};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
@@ -30,12 +30,19 @@ const FIRST_MESSAGE_RETRY: Duration = Duration::from_millis(100);
 const LONGEST_MESSAGE_RETRY: Duration = Duration::from_secs(10);
 const FIRST_EFFECT_RETRY: Duration = Duration::from_secs(1);
 
+/// Returns the position after the messages that one attempt carries.
+pub(super) fn batch_end(Route { channel, .. }: &Route) -> u64 {
+    channel.settled() + channel.items().len().min(BATCH_MESSAGES) as u64
+}
+
 pub(super) struct Attempt {
     pub(super) child: EntityChild,
     pub(super) kind: Arc<dyn Kind>,
     /// A copy of the stored route.
     pub(super) route: Route,
     pub(super) generation: Option<Generation>,
+    /// The messages before this position are [suspects](Message::is_suspect).
+    pub(super) suspect_until: u64,
     pub(super) earlier_attempts: u32,
     /// See [`Batch::is_last_attempt`].
     pub(super) is_last: bool,
@@ -44,24 +51,30 @@ pub(super) struct Attempt {
 impl Attempt {
     /// Returns a report even if the attempt is interrupted, so that the next one never overlaps it.
     pub(super) async fn run(self, interruption: AbortRegistration) -> Report {
-        Abortable::new(self.complete(), interruption).await.unwrap_or_else(|Aborted| {
+        let mut is_unanswered = false;
+        let result = Abortable::new(self.complete(&mut is_unanswered), interruption).await;
+        let report = result.unwrap_or_else(|Aborted| {
             let failure =
                 Failure::temporary(Cause::Interrupted, "an operator has cancelled an item");
             Report { failure: Some(failure), ..Report::of(&self.route) }
-        })
+        });
+        Report { lost_until: is_unanswered.then(|| batch_end(&self.route)), ..report }
     }
 
-    async fn complete(&self) -> Report {
+    /// `is_unanswered` is true while the receiver may have the messages, and has not responded.
+    async fn complete(&self, is_unanswered: &mut bool) -> Report {
         if let Some(delay) = self.delay() {
             sleep(delay).await;
         }
         let mut report = Report::of(&self.route);
         let result = match &self.route.to {
-            Target::Entity { settings, .. } => self.deliver(settings).await.map(|receipt| {
-                report.results = receipt.results;
-                report.failure = receipt.failure;
-                report.generation = Some(receipt.generation);
-            }),
+            Target::Entity { settings, .. } => {
+                self.deliver(settings, is_unanswered).await.map(|receipt| {
+                    report.results = receipt.results;
+                    report.failure = receipt.failure;
+                    report.generation = Some(receipt.generation);
+                })
+            }
             Target::Effect(_) if report.is_parked => {
                 self.pass_gate().await.map(|it| report.results.push(Raw::clone(&it.args)))
             }
@@ -84,21 +97,27 @@ impl Attempt {
         Some(backoff(delay, (self.route.channel.id(), self.earlier_attempts)))
     }
 
-    async fn deliver(&self, settings: &RawValue) -> Result<Receipt, String> {
+    async fn deliver(
+        &self,
+        settings: &RawValue,
+        is_unanswered: &mut bool,
+    ) -> Result<Receipt, String> {
         let to = crate::json::decode(settings).map_err(describe)?;
         let generation = match self.generation {
             Some(known) => known,
-            None => self.call(&to, Relayed::Probe).await?.generation,
+            None => receipt(self.call(&to, Relayed::Probe).await)?.generation,
         };
         // The order matters: if a successor settles these messages after the gate, that outdates the generation.
         // Even an available kind needs this proof, or an outdated instance would repeat its messages.
         self.child.confirm().await.map_err(describe)?;
         let channel = &self.route.channel;
-        let messages = channel.items().iter().take(BATCH_MESSAGES).map(|it| Message {
+        let positions = channel.settled()..batch_end(&self.route);
+        let messages = channel.items().iter().zip(positions).map(|(it, position)| Message {
             name: it.name.clone(),
             args: Raw::clone(&it.args),
             wants_result: it.then.is_some(),
             is_cancelled: it.is_cancelled,
+            is_suspect: position < self.suspect_until,
         });
         let batch = Batch {
             header: channel.header(generation),
@@ -106,24 +125,21 @@ impl Attempt {
             is_last_attempt: self.is_last,
             sender: Some(self.child.id().clone()),
         };
-        self.call(&to, Relayed::Batch(batch)).await
+        *is_unanswered = true;
+        let response = self.call(&to, Relayed::Batch(batch)).await;
+        *is_unanswered = response.as_ref().is_err_and(CallError::may_have_run);
+        receipt(response)
     }
 
-    async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Receipt, String> {
-        let request = to_raw_value(&Request::relayed(body)).map_err(describe)?;
-        let member = self.child.supervisor().map_err(describe)?;
+    async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Box<RawValue>, CallError> {
+        let request = to_raw_value(&Request::relayed(body)).map_err(|it| CallError::Illegible {
+            id: to.spec.id.clone(),
+            reason: it.to_string(),
+        })?;
+        let member = self.child.supervisor()?;
         let consistency =
             if to.is_available { Consistency::Available } else { Consistency::Deployment };
-        let replied = member
-            .call_json_on_demand(&to.spec, consistency, &request, CALL_TIMEOUT)
-            .await
-            .map_err(describe)?;
-        let response: Response = crate::json::decode(&replied.reply).map_err(describe)?;
-        if let Response::Receipt(receipt) = response {
-            Ok(*receipt)
-        } else {
-            Err(response.into_failure().reason)
-        }
+        Ok(member.call_json_on_demand(&to.spec, consistency, &request, CALL_TIMEOUT).await?.reply)
     }
 
     /// Returns the single item of the channel, once this instance is known to be current.
@@ -162,6 +178,15 @@ impl Attempt {
             Err(failure) => report.failure = Some(failure),
         }
         Ok(())
+    }
+}
+
+fn receipt(response: Result<Box<RawValue>, CallError>) -> Result<Receipt, String> {
+    let response: Response = crate::json::decode(&response.map_err(describe)?).map_err(describe)?;
+    if let Response::Receipt(receipt) = response {
+        Ok(*receipt)
+    } else {
+        Err(response.into_failure().reason)
     }
 }
 

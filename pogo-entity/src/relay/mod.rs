@@ -16,7 +16,7 @@ use futures_util::future::AbortHandle;
 use pogo_core::runtime::{BusyGuard, entity_metrics::HandlerIndex};
 use tokio::{sync::Notify, time::Instant};
 
-use self::attempt::Attempt;
+use self::attempt::{Attempt, batch_end};
 use crate::{
     error::Failure,
     json::Raw,
@@ -47,6 +47,8 @@ pub(crate) struct Report {
     pub(crate) guard: Option<BusyGuard>,
     generation: Option<Generation>,
     is_parked: bool,
+    /// The position after the attempt's messages, if the receiver may have got them and has not responded.
+    lost_until: Option<u64>,
 }
 
 impl Report {
@@ -61,6 +63,7 @@ impl Report {
             guard: None,
             generation: None,
             is_parked: to.is_parked(),
+            lost_until: None,
         }
     }
 }
@@ -111,6 +114,8 @@ struct Progress {
     /// The number of cancelled messages in the stored channel.
     cancellations: usize,
     generation: Option<Generation>,
+    /// The messages before this position may have crashed a member.
+    suspect_until: u64,
     problem: Option<String>,
 }
 
@@ -129,7 +134,7 @@ impl Step {
 }
 
 impl Progress {
-    fn new(step: Step, generation: Option<Generation>) -> Self {
+    fn new(step: Step, generation: Option<Generation>, suspect_until: u64) -> Self {
         Self {
             step,
             since: Instant::now(),
@@ -138,6 +143,7 @@ impl Progress {
             in_flight: None,
             cancellations: 0,
             generation,
+            suspect_until,
             problem: None,
         }
     }
@@ -156,16 +162,24 @@ pub(crate) struct Relay {
     kind: Arc<dyn Kind>,
     pub(crate) reports: Arc<Reports>,
     channels: BTreeMap<UniqueId, Progress>,
+    has_dispatched: bool,
 }
 
 impl Relay {
     pub(crate) fn new(kind: Arc<dyn Kind>, child: EntityChild) -> Self {
-        Self { child, kind, reports: Arc::default(), channels: BTreeMap::new() }
+        Self {
+            child,
+            kind,
+            reports: Arc::default(),
+            channels: BTreeMap::new(),
+            has_dispatched: false,
+        }
     }
 
     /// Starts an attempt for each stored channel that has none, unless the draft is already a step further. Only the oldest
     /// effects get one.
     pub(crate) fn dispatch(&mut self, stored: &Outbox, draft: &Outbox) {
+        let is_inherited = !mem::replace(&mut self.has_dispatched, true);
         let mut earlier = mem::take(&mut self.channels);
         let drafted: BTreeMap<_, _> =
             draft.routes().iter().map(|it| (it.channel.id(), Step::of(it))).collect();
@@ -180,7 +194,10 @@ impl Relay {
             let step = Step::of(route);
             let mut progress = match earlier.remove(&id) {
                 Some(it) if it.in_flight.is_some() || it.step == step => it,
-                other => Progress::new(step, other.and_then(|it| it.generation)),
+                Some(it) => Progress::new(step, it.generation, it.suspect_until),
+                // The previous run may have crashed together with the receiver.
+                None if is_inherited => Progress::new(step, None, batch_end(route)),
+                None => Progress::new(step, None, 0),
             };
             let cancellations = route.cancellations();
             if cancellations > progress.cancellations {
@@ -214,6 +231,7 @@ impl Relay {
             kind: Arc::clone(&self.kind),
             route: route.clone(),
             generation: progress.generation,
+            suspect_until: progress.suspect_until,
             earlier_attempts: progress.attempts,
             is_last: progress.handler_failures >= HANDLER_ATTEMPTS - 1,
         };
@@ -230,6 +248,7 @@ impl Relay {
         let failure = report.failure.as_ref().filter(|_| report.results.is_empty());
         progress.in_flight = None;
         progress.generation = report.generation;
+        progress.suspect_until = report.lost_until.unwrap_or(progress.suspect_until);
         progress.handler_failures += u32::from(failure.is_some_and(|it| !it.is_retryable));
         let lasting = failure.filter(|_| progress.since.elapsed() >= UNHEALTHY_AFTER);
         progress.problem = lasting.map(|it| format!("its outbox waits for {to}: {}", it.reason));

@@ -152,6 +152,7 @@ const fn explain(cause: Cause) -> Option<&'static str> {
         | Cause::Interrupted
         | Cause::Paused
         | Cause::Cancelled
+        | Cause::Crashed
         | Cause::UnknownHandler
         | Cause::InvalidRequest => return None,
     })

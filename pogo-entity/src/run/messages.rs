@@ -1,6 +1,8 @@
 //! The turns for the messages that an entity receives.
 
-use pogo_core::runtime::{ChildError, Exit, ReplyTo, entity_metrics::TurnOutcome};
+use pogo_core::runtime::{
+    ChildError, Exit, ReplyTo, entity_metrics::TurnOutcome, internal::is_live,
+};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
@@ -17,7 +19,7 @@ use crate::{
     meter::Stopwatch,
     protocol::{
         channel::Header,
-        inbox::{Generations, ROW_BYTES, sender_bytes},
+        inbox::{Generations, MARKER_BYTES, ROW_BYTES, sender_bytes},
     },
     relay::CALL_TIMEOUT,
     space,
@@ -63,7 +65,7 @@ impl Runner<'_> {
 
     /// Handles the new messages of a current attempt in order, until one cannot get a result yet.
     async fn receive(&mut self, batch: &Batch, receipt: &mut Receipt) -> Result<(), ChildError> {
-        let Batch { header, messages, is_last_attempt, .. } = batch;
+        let Batch { header, messages, .. } = batch;
         let began = Instant::now();
         let known = self.commits.draft.inbox.results(header).len();
         for (index, message) in messages.iter().enumerate().skip(known) {
@@ -75,30 +77,96 @@ impl Runner<'_> {
             if index > 0 && (began.elapsed() > BATCH_TIME || self.result_bytes(header) > limit) {
                 break;
             }
-            let attempt = if limit == 0 {
-                Err(inbox_full())
-            } else if message.is_cancelled {
-                let reason = "an operator has cancelled it".to_owned();
-                self.refuse(DeliveryError::Failed { reason, cause: Cause::Cancelled })
-            } else {
-                self.take_message_turn(message).await?
-            };
-            match self.conclude(attempt, *is_last_attempt && index == 0) {
-                Ok(result) => self.commits.draft.inbox.record(header, result),
-                Err(failure) => {
-                    if failure.cause == Cause::Busy {
-                        self.condition.note_inbox_is_full();
-                    }
-                    receipt.failure = Some(failure);
-                    break;
-                }
+            let mut outcome = self.receive_one(batch, index, message).await?;
+            if message.is_suspect {
+                // A stored start marker would blame this message for a crash in the next turn.
+                outcome = outcome.and(self.store_draft().await?);
             }
-            self.record_sender(batch);
-            self.commits.mark_dirty(Origin::Client);
+            if let Err(failure) = outcome {
+                if failure.cause == Cause::Busy {
+                    self.condition.note_inbox_is_full();
+                }
+                receipt.failure = Some(failure);
+                break;
+            }
         }
         let results = self.commits.draft.inbox.results(header);
         receipt.results = results.iter().take(messages.len()).cloned().collect();
         Ok(())
+    }
+
+    /// Adds the result of the first new message to the draft, or returns why it has none yet.
+    async fn receive_one(
+        &mut self,
+        batch: &Batch,
+        index: usize,
+        message: &Message,
+    ) -> Result<Result<(), Failure>, ChildError> {
+        let attempt = if self.result_limit() == 0 {
+            Err(inbox_full())
+        } else if message.is_cancelled {
+            let reason = "an operator has cancelled it".to_owned();
+            self.refuse(DeliveryError::Failed { reason, cause: Cause::Cancelled })
+        } else if self.has_crashed(&batch.header)? {
+            self.refuse_after_crash(message)
+        } else if message.is_suspect {
+            self.take_marked_turn(batch, message).await?
+        } else {
+            self.take_message_turn(message).await?
+        };
+        Ok(self.conclude(attempt, batch.is_last_attempt && index == 0).map(|result| {
+            self.commits.draft.inbox.record(&batch.header, result);
+            self.record_sender(batch);
+            self.commits.mark_dirty(Origin::Client);
+        }))
+    }
+
+    /// Returns whether a process has begun to handle the first new message, and is gone.
+    fn has_crashed(&self, header: &Header) -> Result<bool, ChildError> {
+        let Some(process) = self.commits.draft.inbox.started_by(header) else { return Ok(false) };
+        // A refused write or an interrupted run leaves a start marker too.
+        Ok(!is_live(&self.child.supervisor()?, process))
+    }
+
+    fn refuse_after_crash(&mut self, message: &Message) -> Result<Raw, Failure> {
+        let reason = format!(
+            "a member failed while the handler {:?} of {:?} ran a repeated message; it is not run again, because its input may have crashed that member",
+            message.name,
+            self.child.id()
+        );
+        self.child.report_failed_handler(reason.clone());
+        self.refuse(DeliveryError::Failed { reason, cause: Cause::Crashed })
+    }
+
+    /// Stores a start marker, and then runs the handler. If that crashes this member, the next run finds the marker.
+    async fn take_marked_turn(
+        &mut self,
+        batch: &Batch,
+        message: &Message,
+    ) -> Result<Result<Raw, Failure>, ChildError> {
+        if let Err(failure) = self.commits.draft.reserve(ROW_BYTES + MARKER_BYTES) {
+            return Ok(Err(failure));
+        }
+        self.commits.draft.inbox.set_started_by(&batch.header, self.child.supervisor()?.boot());
+        self.record_sender(batch);
+        self.commits.mark_dirty(Origin::Entity);
+        if let Err(failure) = self.store_draft().await? {
+            return Ok(Err(failure));
+        }
+        // The draft is not dirty, so the stored marker stays until the turn has ended.
+        self.commits.draft.inbox.set_started_by(&batch.header, None);
+        let attempt = self.take_message_turn(message).await?;
+        self.commits.mark_dirty(Origin::Entity);
+        Ok(attempt)
+    }
+
+    /// Waits until the draft is stored. Returns the refusal if it has been reset instead.
+    async fn store_draft(&mut self) -> Result<Result<(), Failure>, ChildError> {
+        if self.commits.refusal.take().is_some() {
+            self.decoded = None;
+        }
+        self.commits.flush().await?;
+        Ok(self.commits.refusal.clone().map_or(Ok(()), Err))
     }
 
     /// Names the sender in its row, if there is room.

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     mem,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     time::Duration,
 };
@@ -16,11 +17,13 @@ use tokio::{sync::Notify, task::AbortHandle};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::waiters::{RENEWAL, Version, Wait};
-use crate::{Request, Response, json::canonical, reference::Reference};
+use crate::{Cause, Request, Response, error::Failure, json::canonical, reference::Reference};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// This is also how often a feed reads an entity whose member runs release 0.4.0, which reports no changes.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The first pause after a read that may have crashed two members. Each further one is four times as long.
+const CRASH_PAUSE: Duration = Duration::from_secs(16);
 
 /// The entity, the handler and its arguments.
 type Key = (ChildId, String, String);
@@ -219,14 +222,33 @@ impl Reader {
 
     /// Repeats the read until it has a result, and publishes that.
     async fn read(&mut self) {
+        let mut crash_pause = CRASH_PAUSE;
         loop {
             let served = lock(&self.shared.state).subscriptions;
             let Reference { client, existing, .. } = &*self.entity;
             let response = client.call(existing, self.request.clone(), false, None).await;
-            if is_result(&response) {
+            if let Response::NotApplied(Failure { cause: Cause::Crashed, .. }) = response {
+                self.publish_for(&response, crash_pause).await;
+                crash_pause = crash_pause.saturating_mul(4);
+            } else if is_result(&response) {
                 return self.shared.publish(response, served);
+            } else {
+                self.back_off().await;
             }
-            self.back_off().await;
+        }
+    }
+
+    /// Gives `response` to every stream, including those that begin within `time`.
+    async fn publish_for(&self, response: &Response, time: Duration) {
+        let mut elapsed = pin!(self.member().sleep(time));
+        loop {
+            let served = lock(&self.shared.state).subscriptions;
+            self.shared.publish(response.clone(), served);
+            tokio::select! {
+                biased;
+                () = &mut elapsed => return,
+                () = self.shared.has_newcomer() => {}
+            }
         }
     }
 

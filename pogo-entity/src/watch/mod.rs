@@ -29,6 +29,8 @@ use crate::{EntityError, Json, Never, Response, call::decode, error::Failure, re
 /// * A slow reader skips to the latest value.
 /// * An error is an item like any other, and the stream continues. It is [`EntityError::Missing`] until the entity is created.
 /// * The stream waits silently while the entity moves, is unreachable or cannot start. It ends when this member stops.
+/// * If two members fail during one read, the item has the cause `Crashed`. The read is repeated after 16 s, and each further
+///   such pause is four times as long.
 /// * If the request itself is invalid, that error is the only item.
 /// * The read is repeated when the stored state or alarm changes, and not when time passes.
 /// * A watched entity stays in memory, and delays no drain.

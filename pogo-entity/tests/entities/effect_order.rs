@@ -103,7 +103,8 @@ fn dropped_effect_leaves_its_place_to_the_next() {
     let (mut sim, _) = cluster();
     sim.block_on(feed(&sim).publish(vec![60, 50, 0])).unwrap().unwrap();
     sim.run_for(MINUTE).unwrap();
-    let (member, id) = (sim.supervisor("m0").unwrap(), feed(&sim).id().clone());
+    let member = sim.supervisor("m0").unwrap();
+    let id = feed(&sim).id().clone();
     let drops = async move {
         for item in pending::items(&member, &id).await.unwrap()[..2].iter().rev() {
             pending::drop_item(&member, &id, &item.id).await.unwrap();

@@ -11,6 +11,8 @@ mod commits;
 #[cfg(test)]
 mod consistency;
 #[cfg(test)]
+mod crashes;
+#[cfg(test)]
 mod effect_order;
 #[cfg(test)]
 mod effects;

@@ -274,7 +274,8 @@ fn entity_on_release_0_5_is_listed_and_asks_for_an_upgrade() {
     let mut sim = SimCluster::new(1, 1, || ChildKinds::default().kind(OldEntity)).unwrap();
     let member = sim.supervisor("m0").unwrap();
     let spec = ChildSpec::new::<OldEntity>("a", &()).unwrap();
-    let (id, starter) = (spec.id.clone(), member.clone());
+    let id = spec.id.clone();
+    let starter = member.clone();
     sim.block_on(async move { starter.start_child(spec).await }).unwrap().unwrap();
     sim.run_for(SECOND * 5).unwrap();
     let dropping = async move {

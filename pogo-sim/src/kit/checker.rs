@@ -75,6 +75,8 @@ pub struct FaultReport {
     pub has_checked_backup: bool,
     /// The number of messages that were [marked as cancelled](super::FaultTest::cancel_messages). Some were applied anyway.
     pub cancellations: usize,
+    /// The number of members that the test's own fatal request or message has crashed.
+    pub crashed_by_input: usize,
 }
 
 /// The result of all attempts of a write.

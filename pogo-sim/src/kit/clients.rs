@@ -393,7 +393,10 @@ pub(super) fn choice_after_loss(
 }
 
 /// Runs a request in a member's process. Returns `None` if the process ends first.
-async fn until_exit<T>(member: &Supervisor<()>, request: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn until_exit<T>(
+    member: &Supervisor<()>,
+    request: impl Future<Output = T>,
+) -> Option<T> {
     tokio::select! {
         biased;
         () = member.stopped() => None,

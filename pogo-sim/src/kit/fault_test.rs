@@ -11,6 +11,7 @@ use pogo_core::{
 
 use super::{
     FaultReport, KitError, States, Workload,
+    fatal_inputs::FatalInput,
     fault_run::{FAULT_TIME, FaultRun, QuorumChange},
 };
 use crate::{
@@ -32,6 +33,7 @@ type Invariant = dyn Fn(&States) -> Result<(), String>;
 /// * Entities are linearizable if their deployment promises that, until a store or disk loses data.
 /// * Each alarm in the final state fires, and never early.
 /// * No call fails in a rolling restart. After the faults, every child responds, and every declared child runs once.
+/// * A request or message that crashes its member does so at most twice. Some seeds send one to an entity of the test's own.
 /// * Your own [invariants](Self::invariant) hold once the cluster has settled.
 ///
 /// The manual's page `docs/library/testing.md` has an example.
@@ -250,6 +252,10 @@ impl FaultTest {
 
     pub(super) fn has_faults(&self) -> bool {
         Draws::new(self.seed).chance("has faults", "", 0, 880)
+    }
+
+    pub(super) fn fatal_input(&self) -> Option<FatalInput> {
+        FatalInput::of_seed(self.seed).filter(|_| self.has_faults())
     }
 
     pub(super) fn listed(&self) -> impl Iterator<Item = &ChildSpec> {

@@ -48,6 +48,7 @@ mod clients;
 mod conditions;
 mod error;
 mod failure_report;
+mod fatal_inputs;
 mod fault_run;
 mod fault_test;
 mod linearizability;
@@ -73,6 +74,7 @@ use pogo_core::{
 };
 use tokio::{
     runtime::{self, Runtime},
+    sync::mpsc,
     task::JoinHandle,
     time::Instant,
 };
@@ -81,6 +83,7 @@ use self::failure_report::{last_error, report};
 pub use self::{
     checker::{Alarm, Contents, FaultReport},
     error::KitError,
+    fatal_inputs::crash_member,
     fault_test::FaultTest,
     states::States,
     workload::{Entities, Member, Model, Workload, WriteResult},
@@ -90,7 +93,7 @@ use crate::{
     observed_state::Instance,
     plan::{BackendKind, Op, Options, Plan},
     trace_event::Fact,
-    world::{Action, Application, MakeKinds, Net, Sets, World},
+    world::{Abort, Action, Application, MakeKinds, Net, Sets, World},
 };
 
 /// The interval between convergence checks.
@@ -108,6 +111,7 @@ pub struct SimCluster {
     // Declared after `world`, so that the children are dropped before their runtime.
     runtime: Runtime,
     net: Net,
+    aborts: mpsc::UnboundedReceiver<Abort>,
     began: Instant,
     /// Permanent children that were started and not terminated.
     wanted: BTreeSet<ChildId>,
@@ -160,16 +164,19 @@ impl SimCluster {
         let metadata = MemberMetadata { kinds: offered, ..MemberMetadata::default() };
         let net = Net::new(handle.clone(), plan.options.delay);
         let began = runtime.block_on(async { Instant::now() });
+        let (abort_sender, aborts) = mpsc::unbounded_channel();
         let application = Application {
             kinds,
             metadata,
             declared: Sets::new(),
             net: net.clone(),
+            aborts: abort_sender,
+            may_abort: true,
             runtime: handle,
             began,
         };
         let world = World::with_application(plan, application, laws);
-        Ok(Self { world, runtime, net, began, wanted: BTreeSet::new(), seed: plan.seed })
+        Ok(Self { world, runtime, net, aborts, began, wanted: BTreeSet::new(), seed: plan.seed })
     }
 
     /// Changes the world between two steps. Outside the runtime, tokio's clock would return the real time.
@@ -180,7 +187,7 @@ impl SimCluster {
 
     fn advance(&mut self, time: Duration) {
         let until = self.world.time() + time;
-        self.runtime.block_on(run(&mut self.world, self.began, until));
+        self.runtime.block_on(run(&mut self.world, &mut self.aborts, self.began, until));
     }
 
     /// Returns the virtual time elapsed since the cluster started.
@@ -470,19 +477,29 @@ impl Drop for SimCluster {
 pub struct Beside<T>(JoinHandle<T>);
 
 /// Runs the simulation and the real child tasks in lockstep until `until`.
-async fn run(world: &mut World, began: Instant, until: Timestamp) {
+async fn run(
+    world: &mut World,
+    aborts: &mut mpsc::UnboundedReceiver<Abort>,
+    began: Instant,
+    until: Timestamp,
+) {
+    let mut requested = Vec::new();
     loop {
         let now = Timestamp::from_start(Instant::now() - began);
         world.run_until(now.min(until));
+        requested.drain(..).for_each(|it| world.abort(it));
         world.take_real();
         if now >= until || world.broken().is_some() {
             return;
         }
         let next = world.next_at().map_or(until, |at| at.min(until));
         let mut wait = pin!(tokio::time::sleep_until(began + next.since(Timestamp::ZERO)));
-        poll_fn(|context| match world.poll_real(context) {
-            Poll::Ready(()) => Poll::Ready(()),
-            Poll::Pending => wait.as_mut().poll(context),
+        poll_fn(|context| {
+            let has_abort = aborts.poll_recv_many(context, &mut requested, usize::MAX).is_ready();
+            if world.poll_real(context).is_ready() || has_abort {
+                return Poll::Ready(());
+            }
+            wait.as_mut().poll(context)
         })
         .await;
     }

@@ -4,6 +4,7 @@
 //! the children. Its behaviour depends only on the plan and keyed randomness (S19). Each observed
 //! event becomes a [`Fact`], which the invariants check.
 
+mod aborts;
 mod alarms;
 mod backend;
 mod busy_children;
@@ -55,6 +56,12 @@ use pogo_core::{
     time::{Now, Timestamp},
 };
 
+pub(crate) use self::{
+    aborts::{Abort, AbortHook},
+    call_network::Net,
+    clients::Action,
+    real_children::{Application, MakeKinds, Sets},
+};
 use self::{
     backend::Backend,
     clients::Clients,
@@ -62,11 +69,6 @@ use self::{
     duplicate_names::Twin,
     events::{Process, SimEvent},
     host::{Host, RunningProcess},
-};
-pub(crate) use self::{
-    call_network::Net,
-    clients::Action,
-    real_children::{Application, MakeKinds, Sets},
 };
 use crate::{
     coverage::{Coverage, Watch},

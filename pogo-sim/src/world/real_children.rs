@@ -18,10 +18,11 @@ use pogo_core::{
     spec::ChildSpec,
     time::Timestamp,
 };
-use tokio::{runtime::Handle, time::Instant};
+use tokio::{runtime::Handle, sync::mpsc, time::Instant};
 
 use super::{
     World,
+    aborts::{Abort, AbortHook},
     call_network::Net,
     host::{HostClock, SharedClock},
     supervisor_handles::Handles,
@@ -45,6 +46,8 @@ pub(crate) struct Application {
     pub(crate) metadata: MemberMetadata,
     pub(crate) declared: Sets,
     pub(crate) net: Net,
+    pub(crate) aborts: mpsc::UnboundedSender<Abort>,
+    pub(crate) may_abort: bool,
     pub(crate) runtime: Handle,
     /// When the simulation began, on the clock of `runtime`.
     pub(crate) began: Instant,
@@ -72,6 +75,7 @@ impl Application {
             drop(runner.declare(set, specs.clone(), config, seed));
         }
         let (runner, driver) = self.net.join(host, runner);
+        AbortHook::install(&driver.supervisor(), host, &self.aborts);
         (runner, Handles::new(driver, clock))
     }
 }

@@ -30,12 +30,13 @@ use super::{
     clients::{Client, DELETED, Target, choice_after_loss},
     conditions::Course,
     failure_report::full_trace,
+    fatal_inputs::{FatalInput, Victims},
 };
 use crate::{
     invariant::{Laws, Violation},
     keyed_random::Draws,
     observed_state::Instance,
-    plan::{Op, Plan},
+    plan::{BackendKind, Op, Plan},
     trace_event::Fact,
     world::World,
 };
@@ -63,6 +64,7 @@ pub(super) struct FaultRun<'a> {
     targets: Vec<Arc<Target>>,
     clients: u64,
     quorum_change: Option<QuorumChange>,
+    victims: Victims,
     pub(super) cluster: SimCluster,
 }
 
@@ -92,7 +94,14 @@ impl<'a> FaultRun<'a> {
         quorum_change: Option<QuorumChange>,
     ) -> Result<Self, KitError> {
         let initial = quorum_change.map_or_else(|| plan.clone(), |it| it.initial_plan(plan));
-        let cluster = SimCluster::create(&initial, Rc::clone(&test.kinds), Laws::basic())?;
+        let victims = Victims::default();
+        let mut all_kinds = Rc::clone(&test.kinds);
+        if test.fatal_input().is_some() {
+            let victims = victims.clone();
+            all_kinds = Rc::new(move || victims.register(all_kinds()?));
+        }
+        let mut cluster = SimCluster::create(&initial, all_kinds, Laws::basic())?;
+        cluster.world.allow_aborts(false);
         let kinds = (test.kinds)()?;
         let targets = targets(test, &kinds)?;
         let mut runner = ChildRunner::new(kinds, cluster.runtime.handle().clone());
@@ -112,6 +121,7 @@ impl<'a> FaultRun<'a> {
             targets,
             clients: 0,
             quorum_change,
+            victims,
             cluster,
         })
     }
@@ -129,7 +139,8 @@ impl<'a> FaultRun<'a> {
         }
         self.write_first()?;
         let backup = self.test.has_backup.then(|| self.begin_backup());
-        self.inject_faults()?;
+        let crashed_by_input = self.inject_faults()?;
+        self.check_fatal_input(crashed_by_input)?;
         if is_update {
             self.finish_update()?;
         }
@@ -145,7 +156,7 @@ impl<'a> FaultRun<'a> {
             Some(backup) => self.check_backup(backup)?,
             None => false,
         };
-        Ok(FaultReport { has_checked_backup, ..report })
+        Ok(FaultReport { has_checked_backup, crashed_by_input, ..report })
     }
 
     /// Creates some children before the faults. Then lets most of the longest lifetime pass.
@@ -169,9 +180,11 @@ impl<'a> FaultRun<'a> {
         Ok(())
     }
 
-    fn inject_faults(&mut self) -> Result<(), Violation> {
+    /// Returns the number of members that the fatal input has crashed.
+    fn inject_faults(&mut self) -> Result<usize, Violation> {
         self.faults_began = self.cluster.now();
         self.cluster.world.take_plan(&self.faults);
+        self.cluster.world.allow_aborts(self.test.has_faults());
         let mut tasks = Vec::new();
         let may_diverge =
             self.test.has_faults() && self.faults.options.mode == Exclusivity::Available;
@@ -211,18 +224,43 @@ impl<'a> FaultRun<'a> {
             let operator = self.client().cancel_messages(target, FAULT_TIME);
             tasks.push(self.cluster.spawn(operator).0);
         }
+        if let Some(input) = self.test.fatal_input() {
+            let call = input.send(self.client(), self.fatal_input_delay(), self.test.seed);
+            tasks.push(self.cluster.spawn(call).0);
+        }
         if !self.test.outage.is_zero() {
             self.inject_outage();
         }
         let length = self.faults.ops.last().map_or(FAULT_TIME, |(at, _)| FAULT_TIME.max(*at));
         self.cluster.advance((self.faults_began + length).saturating_sub(self.cluster.now()));
+        let crashed_by_input = self.victims.count();
         self.cluster.change(World::heal_all);
         if self.test.has_fast_clock() {
             // Otherwise the alarms that the fast member has set would be due only after the test.
             self.cluster.change(|world| world.skip(self.test.clock_error));
         }
         self.converge()?;
-        self.join_clients(tasks)
+        self.join_clients(tasks)?;
+        Ok(crashed_by_input)
+    }
+
+    /// The input comes early enough for several failovers.
+    fn fatal_input_delay(&self) -> Duration {
+        self.part_of_fault_time("fatal input") / 3
+    }
+
+    fn check_fatal_input(&self, crashes: usize) -> Result<(), Violation> {
+        let options = &self.faults.options;
+        let may_fork = options.backend == BackendKind::Gossip
+            && options.quorum.is_none()
+            && options.mode == Exclusivity::Available;
+        // The limit for a message rests on a marker in its receiver's checkpoint.
+        let may_lose_marker = self.test.fatal_input() == Some(FatalInput::Message)
+            && (may_fork || self.course().last_data_loss().is_some());
+        if crashes <= 2 || may_lose_marker {
+            return Ok(());
+        }
+        Err(unavailable(None, format!("one input has crashed {crashes} members")))
     }
 
     fn join_clients(&mut self, tasks: Vec<JoinHandle<()>>) -> Result<(), Violation> {
@@ -476,6 +514,11 @@ impl<'a> FaultRun<'a> {
             let at = (self.faults_began + self.part_of_fault_time("outage")).as_secs_f64();
             let _written =
                 write!(text, "\n  {at:>9.3} s  all members are down for {:?}", self.test.outage);
+        }
+        if let Some(input) = self.test.fatal_input() {
+            let at = (self.faults_began + self.fatal_input_delay()).as_secs_f64();
+            let _written =
+                write!(text, "\n  {at:>9.3} s  an input that crashes members: {input:?}");
         }
         let target = self.targets.iter().find(|it| Some(&it.id) == violation.child.as_ref());
         text.extend(target.and_then(|it| {
