@@ -76,7 +76,7 @@ impl EventLogger {
         if me.forgotten {
             tracing::warn!(target: TARGET, "this member was forgotten; `pogo uncordon` readmits it");
         } else if me.probation {
-            tracing::warn!(target: TARGET, "this member crashed repeatedly; it receives no children until its probation ends");
+            tracing::warn!(target: TARGET, "this member crashed or stalled repeatedly; it receives no children until its probation ends");
         }
     }
 

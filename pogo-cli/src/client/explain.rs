@@ -100,7 +100,7 @@ fn to_text(Explained { explanation, process_ends }: &Explained) -> String {
     section("delayed move", busy.chain(delay.map(|it| it.to_string())).collect());
     section("alarm", explanation.alarm_at_ms.map(due_time).into_iter().collect());
     let unstable = explanation.on_probation.iter().map(ToString::to_string);
-    section("members on probation after repeated crashes", unstable.collect());
+    section("members on probation after repeated crashes or stalls", unstable.collect());
     let forgotten = explanation.forgotten.iter().map(ToString::to_string);
     section("forgotten members (`pogo uncordon` readmits them)", forgotten.collect());
     let failed = explanation.failed_members.iter().map(ToString::to_string);
