@@ -155,3 +155,23 @@ fn strict_instance_is_aborted_on_resume_past_its_deadline() {
     );
     assert!(!aborted.is_empty() && aborted.iter().all(|it| *it == at(7_950)), "{aborted:?}");
 }
+
+/// `m1` requests the children of `m0`, and begins its own drain before their releases arrive.
+#[test]
+fn drain_of_a_recipient_neither_strands_nor_delays_children() {
+    let children: Vec<_> = (0..12).map(|it| format!("c{it}")).collect();
+    let children = children.join(",");
+    for backend in ["gossip", "store"] {
+        for second in [10_100, 10_200, 10_300] {
+            let cluster = three(backend, "set latency=100ms\nset detection=15000ms\n");
+            let outcome = run(&format!(
+                "{cluster}6000 start m0 {children}\n10000 drain m0 30000ms\n{second} drain m1 30000ms\n41000 heal\n"
+            ));
+            let is_clean = |it: &Fact| matches!(it, Fact::Drained { left_behind, .. } if left_behind.is_empty());
+            let ends = times(&outcome, is_clean);
+            assert_eq!(ends.len(), 2, "{backend}, {second}: children were left behind");
+            assert!(ends.iter().all(|it| *it < at(13_000)), "{backend}, {second}: {ends:?}");
+            assert_eq!(times(&outcome, |it| matches!(it, Fact::HandoverLost { .. })), []);
+        }
+    }
+}

@@ -87,7 +87,9 @@ pub(in crate::node) enum DrainNote {
     Moved { was_healthy: bool },
     /// No member is eligible.
     Stopped,
-    /// No member took over in time.
+    /// The release has ended without a report from its recipient. A drain waits until any member has the child.
+    NotTakenOver { was_healthy: bool },
+    /// The run has lost its lease or quorum.
     LeftBehind,
     /// The run was busy when it was stopped.
     Interrupted,

@@ -248,6 +248,10 @@ impl Members {
         self.by_boot.get(&boot).is_some_and(|it| it.info.status == MemberStatus::Active)
     }
 
+    pub(in crate::node) fn is_draining(&self, boot: BootId) -> bool {
+        self.by_boot.get(&boot).is_some_and(|it| it.info.status == MemberStatus::Draining)
+    }
+
     pub(in crate::node) fn name(&self, boot: BootId) -> Option<&MemberName> {
         self.by_boot.get(&boot).map(|member| &member.info.id.name)
     }

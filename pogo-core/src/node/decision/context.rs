@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     id::BootId,
-    membership::MemberStatus,
+    mutant::is_mutated,
     node::{
         Config, Node,
         balance::Balancer,
@@ -64,12 +64,10 @@ impl PlanContext<'_> {
         self.members.get(boot).is_none_or(|member| member.mismatch(spec).is_none())
     }
 
-    /// Returns whether the recipient of a balanced child's release has begun to drain. Its status
-    /// follows its last start, so waiting for it is pointless (R21).
-    pub(super) fn has_declined(&self, to: BootId, child: &Child) -> bool {
-        self.leaving == Leaving::No
-            && self.balancer.balances(child)
-            && self.members.get(to).is_some_and(|it| it.info.status == MemberStatus::Draining)
+    /// Returns whether the recipient of a release has begun to drain. Its status follows the report of its last start,
+    /// so waiting for it is pointless (R7).
+    pub(super) fn has_declined(&self, to: BootId) -> bool {
+        self.members.is_draining(to) && !is_mutated("draining recipient is awaited")
     }
 
     /// Returns whether the lease or quorum that `spec` requires has expired (R16, R17).

@@ -271,8 +271,13 @@ fn plan_released(
 ) -> Step {
     // A forwarded child is no longer an orphan once any member holds it, for example after a partition (R21).
     let offer = child.local().and_then(|it| it.extras().offer);
+    let is_declined = context.has_declined(to);
+    let is_for_any_member = is_declined || offer.is_some_and(Offer::is_forwarding);
     let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder())
-        || (offer.is_some_and(Offer::is_forwarding) && child.is_held_elsewhere());
+        || (is_for_any_member && child.is_held_elsewhere());
+    // Otherwise a declined release stays published, because it announces the state to the child's owner.
+    let may_start_here = context.leaving == Leaving::No
+        && (context.balancer.balances(child) || child.owner() == Some(context.me));
     // The receiver is leaving too and no member is eligible, as when the whole cluster shuts down.
     let in_vain =
         context.leaving != Leaving::No && child.owner().is_none() && !context.members.is_active(to);
@@ -287,7 +292,7 @@ fn plan_released(
     } else if (until.is_some_and(|until| until <= context.now)
         && !is_mutated("release never runs out"))
         || !context.members.is_live(to)
-        || context.has_declined(to, child)
+        || (is_declined && may_start_here)
     {
         Step::Drop(DropReason::NotTakenOver)
     } else {

@@ -147,6 +147,7 @@ impl PlanContext<'_> {
             }
             let until = seen.since + self.handover_timeout(spec);
             if self.members.is_live(to)
+                && !self.has_declined(to)
                 && until > self.now
                 && !is_mutated("recipient is not awaited")
             {

@@ -31,11 +31,19 @@ enum Outcome {
 pub(super) struct DrainResult {
     outcomes: BTreeMap<ChildId, Outcome>,
     /// The moved children whose successor is not ready yet.
-    pub(super) not_ready: BTreeSet<ChildId>,
+    not_ready: BTreeSet<ChildId>,
+    /// The released children that no member has taken yet, and whether each was healthy.
+    not_taken: BTreeMap<ChildId, bool>,
     state_lost: BTreeSet<ChildId>,
     interrupted: BTreeSet<ChildId>,
     aborted: BTreeSet<ChildId>,
     overridden: BTreeMap<ChildId, StopDelay>,
+}
+
+impl DrainResult {
+    pub(super) fn awaits_successor(&self) -> bool {
+        !self.not_ready.is_empty() || !self.not_taken.is_empty()
+    }
 }
 
 /// The results of the latest drains of other members, oldest first.
@@ -51,6 +59,12 @@ impl Departure {
                     self.result.not_ready.insert(id.clone());
                 }
             }
+            DrainNote::NotTakenOver { was_healthy } => {
+                self.note(id, Outcome::LeftBehind);
+                if self.leaving() == Leaving::Drain && !is_mutated("drain ends with its releases") {
+                    self.result.not_taken.insert(id.clone(), was_healthy);
+                }
+            }
             DrainNote::Stopped => self.note(id, Outcome::Stopped),
             DrainNote::LeftBehind => self.note(id, Outcome::LeftBehind),
             DrainNote::Aborted => drop(self.result.aborted.insert(id.clone())),
@@ -60,6 +74,9 @@ impl Departure {
 
     /// Ends a drain's wait for a successor that is ready, or is no longer expected to run.
     pub(in crate::node) fn track_successor(&mut self, id: &ChildId, children: &Children) {
+        if let Some(&was_healthy) = self.result.not_taken.get(id) {
+            self.track_orphan(id, children.get(id), was_healthy);
+        }
         let is_expected = |child: &Child| {
             child.live_spec().is_some()
                 && child.suspension().is_none()
@@ -71,6 +88,19 @@ impl Departure {
         if not_ready.contains(id) && !children.get(id).is_some_and(is_expected) {
             not_ready.remove(id);
         }
+    }
+
+    /// Ends a drain's wait for a child whose release was not taken, once its outcome is known.
+    fn track_orphan(&mut self, id: &ChildId, child: Option<&Child>, was_healthy: bool) {
+        match child.filter(|it| it.live_spec().is_some()) {
+            Some(child) if child.is_held_elsewhere() || child.suspension().is_some() => {
+                self.record(id, DrainNote::Moved { was_healthy });
+            }
+            Some(child) if child.owner().is_some() => return,
+            Some(_) => self.note(id, Outcome::Stopped),
+            None => drop(self.result.outcomes.remove(id)),
+        }
+        self.result.not_taken.remove(id);
     }
 
     fn note(&mut self, id: &ChildId, outcome: Outcome) {

@@ -126,7 +126,7 @@ impl Node {
                         .local()
                         .is_none_or(|it| matches!(it.phase(), Phase::Done { until: Some(_) }))
                 });
-                let clear = clear && self.departure.result.not_ready.is_empty();
+                let clear = clear && !self.departure.result.awaits_successor();
                 let clear = clear || is_mutated("leaves before its children");
                 if clear && self.is_flushed() {
                     self.leave();

@@ -111,3 +111,64 @@ fn overlong_address_stays_out_of_the_report() {
     assert_eq!((info.status, info.endpoint), (Status::Running, None));
     assert!(solo.events.iter().any(|event| matches!(event, Event::GarbageDropped { .. })));
 }
+
+/// Returns a draining node that has released `x` to `b`, before `c` joined.
+fn released_in_a_drain() -> TestNode {
+    let mut solo = TestNode::new();
+    solo.running("x");
+    solo.join("b");
+    solo.drain_me();
+    solo.want("b", "x");
+    solo.leaves("x", b"7");
+    solo.join("c");
+    solo
+}
+
+#[test]
+fn drain_outlasts_a_release_that_is_not_taken() {
+    for has_left in [false, true] {
+        let mut solo = released_in_a_drain();
+        if has_left {
+            solo.down("b", DownReason::Left);
+        }
+        solo.advance(Duration::from_secs(20));
+        solo.report("c", "x", ReportPhase::Starting);
+        assert_eq!(drained(&solo), None);
+        solo.report("c", "x", ReportPhase::Running);
+        assert_eq!(drained(&solo).unwrap().moved, [id("x")]);
+    }
+}
+
+#[test]
+fn child_that_the_recipient_has_passed_on_unseen_counts_as_moved() {
+    let mut solo = released_in_a_drain();
+    solo.report("c", "x", ReportPhase::Running);
+    solo.advance(Config::default().handover_timeout);
+    assert_eq!(drained(&solo).unwrap().moved, [id("x")]);
+}
+
+#[test]
+fn wait_for_an_orphan_ends_at_the_deadline_or_with_the_last_eligible_member() {
+    let mut solo = released_in_a_drain();
+    solo.advance(Duration::from_secs(60));
+    assert_eq!(drained(&solo).unwrap().left_behind, [id("x")]);
+
+    let mut solo = released_in_a_drain();
+    solo.down("b", DownReason::Left);
+    solo.down("c", DownReason::Left);
+    assert_eq!(drained(&solo).unwrap().stopped, [id("x")]);
+}
+
+#[test]
+fn owner_does_not_wait_for_a_recipient_that_drains() {
+    let mut solo = TestNode::new();
+    solo.join("b");
+    solo.join("c");
+    solo.agree("b");
+    solo.learn_of_remote(spec("x"));
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
+    solo.report("b", "x", ReportPhase::Released { to: boot("c"), lineage: None });
+    assert!(solo.started.is_empty());
+    solo.event(membership::Event::MemberUp(info("c", MemberStatus::Draining)));
+    assert_eq!(solo.started.len(), 1);
+}

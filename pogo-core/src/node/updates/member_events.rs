@@ -6,7 +6,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Event, Feature, Node,
-        child::run,
+        child::{Child, run},
         cluster::{Member, ViewChange},
         takeover,
         wire::ViewRecord,
@@ -52,6 +52,9 @@ impl Node {
         }
         let kept = self.members.keeps(boot);
         let has_new_role = !is_new && self.members.role(boot) != info.metadata.role();
+        if info.status == MemberStatus::Draining && !self.members.is_draining(boot) {
+            self.revisit_releases_to(boot);
+        }
         let change = self.members.upsert(info);
         if has_new_role {
             // The owners of quorum children change, so the voters must agree again (R42).
@@ -61,6 +64,17 @@ impl Node {
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
         self.notify_takeover(takeover::Event::MemberChanged { boot, is_new });
+    }
+
+    /// Reconciles the children that wait for the member `to`. Their owners may not change when it drains (R7).
+    fn revisit_releases_to(&mut self, to: BootId) {
+        let is_released = |child: &Child| {
+            child.local_release() == Some(to)
+                || child.releases().any(|it| it.released_to() == Some(to))
+        };
+        for id in self.children.ids_where(|_, child| is_released(child)) {
+            self.children.revisit(&id);
+        }
     }
 
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {

@@ -61,7 +61,8 @@ pub(in crate::node) fn remove(view: &mut ChildView<'_>, why: DropReason) {
             if local.failures.is_excessive(policy) {
                 local.phase = Phase::Quarantined { until: now + policy.quarantine_retry };
             }
-            view.push(Effect::Drain(DrainNote::LeftBehind));
+            let was_healthy = is_healthy(local);
+            view.push(Effect::Drain(DrainNote::NotTakenOver { was_healthy }));
             "released, but no member took over"
         }
         DropReason::Superseded => "dropped: another instance survives",
@@ -89,9 +90,12 @@ pub(in crate::node) fn cancel_decided_start(view: &mut ChildView<'_>) {
 
 /// Records for a drain that another member has taken over the local instance.
 pub(super) fn note_moved(view: &mut ChildView<'_>) {
-    let is_healthy = |it: &Local| it.failures.is_clear() && !it.state.awaits_operator();
     let was_healthy = view.child.local().is_some_and(is_healthy);
     view.push(Effect::Drain(DrainNote::Moved { was_healthy }));
+}
+
+fn is_healthy(local: &Local) -> bool {
+    local.failures.is_clear() && !local.state.awaits_operator()
 }
 
 /// Removes the local instance. Reconciliation then decides whether to create a new one.
