@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
     sync::Arc,
     time::Duration,
 };
@@ -202,6 +203,8 @@ pub(in crate::node) struct Members {
     default_mode: Exclusivity,
     /// The highest number of simultaneously active members seen (R12).
     most_seen: usize,
+    /// The highest `min_members` that any member has published as met (R12).
+    met_minimum: Option<NonZeroU32>,
     /// Number of membership changes that affected placement or starts.
     changes: u64,
 }
@@ -228,6 +231,7 @@ impl Members {
             voters_agreed: false,
             default_mode,
             most_seen: 0,
+            met_minimum: None,
             changes: 0,
         }
     }
@@ -384,6 +388,10 @@ impl Members {
         let is_changed = member.allowed.apply(&record);
         let features = Feature::ALL.iter().filter(|it| record.features.contains(it.name()));
         member.features = features.map(|it| it.bit()).sum();
+        // A client can outlive all members, after which the minimum must apply again.
+        if member.role != Role::Client {
+            self.met_minimum = self.met_minimum.max(record.met_minimum);
+        }
         member.record = Some(record);
         if !is_changed {
             return ViewChange::None;
@@ -451,6 +459,12 @@ impl Members {
         self.by_boot.values().filter(|member| member.info.status == MemberStatus::Active)
     }
 
+    /// Returns whether this member has seen `minimum` members at once, or a member that has met that minimum (R12).
+    pub(in crate::node) fn has_met(&self, minimum: NonZeroU32) -> bool {
+        self.most_seen >= minimum.get() as usize || self.met_minimum >= Some(minimum)
+    }
+
+    #[cfg(feature = "runtime")]
     pub(in crate::node) const fn most_seen(&self) -> usize {
         self.most_seen
     }

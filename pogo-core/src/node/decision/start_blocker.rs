@@ -66,7 +66,7 @@ impl PlanContext<'_> {
             return Some(StartBlocker::Joining);
         }
         let want = self.config.min_members.get();
-        if self.members.most_seen() < want as usize && !is_mutated("min_members is ignored") {
+        if !self.members.has_met(self.config.min_members) && !is_mutated("min_members is ignored") {
             let have = u32::try_from(self.members.serving().count()).unwrap_or(u32::MAX);
             return Some(StartBlocker::TooFewMembers { have, want });
         }

@@ -32,3 +32,24 @@ fn additions_of_later_releases_are_read_and_other_formats_are_reported() {
     assert!(member.supports(Feature::LongAllowLists));
     assert_eq!(member.http.as_deref(), Some("http://b"));
 }
+
+#[test]
+fn met_minimum_is_inherited_and_passed_on() {
+    use membership::Role::{Client, Voter};
+    for (role, met, is_inherited) in [(Voter, 3, true), (Voter, 2, false), (Client, 3, false)] {
+        let config = Config { min_members: 3.try_into().unwrap(), ..Config::default() };
+        let mut solo = TestNode::with(&config);
+        solo.start(spec(&TestNode::child_of("a"))).unwrap();
+        let mut peer = info("b", MemberStatus::Active);
+        Arc::make_mut(&mut peer.metadata).set_role(role);
+        solo.event(membership::Event::MemberUp(peer));
+        solo.agree("b");
+        assert!(solo.started.is_empty());
+
+        let record = json!({"format": 1, "met-minimum": met}).to_string();
+        solo.owned("b", &OwnedKey::Metadata, Some(record.into()));
+        assert_eq!(solo.started.len(), usize::from(is_inherited));
+        let own = solo.published[&OwnedKey::Metadata.to_key()].as_ref().unwrap();
+        assert_eq!(wire::MetadataRecord::read(own).unwrap().met_minimum.is_some(), is_inherited);
+    }
+}

@@ -109,6 +109,7 @@ impl Node {
     }
 
     pub(super) fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
+        self.track_minimum();
         self.balancer.member_changed();
         self.failures.invalidate();
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {

@@ -1,6 +1,6 @@
 //! Builds and applies member metadata records: features, allow-lists and the HTTP URL (R28).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use crate::{
     id::{BootId, Kind},
@@ -16,6 +16,7 @@ impl Node {
             features: Feature::ALL.iter().map(ToString::to_string).collect(),
             http: self.config.http.clone(),
             pogo: self.config.pogo_version.map(str::to_owned),
+            met_minimum: self.met_minimum(),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),
@@ -23,6 +24,30 @@ impl Node {
             entities: self.config.entities.keys().cloned().collect(),
             may_fork: entities::forking_kinds(&self.config, &self.session),
             allow: allow_lists.map(|(kind, only)| only.to_record(kind)).collect(),
+        }
+    }
+
+    /// Publishes this member's record if it has changed.
+    pub(in crate::node) fn refresh_metadata(&mut self) {
+        let record = self.own_metadata();
+        if self.members.get(self.boot).is_some_and(|it| it.record.as_deref() != Some(&record)) {
+            self.publisher.metadata_changed();
+            self.on_member_metadata(self.boot, record);
+        }
+    }
+
+    fn met_minimum(&self) -> Option<NonZeroU32> {
+        Some(self.config.min_members).filter(|it| it.get() > 1 && self.members.has_met(*it))
+    }
+
+    /// Lets children start and informs later members, if `min_members` has just been met (R12).
+    pub(super) fn track_minimum(&mut self) {
+        let Some(own) = self.members.get(self.boot).and_then(|it| it.record.as_ref()) else {
+            return;
+        };
+        if own.met_minimum != self.met_minimum() {
+            self.refresh_metadata();
+            self.children.unblock();
         }
     }
 

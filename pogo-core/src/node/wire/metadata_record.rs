@@ -14,7 +14,7 @@ use crate::{
     spec::Exclusivity,
 };
 
-/// The value of the owned record `m`. Only the allow-lists change during the life of a process.
+/// The value of the owned record `m`. It changes rarely during the life of a process.
 ///
 /// Readers ignore unknown fields and features, so additions do not need a new format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,9 @@ pub(in crate::node) struct MetadataRecord {
     /// The member's version of Pogo, for display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) pogo: Option<String>,
+    /// The member's `min_members`, if that exceeds 1 and has been met (R12).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) met_minimum: Option<NonZeroU32>,
 }
 
 /// The values that a member allows for one argument of a kind.

@@ -363,8 +363,9 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Delays starting children until this many members have been present at the same time. The
-    /// condition only has to be met once. Defaults to 1.
+    /// Delays starting children until this many members have been present at the same time. Defaults to 1.
+    ///
+    /// A member that joins one which has met this minimum has met it too. After a stop of all members, it applies again.
     pub const fn min_members(mut self, members: u32) -> Self {
         self.min_members = members;
         self

@@ -23,7 +23,7 @@ pub enum DrainOutcome {
 
 /// # Manage members
 impl<B> Supervisor<B> {
-    /// Waits until this member has read the cluster's records, has seen `min_members`, and views
+    /// Waits until this member has read the cluster's records, has met `min_members`, and views
     /// have settled once.
     ///
     /// # Errors
