@@ -195,6 +195,17 @@ pub enum Exclusivity {
     },
     /// At most one instance, enforced by a lease-backed lock with a fencing token.
     Strict,
+    /// Never two instances, in the mode that the backend supports. Pogo chooses that mode when it stores the spec:
+    ///
+    /// | Backend | Mode |
+    /// |---|---|
+    /// | One that supports strict mode, such as etcd, or Redis with `accept_best_effort_claims=yes` | [`Strict`](Self::Strict) |
+    /// | Gossip or libp2p with `quorum=N` | [`Quorum`](Self::Quorum), with the voters' size. Only voters run the child |
+    /// | Any other | The spec is refused |
+    ///
+    /// The child follows a change of `quorum=N`, and a restore into another backend. It may have no fencing token, so
+    /// code that needs one must use `Strict`.
+    Singleton,
 }
 
 impl fmt::Display for Exclusivity {
@@ -203,7 +214,18 @@ impl fmt::Display for Exclusivity {
             Self::Available => f.write_str("available"),
             Self::Quorum { size } => write!(f, "quorum of {size}"),
             Self::Strict => f.write_str("strict"),
+            Self::Singleton => f.write_str("singleton"),
         }
+    }
+}
+
+/// The mode in which a stored singleton runs (R25). It is not part of what the user has specified, so all values are equal.
+#[derive(Debug, Clone, Copy, Default, Eq)]
+pub(crate) struct Resolution(pub(crate) Option<Exclusivity>);
+
+impl PartialEq for Resolution {
+    fn eq(&self, _other: &Self) -> bool {
+        true
     }
 }
 
@@ -425,6 +447,8 @@ pub struct ChildSpec {
     /// Labels for display and filtering. They do not affect placement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: Labels,
+    #[serde(skip)]
+    pub(crate) resolution: Resolution,
 }
 
 /// See [`ChildSpec::without_defaults`].
@@ -464,14 +488,25 @@ impl ChildSpec {
             placement: PlacementRules::default(),
             exclusivity: None,
             labels: Labels::new(),
+            resolution: Resolution::default(),
         }
     }
 
     /// Returns a view that serializes without default-valued fields, which shrinks a simple spec to
     /// a third. In self-describing formats such as JSON, it deserializes to the same spec.
     pub fn without_defaults(&self) -> impl Serialize {
-        let Self { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels } =
-            self;
+        let Self {
+            id,
+            kind,
+            args,
+            restart,
+            shutdown,
+            handover,
+            placement,
+            exclusivity,
+            labels,
+            resolution: _,
+        } = self;
         let exclusivity = *exclusivity;
         ShortSpec { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels }
     }
@@ -516,6 +551,17 @@ impl ChildSpec {
     pub fn label(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(label.into(), value.into());
         self
+    }
+
+    /// Returns the mode in which the child runs, or `None` if that is the scope's default.
+    ///
+    /// If the cluster has stored this spec, the result is the mode that [`Exclusivity::Singleton`] has resolved to.
+    pub fn resolved_exclusivity(&self) -> Option<Exclusivity> {
+        if self.is_singleton() { self.resolution.0.or(self.exclusivity) } else { self.exclusivity }
+    }
+
+    pub(crate) fn is_singleton(&self) -> bool {
+        self.exclusivity == Some(Exclusivity::Singleton)
     }
 
     pub(crate) fn eq_ignoring_labels(&self, other: &Self) -> bool {

@@ -269,7 +269,9 @@ fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError>
         spec = spec.require(label, value);
     }
     spec = args.placement.apply(spec);
-    if args.strict {
+    if args.singleton {
+        spec.exclusivity = Some(Exclusivity::Singleton);
+    } else if args.strict {
         spec.exclusivity = Some(Exclusivity::Strict);
     } else if let Some(size) = args.quorum {
         spec.exclusivity = Some(Exclusivity::Quorum { size });

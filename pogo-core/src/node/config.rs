@@ -13,6 +13,7 @@ use crate::{
 /// The settings of a node.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct Config {
     /// The kinds, labels and weight that this member publishes for placement.
     pub metadata: MemberMetadata,
@@ -64,6 +65,8 @@ pub struct Config {
     /// The kinds of entities that this member runs (R38).
     #[doc(hidden)]
     pub entities: BTreeMap<Kind, EntityMode>,
+    /// Whether `exclusivity` was `Singleton` until the first join resolved it.
+    pub(crate) has_resolved_default: bool,
     /// The version of Pogo that this member publishes. A simulated node has none, so a release changes no seed's run.
     pub(crate) pogo_version: Option<&'static str>,
 }
@@ -130,6 +133,7 @@ impl Default for Config {
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),
             entities: BTreeMap::new(),
+            has_resolved_default: false,
             pogo_version: None,
         }
     }
@@ -195,11 +199,30 @@ impl Config {
         entity: EntityMode,
         quorum: Option<NonZeroU32>,
     ) -> Option<Exclusivity> {
+        if self.is_singleton(entity.exclusivity) {
+            return Some(quorum.map_or(Exclusivity::Strict, |size| Exclusivity::Quorum { size }));
+        }
         let follows_backend = entity.consistency != Consistency::Available
             && self.exclusivity == Exclusivity::Available;
         let of_backend =
             quorum.filter(|_| follows_backend).map(|size| Exclusivity::Quorum { size });
         entity.exclusivity.or(of_backend)
+    }
+
+    /// Returns whether a new spec that names the mode `named` is that of a singleton.
+    pub(crate) fn is_singleton(&self, named: Option<Exclusivity>) -> bool {
+        let default =
+            if self.has_resolved_default { Exclusivity::Singleton } else { self.exclusivity };
+        named.unwrap_or(default) == Exclusivity::Singleton
+    }
+
+    /// Writes a default of `Singleton` into a new spec, because only a stored mode can change safely (R39).
+    pub(crate) fn with_default_mode(&self, spec: ChildSpec) -> ChildSpec {
+        if self.is_singleton(spec.exclusivity) {
+            spec.exclusivity(Exclusivity::Singleton)
+        } else {
+            spec
+        }
     }
 
     /// Returns whether a partition can fork the state of these entities.
@@ -209,7 +232,7 @@ impl Config {
     }
 
     pub(super) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
-        spec.exclusivity.unwrap_or(self.exclusivity)
+        spec.resolved_exclusivity().unwrap_or(self.exclusivity)
     }
 
     /// Returns what a child does if its checkpoint is missing (R9). A store makes a gated child linearizable in any mode.
@@ -221,6 +244,6 @@ impl Config {
     }
 
     pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
-        self.exclusivity_of(spec) == Exclusivity::Strict
+        matches!(self.exclusivity_of(spec), Exclusivity::Strict | Exclusivity::Singleton)
     }
 }

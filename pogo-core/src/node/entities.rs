@@ -107,7 +107,9 @@ impl Inspect<'_> {
         let backend = self.node().session.capabilities.as_ref().filter(|it| it.quorum_records)?;
         match self.mode_of_new(entity).unwrap_or_else(|| self.node().config.exclusivity) {
             Exclusivity::Quorum { size } => Some(size),
-            Exclusivity::Available | Exclusivity::Strict => backend.primary_side,
+            Exclusivity::Available | Exclusivity::Strict | Exclusivity::Singleton => {
+                backend.primary_side
+            }
         }
     }
 

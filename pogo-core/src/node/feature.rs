@@ -67,6 +67,8 @@ features! {
     EntityDelivery => "entity-delivery",
     /// Non-voters count towards no quorum, and existing entities follow the mode of their kind.
     Voters => "voters",
+    /// A child with `Exclusivity::Singleton` keeps that setting, and follows a change of the quorum.
+    Singletons => "singletons",
 }
 
 impl Feature {

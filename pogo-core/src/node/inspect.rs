@@ -53,7 +53,8 @@ pub struct ChildInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unhealthy: Option<String>,
     /// Why a starting child waits: the backend does not grant its claim (lock), or its checkpoint is missing.
-    /// A child also has a reason while it is paused only for a replacement of its state.
+    /// A child also has a reason while it is paused only for a replacement of its state, or pending because
+    /// only non-voters have its kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }
@@ -64,7 +65,7 @@ impl ChildInfo {
     /// Errors of calls and waits, the log and `pogo status` all show this text.
     pub fn wait_reason(&self) -> Option<String> {
         if let Status::Pending { why } = &self.status {
-            return Some(why.to_string());
+            return self.waits_for.clone().or_else(|| Some(why.to_string()));
         }
         self.waits_for.clone()
     }
@@ -273,7 +274,8 @@ impl fmt::Display for PendingReason {
                 write!(f, "waiting for members {have}/{want}")
             }
             Self::NoMemberOffersKind { kind } => {
-                write!(f, "no live member offers kind {kind:?}")
+                write!(f, "no live member offers kind {kind:?}: register it, or if it was removed, delete the child with `pogo stop` \
+                     or declare its set with an empty list")
             }
             Self::NoMemberHasLabel { label, value } => {
                 write!(f, "no live member has {label}={value}")

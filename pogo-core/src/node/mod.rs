@@ -44,6 +44,7 @@ mod send_queue;
 mod session;
 pub(crate) mod sets;
 mod signals;
+mod singletons;
 #[cfg(feature = "runtime")]
 pub(crate) mod snapshot;
 mod status_json;

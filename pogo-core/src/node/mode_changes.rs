@@ -1,4 +1,4 @@
-//! Finds the entities whose mode differs from that of their kind, and decides when they may change it (R39).
+//! Finds the entities and singletons whose mode is outdated, and decides when they may change it (R39).
 //!
 //! The rules are in `design/algorithm/entities.md`.
 //!
@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feature, Inspect, Node, Signal, child::Child};
+use super::{Feature, Inspect, Node, Signal, child::Child, table::modes::follows_quorum};
 use crate::{
     id::{ChildId, Kind},
     membership::{MemberStatus, Role},
@@ -23,7 +23,7 @@ pub(crate) fn signal(kind: &Kind, number: u64) -> Option<Signal> {
     Some(Signal { child: ChildId::new(format!("@mode/{kind}")).ok()?, number })
 }
 
-/// The entities of one kind that do not have the mode of that kind yet.
+/// The entities or singletons of one kind that do not have the mode of that kind yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ModeChange {
@@ -37,20 +37,33 @@ pub struct ModeChange {
     pub is_agreed: bool,
     /// Why no entity can change its mode now, if there is a reason.
     pub waits_for: Option<String>,
+    #[serde(skip)]
+    pub(crate) subject: Subject,
+}
+
+/// Which children of a kind change their mode.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// Those that calls have created. The members publish their mode.
+    #[default]
+    Entities,
+    /// The singletons. They follow the quorum in the voters' URLs.
+    Singletons,
 }
 
 impl std::fmt::Display for ModeChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { kind, remaining, .. } = self;
-        write!(f, "entities of the kind {kind:?} that still have their old mode: {remaining}")?;
+        write!(f, "children of the kind {kind:?} that still have their old mode: {remaining}")?;
         self.waits_for.as_ref().map_or(Ok(()), |reason| write!(f, "; {reason}"))
     }
 }
 
 impl Inspect<'_> {
-    /// Returns whether this member runs entities whose mode it names, or `None` before its first join.
+    /// Returns whether this member names a quorum or the mode of a kind, or `None` before its first join.
     pub(crate) fn names_modes(self) -> Option<bool> {
-        Some(!self.node().members.get(self.node().boot)?.record.as_ref()?.modes.is_empty())
+        let record = self.node().members.get(self.node().boot)?.record.as_ref()?;
+        Some(!record.modes.is_empty() || record.quorum.is_some())
     }
 
     /// Returns the changes of mode that are not complete.
@@ -58,9 +71,21 @@ impl Inspect<'_> {
         let mut changes = BTreeMap::new();
         let signals = self.signals();
         let records = self.node().members.iter().filter_map(|it| it.record.as_deref());
-        for (kind, mode) in records.flat_map(|it| &it.modes) {
+        let mut wanted: Vec<_> = records
+            .flat_map(|it| &it.modes)
+            .map(|(kind, mode)| (kind, Subject::Entities, *mode))
+            .collect();
+        for kind in self.node().children.modes.singletons().into_keys() {
+            let sizes = self.node().members.voters().filter_map(|it| it.record.as_ref()?.quorum);
+            wanted.extend(
+                sizes.map(|size| (kind, Subject::Singletons, Exclusivity::Quorum { size })),
+            );
+        }
+        for (kind, subject, mode) in wanted {
             if !changes.contains_key(kind) {
-                changes.extend(change_of(self.node(), kind, *mode, &signals).map(|it| (kind, it)));
+                changes.extend(
+                    change_of(self.node(), kind, subject, mode, &signals).map(|it| (kind, it)),
+                );
             }
         }
         changes.into_values().collect()
@@ -80,7 +105,7 @@ impl Inspect<'_> {
         ids: &[ChildId],
     ) -> Vec<Arc<ChildSpec>> {
         let node = self.node();
-        let current = change_of(node, &change.kind, change.mode, &[]);
+        let current = change_of(node, &change.kind, change.subject, change.mode, &[]);
         if current.is_none_or(|it| it.waits_for.is_some()) {
             return Vec::new();
         }
@@ -94,9 +119,9 @@ impl Inspect<'_> {
     pub(crate) fn runs_in_old_mode(self, id: &ChildId) -> bool {
         let Some(child) = self.node().children.get(id) else { return false };
         let local = child.local().filter(|it| it.is_instance());
-        local
-            .zip(child.live_spec())
-            .is_some_and(|(it, (spec, _))| it.spec().exclusivity != spec.exclusivity)
+        local.zip(child.live_spec()).is_some_and(|(it, (spec, _))| {
+            it.spec().resolved_exclusivity() != spec.resolved_exclusivity()
+        })
     }
 
     /// Returns the number of voters, including failed ones, if each has its own replica.
@@ -116,9 +141,12 @@ fn outdated_spec<'a>(
     change: &ModeChange,
 ) -> Option<&'a Arc<ChildSpec>> {
     let (spec, _) = child.live_spec()?;
-    let is_outdated = spec.kind == change.kind
-        && spec.exclusivity != Some(change.mode)
-        && child.activation().is_on_demand;
+    let is_subject = match change.subject {
+        Subject::Entities => child.activation().is_on_demand,
+        Subject::Singletons => follows_quorum(spec),
+    };
+    let is_outdated =
+        is_subject && spec.kind == change.kind && spec.resolved_exclusivity() != Some(change.mode);
     let is_mine =
         (child.owner() == Some(node.boot) || child.has_instance()) && !child.is_held_elsewhere();
     (is_outdated && is_mine).then_some(spec)
@@ -127,20 +155,28 @@ fn outdated_spec<'a>(
 fn change_of(
     node: &Node,
     kind: &Kind,
+    subject: Subject,
     mode: Exclusivity,
     signals: &[Signal],
 ) -> Option<ModeChange> {
-    let varies = signal(kind, VARIES).filter(|it| !signals.contains(it))?;
+    let varies = signal(kind, VARIES)
+        .filter(|it| subject == Subject::Singletons || !signals.contains(it))?;
     let in_progress: u64 =
         signals.iter().filter(|it| it.child == varies.child).map(|it| it.number).sum();
-    let outdated =
-        || node.children.modes.on_demand(kind).iter().filter(|(it, _)| *it != Some(mode));
+    let counts = match subject {
+        Subject::Entities => node.children.modes.on_demand(kind),
+        Subject::Singletons => node.children.modes.singletons().remove(kind)?,
+    };
+    let outdated = || counts.iter().filter(|(it, _)| *it != Some(mode));
     let remaining: usize = outdated().map(|(_, count)| count).sum();
     let remaining = remaining.max(usize::try_from(in_progress).unwrap_or(usize::MAX));
     if remaining == 0 {
         return None;
     }
-    let dissent = dissent(node, kind, mode);
+    let dissent = match subject {
+        Subject::Entities => dissent(node, kind, mode),
+        Subject::Singletons => dissenting_voter(node, mode),
+    };
     let obstacle = || {
         outdated().find_map(|(old, _)| obstacle(node, old.unwrap_or(node.config.exclusivity), mode))
     };
@@ -151,6 +187,7 @@ fn change_of(
         remaining,
         is_agreed,
         waits_for: dissent.or_else(obstacle),
+        subject,
     })
 }
 
@@ -164,6 +201,18 @@ fn dissent(node: &Node, kind: &Kind, mode: Exclusivity) -> Option<String> {
     let other = runners
         .find(|it| it.record.as_ref().is_some_and(|it| it.modes.get(kind) != Some(&mode)))?;
     Some(format!("the code or URL of the member {} names another mode", other.info.id.name))
+}
+
+/// Returns which member is not ready to run singletons in `mode`, if there is one.
+fn dissenting_voter(node: &Node, mode: Exclusivity) -> Option<String> {
+    if let Some(name) = node.members.lacking(Feature::Singletons).min() {
+        return Some(format!("the member {name} must be upgraded first"));
+    }
+    let other = node.members.voters().find(|voter| {
+        let Some(record) = &voter.record else { return false };
+        record.quorum.map(|size| Exclusivity::Quorum { size }) != Some(mode)
+    })?;
+    Some(format!("the URL of the member {} names another quorum", other.info.id.name))
 }
 
 /// Returns why it is not safe to change an entity from the mode `old` to `new`, if there is a reason.

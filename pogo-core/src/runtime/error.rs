@@ -147,6 +147,14 @@ pub enum StartError {
         /// The validation error.
         source: IdError,
     },
+    /// `Exclusivity::Singleton` is set, but the backend has neither claims nor a quorum.
+    #[error(
+        "singletons need a quorum on {backend}: add `quorum=N` to the URL (1 for a single member, 2 for three members)"
+    )]
+    SingletonNeedsQuorum {
+        /// The backend's name.
+        backend: &'static str,
+    },
 }
 
 impl fmt::Debug for StartError {

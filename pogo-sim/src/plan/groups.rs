@@ -3,10 +3,10 @@
 
 use pogo_core::{
     id::{ChildId, MemberName},
-    spec::ChildSpec,
+    spec::{ChildSpec, Exclusivity},
 };
 
-use super::Options;
+use super::{BackendKind, Options};
 
 /// The member label that holds the zone.
 pub(crate) const ZONE: &str = "zone";
@@ -53,8 +53,15 @@ impl Options {
         self.max_load.is_some() || !matches!(self.rule_of(child), None | Some(Rule::Prefer(_)))
     }
 
-    /// Adds the child's placement rule to its spec.
-    pub(crate) fn with_rule(&self, spec: ChildSpec) -> ChildSpec {
+    /// Adds the child's placement rule to its spec, and applies the option `singletons`.
+    pub(crate) fn with_rule(&self, mut spec: ChildSpec) -> ChildSpec {
+        let resolved = match self.backend {
+            BackendKind::Gossip => self.quorum.map(|size| Exclusivity::Quorum { size }),
+            BackendKind::Hub | BackendKind::Store => Some(Exclusivity::Strict),
+        };
+        if self.singletons && resolved == Some(spec.exclusivity.unwrap_or(self.mode)) {
+            spec.exclusivity = Some(Exclusivity::Singleton);
+        }
         match self.rule_of(&spec.id) {
             Some(Rule::Spread(group)) => spec.spread(format!("members-{group}")),
             Some(Rule::SpreadByZone(group)) => spec.spread_by(format!("zones-{group}"), ZONE),

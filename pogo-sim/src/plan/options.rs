@@ -131,6 +131,8 @@ options! {
     quiet: Duration = Duration::from_secs(10), "quiet";
     /// The quorum size of the backend, as with `quorum=N` in its URL (gossip only). Entities use it.
     quorum: Option<NonZeroU32> = None, "quorum";
+    /// Whether a spec names `Singleton` instead of the mode to which that resolves.
+    singletons: bool = false, "singletons";
     /// How long the real children of a process run before its node does, when a pause ends.
     thaw_lag: Duration = Duration::ZERO, "thaw-lag";
 }

@@ -35,7 +35,7 @@ impl World {
         let now = up.clock.local_time(self.now);
         let decided = inspect.taken(&start.child).map(|at| now.since(at)).unwrap_or_default();
         let plan = ChildPlan::of_spec(&start.spec);
-        let exclusivity = start.spec.exclusivity.unwrap_or(self.options.mode);
+        let exclusivity = start.spec.resolved_exclusivity().unwrap_or(self.options.mode);
         let kind = start.spec.kind.clone();
         // The specs and state of real children are user-defined, so the simulator cannot check
         // them.

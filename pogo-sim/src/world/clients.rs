@@ -154,6 +154,7 @@ impl Action {
                 Request::Restart(child)
                 | Request::Pause(child)
                 | Request::Resume(child)
+                | Request::SwitchMode(child, _)
                 | Request::Hold(child, _)
                 | Request::Release(child, _),
             ) => Some(child),

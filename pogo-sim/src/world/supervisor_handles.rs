@@ -227,7 +227,9 @@ impl World {
             Request::Terminate(id) => vec![Action::Terminate(id.clone())],
             Request::TerminateMany(ids) => ids.iter().cloned().map(Action::Terminate).collect(),
             // Neither a hold nor its release decides whether the child is paused in steady state.
-            Request::Restart(id) | Request::Release(id, _) => vec![Action::Restart(id.clone())],
+            Request::Restart(id) | Request::Release(id, _) | Request::SwitchMode(id, _) => {
+                vec![Action::Restart(id.clone())]
+            }
             Request::Hold(id, _) => {
                 self.observe(&crate::observation::Observation::PauseRequested(id.clone()));
                 vec![Action::Restart(id.clone())]

@@ -187,7 +187,7 @@ impl Balance<'_> {
     /// the claim drops the child, and forwarding it again would loop until the claim expires.
     fn lacks_claim(self, child: &Child) -> bool {
         child.live_spec().is_some_and(|(spec, _)| {
-            spec.exclusivity.unwrap_or(self.cluster.exclusivity) == Exclusivity::Strict
+            spec.resolved_exclusivity().unwrap_or(self.cluster.exclusivity) == Exclusivity::Strict
         }) && child.detail().claim.token().is_none()
             && child.reports().all(|seen| seen.report.token.is_none())
     }
@@ -217,7 +217,7 @@ impl Balance<'_> {
         let Some(((spec, _), local)) = child.live_spec().zip(child.local()) else { return false };
         self.sticky_owner(child) == Some(self.cluster.me)
             && !child.is_held_elsewhere()
-            && (spec.exclusivity, &spec.placement)
-                == (local.spec().exclusivity, &local.spec().placement)
+            && (spec.resolved_exclusivity(), &spec.placement)
+                == (local.spec().resolved_exclusivity(), &local.spec().placement)
     }
 }

@@ -4,6 +4,7 @@ use super::members::{Member, Members};
 use crate::{
     id::{BootId, MemberName},
     node::Feature,
+    spec::{ChildSpec, Exclusivity},
 };
 
 impl Member {
@@ -31,6 +32,18 @@ impl Members {
     /// Returns whether no live member is known to lack `feature`.
     pub(in crate::node) fn all_support(&self, feature: Feature) -> bool {
         self.lacking(feature).next().is_none()
+    }
+
+    /// Returns whether `stored` is the spec `wanted`. If an older release rewrites a singleton, only the resolved mode
+    /// remains. Restoring the setting each time would keep restarting the child (R25).
+    pub(in crate::node) fn is_same_spec(&self, stored: &ChildSpec, wanted: &ChildSpec) -> bool {
+        let may_have_lost_setting = wanted.is_singleton()
+            && matches!(stored.exclusivity, Some(Exclusivity::Strict | Exclusivity::Quorum { .. }))
+            && !self.all_support(Feature::Singletons);
+        if may_have_lost_setting {
+            return stored.clone().exclusivity(Exclusivity::Singleton) == *wanted;
+        }
+        stored == wanted
     }
 
     /// Returns whether a member takes rejections into account when it computes owners.

@@ -606,7 +606,7 @@ impl Members {
 }
 
 fn needs_quorum(spec: &ChildSpec, default_mode: Exclusivity) -> bool {
-    matches!(spec.exclusivity.unwrap_or(default_mode), Exclusivity::Quorum { .. })
+    matches!(spec.resolved_exclusivity().unwrap_or(default_mode), Exclusivity::Quorum { .. })
 }
 
 /// Appends a length-prefixed string, so that adjacent strings hash unambiguously.

@@ -147,7 +147,10 @@ fn plan_unwanted(local: &Local, context: &PlanContext<'_>) -> Step {
 fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     match local.phase() {
         Phase::Starting { .. } | Phase::Running { .. } => {
-            let same_spec = child.live_spec().is_some_and(|(spec, _)| **spec == **local.spec());
+            let same_spec = child.live_spec().is_some_and(|(spec, _)| {
+                **spec == **local.spec()
+                    && spec.resolved_exclusivity() == local.spec().resolved_exclusivity()
+            });
             Step::Stop(if same_spec { StopCause::RestartAsked } else { StopCause::Replaced })
         }
         Phase::Ended { .. } => Step::Conclude,

@@ -203,6 +203,9 @@ impl Desired {
     /// (R3). Fields that do not affect a run are ignored, and a copy equals its original (R33).
     pub(in crate::node) fn has_same_value(&self, next: &Self) -> bool {
         let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
+        if old.spec.resolved_exclusivity() != new.spec.resolved_exclusivity() {
+            return false;
+        }
         // A pause or resume is a copy too, unless it changes the suspension (R32).
         let is_copy = next.declaration().is_some_and(|it| it.is_copy)
             || (new.over == Some(self.version)
@@ -240,6 +243,7 @@ impl Desired {
             && self.spec().is_some()
             && new.restarts_asked == old.restarts_asked
             && new.spec.eq_ignoring_labels(&old.spec)
+            && new.spec.resolved_exclusivity() == old.spec.resolved_exclusivity()
     }
 
     /// Returns the process that reserved a temporary child's single start (R5).

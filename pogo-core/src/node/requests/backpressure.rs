@@ -52,9 +52,11 @@ fn bytes_of(change: &Change) -> usize {
         Change::Start { spec, .. } | Change::Check { spec, .. } | Change::Declare { spec, .. } => {
             spec.args.as_json().len().max(MIN_CHANGE_BYTES)
         }
-        Change::Terminate | Change::Prune(_) | Change::Restart | Change::Transition(_) => {
-            MIN_CHANGE_BYTES
-        }
+        Change::Terminate
+        | Change::Prune(_)
+        | Change::Restart
+        | Change::SwitchMode(_)
+        | Change::Transition(_) => MIN_CHANGE_BYTES,
     }
 }
 

@@ -13,10 +13,11 @@ use crate::{
         child::Child,
         register::{self, Desired, Intent, Transition, Writer},
         send_queue::{ChangeId, Lookup, Purpose},
+        singletons,
         wire::{SpecRecord, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
-    spec::{ChildSpec, SpecError},
+    spec::{ChildSpec, Resolution, SpecError},
 };
 
 /// The next step of a change.
@@ -108,7 +109,7 @@ impl Node {
     /// acknowledged, or the other replicas have failed. "Already present" or "not found" would then
     /// not be durable (R3).
     fn next_durable_step(&self, open: &OpenChange) -> Next {
-        let next = self.next_step(open);
+        let next = self.with_resolved_mode(&open.change, self.next_step(open));
         let Next::Finish(reply) = &next else { return next };
         if self.session.has_compare_and_set() || !confirms_state(&open.change, reply) {
             return next;
@@ -125,6 +126,19 @@ impl Node {
         let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));
         let unshared = known.filter(|stamp| open.shared < Some(*stamp));
         unshared.and_then(|_| self.children.spec_record(&open.id.child)).map_or(next, Next::Repeat)
+    }
+
+    /// Resolves a singleton just before its write. The members and the child's record may have changed since the request.
+    fn with_resolved_mode(&self, change: &Change, next: Next) -> Next {
+        let Next::Write(Some(spec)) = &next else { return next };
+        if !spec.is_singleton() || matches!(change, Change::SwitchMode(_) | Change::Transition(_)) {
+            return next;
+        }
+        match singletons::resolve(self, ChildSpec::clone(spec)) {
+            Ok(spec) => Next::Write(Some(Arc::new(spec))),
+            Err(_) if matches!(change, Change::Restart) => next,
+            Err(refusal) => Next::Finish(Reply::Started(vec![Err(refusal)])),
+        }
     }
 
     pub(super) fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
@@ -185,7 +199,15 @@ impl Node {
             (Change::Terminate | Change::Restart, None) if open.found.is_none() => Next::Read,
             (Change::Terminate, None) => Next::Finish(Reply::Terminated(Ok(Terminated::NotFound))),
             (Change::Restart, Some(spec)) => Next::Write(Some(Arc::clone(spec))),
-            (Change::Restart, None) => Next::Finish(Reply::Restarted(Ok(false))),
+            (Change::SwitchMode(mode), Some(spec))
+                if spec.is_singleton() && spec.resolved_exclusivity() != Some(*mode) =>
+            {
+                let resolution = Resolution(Some(*mode));
+                Next::Write(Some(Arc::new(ChildSpec { resolution, ..ChildSpec::clone(spec) })))
+            }
+            (Change::Restart, None) | (Change::SwitchMode(_), _) => {
+                Next::Finish(Reply::Restarted(Ok(false)))
+            }
         }
     }
 
@@ -200,7 +222,7 @@ impl Node {
     ) -> Next {
         let finish = |result| Next::Finish(Reply::Started(vec![result]));
         let write = || Next::Write(Some(Arc::clone(spec)));
-        let same = present.is_some_and(|present| present == spec);
+        let same = present.is_some_and(|present| self.members.is_same_spec(present, spec));
         let info = || self.child_info(&spec.id);
         match mode {
             StartMode::Initial if known => match info() {
@@ -364,7 +386,9 @@ impl Node {
                 return self.emit_event(Event::bug("a read-only check wrote a record"));
             }
             Change::Terminate | Change::Prune(_) => Reply::Terminated(Ok(Terminated::Accepted)),
-            Change::Restart | Change::Transition(_) => Reply::Restarted(Ok(true)),
+            Change::Restart | Change::Transition(_) | Change::SwitchMode(_) => {
+                Reply::Restarted(Ok(true))
+            }
         };
         if self.has_lost_to_older_list(id, stamp) {
             return self.on_change_read(id, self.known_stamp(&id.child));
@@ -433,6 +457,7 @@ fn intent_of<'a>(change: &'a Change, spec: Option<&'a Arc<ChildSpec>>) -> Intent
             StartMode::Replace => register::Put::Replace,
         },
         Change::Declare { list, .. } => register::Put::Declare(list),
+        Change::SwitchMode(_) => register::Put::Replace,
         Change::Restart => register::Put::Restart,
         Change::Transition(transition) => register::Put::Transition(*transition),
     };
@@ -464,6 +489,7 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
             | Change::Prune(_)
             | Change::Terminate
             | Change::Restart
+            | Change::SwitchMode(_)
             | Change::Transition(_),
             _,
         ) => false,

@@ -19,7 +19,7 @@ use crate::{
         wire::{Declaration, DrainOrder, SpecRecord},
     },
     record::{Stamp, Version},
-    spec::ChildSpec,
+    spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
 
@@ -122,6 +122,8 @@ pub(super) enum Change {
     Terminate,
     Restart,
     Transition(Transition),
+    /// Changes the resolved mode of a singleton (R39).
+    SwitchMode(Exclusivity),
 }
 
 impl Change {
@@ -132,7 +134,9 @@ impl Change {
                 Reply::Started(vec![Err(error.into())])
             }
             Self::Terminate | Self::Prune(_) => Reply::Terminated(Err(error)),
-            Self::Restart | Self::Transition(_) => Reply::Restarted(Err(error)),
+            Self::Restart | Self::SwitchMode(_) | Self::Transition(_) => {
+                Reply::Restarted(Err(error))
+            }
         }
     }
 }

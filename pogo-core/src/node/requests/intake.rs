@@ -10,7 +10,7 @@ use crate::{
     membership::Guarantee,
     node::{
         Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
-        is_long_enough_a_lease, register::Transition, send_queue::ChangeId,
+        is_long_enough_a_lease, register::Transition, send_queue::ChangeId, singletons,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -50,6 +50,7 @@ impl Node {
                 self.ask_for_echoes(&kind);
                 self.emit(Output::Reply(request, Reply::Member(Ok(()))));
             }
+            Request::SwitchMode(id, mode) => self.open_one(request, id, Change::SwitchMode(mode)),
             Request::Activate { id, spec } => self.on_wake(request, id, spec),
             Request::List(step) => self.on_list_request(request, step),
             Request::Cordon(name) => self.on_cordon(request, name, true),
@@ -72,6 +73,7 @@ impl Node {
             | Request::Resume(_)
             | Request::Hold(..)
             | Request::Release(..)
+            | Request::SwitchMode(..)
             | Request::Activate { .. } => Reply::Restarted(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);
@@ -155,6 +157,7 @@ impl Node {
         spec: ChildSpec,
         first: bool,
     ) -> Result<ChildSpec, StartChildError> {
+        let spec = singletons::resolve(self, self.config.with_default_mode(spec))?;
         spec.validate()?;
         if !first {
             return Err(StartChildError::Duplicate { id: spec.id });
@@ -164,7 +167,9 @@ impl Node {
         let (wanted, limitation) = match exclusivity {
             Exclusivity::Available => return Ok(spec),
             Exclusivity::Quorum { .. } => ("a quorum", self.quorum_limitation()),
-            Exclusivity::Strict => ("strict exclusivity", self.strict_limitation()),
+            Exclusivity::Strict | Exclusivity::Singleton => {
+                ("strict exclusivity", self.strict_limitation())
+            }
         };
         match limitation {
             Some(backend) => Err(StartChildError::Unsupported { id: spec.id, wanted, backend }),
@@ -190,7 +195,7 @@ impl Node {
         };
         if claims < required {
             let opt_in = if claims == Guarantee::BestEffort {
-                ", or set `accept_best_effort_claims`"
+                ", or set `accept_best_effort_claims`, or on PostgreSQL `lossless=yes`"
             } else {
                 ""
             };

@@ -10,7 +10,7 @@ use crate::{
     membership::Health,
     mutant::is_mutated,
     node::{
-        ChildInfo, Ending, Event, FailedChild, KindCounts, Listing, MemberView, Node,
+        ChildInfo, Ending, Event, Exclusion, FailedChild, KindCounts, Listing, MemberView, Node,
         PendingReason, Status, StuckWrites, View,
         child::{Child, Local, StopCause},
         holds::STATE_IS_BEING_REPLACED,
@@ -22,6 +22,10 @@ use crate::{
     spec::ChildSpec,
     time::Timestamp,
 };
+
+/// Refines `NoMemberAvailable`. A further [`PendingReason`] would keep older clients from reading a listing.
+const ONLY_NON_VOTERS: &str = "it needs a quorum, but only non-voters have its kind: register the kind on the voters, or use \
+                               a store";
 
 /// Read-only access to a node's state.
 #[derive(Debug, Clone, Copy)]
@@ -242,6 +246,8 @@ impl<'a> Inspect<'a> {
         self,
         spec: &ChildSpec,
     ) -> Result<Vec<MemberName>, PendingReason> {
+        let resolved = self.0.check_spec(spec.clone(), true);
+        let spec = resolved.as_ref().unwrap_or(spec);
         let members = self.0.members.iter().filter(|it| it.info.metadata.weight > 0);
         let members = members.filter(|it| it.mismatch(spec).is_none());
         let names: Vec<_> = members.map(|it| it.info.id.name.clone()).collect();
@@ -425,7 +431,8 @@ impl Node {
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
                 .and_then(|it| it.failure().cloned())
-                .or_else(|| child.activation().held_by.map(|_| STATE_IS_BEING_REPLACED.to_owned())),
+                .or_else(|| child.activation().held_by.map(|_| STATE_IS_BEING_REPLACED.to_owned()))
+                .or_else(|| self.lacks_voter(child, spec).then(|| ONLY_NON_VOTERS.to_owned())),
         };
         if let Some(local) = mine {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
@@ -449,6 +456,16 @@ impl Node {
             ));
         };
         Some(info(self.members.name(best.by), status_of(&best.report), Some(&best.report)))
+    }
+
+    /// Returns whether a child is pending because the members that have its kind do not vote.
+    fn lacks_voter(&self, child: &Child, spec: &ChildSpec) -> bool {
+        if child.owner().is_some() || !child.is_pending() {
+            return false;
+        }
+        let mut offering = self.members.iter().filter(|it| it.offers(&spec.kind)).peekable();
+        offering.peek().is_some()
+            && offering.all(|it| it.mismatch(spec) == Some(Exclusion::NonVoter))
     }
 
     /// Returns why a child has no instance yet.

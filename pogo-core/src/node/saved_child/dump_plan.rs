@@ -60,14 +60,14 @@ impl DumpPlan {
         }
         let spec = child.runnable_spec()?;
         let kind = &spec.kind;
-        match spec.exclusivity.unwrap_or(self.default_mode) {
+        match spec.resolved_exclusivity().unwrap_or(self.default_mode) {
             Exclusivity::Available => Some(format!(
                 "the entities of the kind {kind:?} can fork, because they have no quorum"
             )),
             Exclusivity::Quorum { size } if self.quorum.is_some_and(|it| it != size) => Some(
                 format!("the entities of the kind {kind:?} have another quorum than the cluster"),
             ),
-            Exclusivity::Quorum { .. } | Exclusivity::Strict => None,
+            Exclusivity::Quorum { .. } | Exclusivity::Strict | Exclusivity::Singleton => None,
         }
     }
 }

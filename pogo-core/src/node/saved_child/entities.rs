@@ -17,7 +17,7 @@ use crate::{
         wire::{Encoding, SpecRecord, Suspension},
     },
     record::Record,
-    spec::{ChildSpec, Exclusivity},
+    spec::{ChildSpec, Exclusivity, Resolution},
 };
 
 pub(in crate::node) const CHECKPOINT_PREFIX: &[u8] = br#"{"entity_format":"#;
@@ -71,14 +71,23 @@ pub(crate) fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
     value.activation.is_on_demand.then_some(value.spec)
 }
 
-/// Returns the spec record with another `mode`, and paused if `pause` is set.
+/// Returns the resolved mode in the record of a singleton that has not ended.
+pub(crate) fn singleton_mode(record: &Record) -> Option<Exclusivity> {
+    let spec = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?.spec;
+    spec.resolved_exclusivity().filter(|_| spec.is_singleton())
+}
+
+/// Returns the spec record with another `mode`, and paused if `pause` is set. A singleton runs in the mode `resolved`.
 pub(crate) fn adapted_spec(
     record: &Record,
     mode: Option<Exclusivity>,
+    resolved: Option<Exclusivity>,
     pause: bool,
 ) -> Option<Record> {
     changed_spec(record, |value| {
-        Arc::make_mut(&mut value.spec).exclusivity = mode;
+        let spec = Arc::make_mut(&mut value.spec);
+        spec.exclusivity = mode;
+        spec.resolution = Resolution(resolved);
         if pause {
             value.activation = Transition::Pause.apply(value.activation);
         }
@@ -101,7 +110,9 @@ fn changed_spec(record: &Record, change: impl FnOnce(&mut SpecRecord)) -> Option
     let current = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?;
     let mut changed = current.clone();
     change(&mut changed);
-    if changed == current {
+    if changed == current
+        && changed.spec.resolved_exclusivity() == current.spec.resolved_exclusivity()
+    {
         return None;
     }
     let value = changed.write(Encoding::Short).ok()?;

@@ -7,13 +7,14 @@ use crate::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
-        takeover,
+        singletons, takeover,
     },
     spec::{ChildSpec, Exclusivity},
 };
 
 impl Node {
     pub(in crate::node) fn on_joined(&mut self, me: MemberId, capabilities: Capabilities) {
+        singletons::resolve_default(self, &capabilities);
         self.session.me = Some(me);
         self.notify_takeover(takeover::Event::SessionBegan {
             ttl: capabilities.lease_ttl,
@@ -164,7 +165,7 @@ impl Node {
         let is_over = |spec: &ChildSpec| match self.config.exclusivity_of(spec) {
             Exclusivity::Available => false,
             Exclusivity::Quorum { .. } => self.session.is_evicted_by_store,
-            Exclusivity::Strict => true,
+            Exclusivity::Strict | Exclusivity::Singleton => true,
         };
         let over: Vec<ChildId> = self
             .children

@@ -94,7 +94,7 @@ impl<'a> Stored<'a> {
         if let Some(set) = set.filter(|set| list.set.as_ref().is_some_and(|it| it != *set)) {
             return Err(StartChildError::InOtherSet { id: spec.id.clone(), set: set.clone() });
         }
-        if **stored != *spec {
+        if !self.members.is_same_spec(stored, spec) {
             return Ok(self
                 .relabelled_finished_job(spec)
                 .map_or(Action::Replace, |_| Action::Keep));

@@ -16,6 +16,7 @@ pub(crate) use super::saved_child::{
     dump_plan::{DumpPlan, SavedKey, is_cordon},
     entities::{
         SavedEntity, adapted_spec, held_spec, is_entity_state, on_demand_spec, released_spec,
+        singleton_mode,
     },
     is_runnable, state_json,
 };

@@ -3,7 +3,7 @@
 mod census;
 mod columns;
 mod forks;
-mod modes;
+pub(in crate::node) mod modes;
 mod rows;
 
 pub(in crate::node) use self::{census::Class, forks::ForkTable, rows::PREFETCH_BATCH};

@@ -2,22 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use crate::{id::Kind, node::child::Child, spec::Exclusivity};
+use crate::{
+    id::Kind,
+    node::child::Child,
+    spec::{ChildSpec, Exclusivity, Restart},
+};
 
-/// The mode that a spec names, and the child's kind if a call has created it.
-pub(super) type Class = (Option<Kind>, Option<Exclusivity>);
+/// The children that change their mode together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Group {
+    kind: Kind,
+    is_on_demand: bool,
+    follows_quorum: bool,
+}
+
+/// A child's group, and the mode that its spec names.
+pub(super) type Class = (Group, Option<Exclusivity>);
+
+/// Returns whether the child is a singleton whose mode can change. A temporary child would run twice (R5).
+pub(in crate::node) fn follows_quorum(spec: &ChildSpec) -> bool {
+    spec.is_singleton() && spec.restart != Restart::Temporary
+}
 
 /// Returns the class of a child, or `None` if it is not counted.
 pub(super) fn class_of(child: &Child) -> Option<Class> {
     let (spec, _) = child.live_spec()?;
-    let kind = child.activation().is_on_demand.then(|| spec.kind.clone());
-    (kind.is_some() || spec.exclusivity.is_some()).then_some((kind, spec.exclusivity))
+    let is_on_demand = child.activation().is_on_demand;
+    (is_on_demand || spec.exclusivity.is_some()).then(|| {
+        let group =
+            Group { kind: spec.kind.clone(), is_on_demand, follows_quorum: follows_quorum(spec) };
+        (group, spec.resolved_exclusivity())
+    })
 }
 
 type Counts = Vec<(Option<Exclusivity>, usize)>;
 
 #[derive(Debug, Clone, Default)]
-pub(in crate::node) struct ModeCounts(BTreeMap<Option<Kind>, Counts>);
+pub(in crate::node) struct ModeCounts(BTreeMap<Group, Counts>);
 
 impl ModeCounts {
     pub(super) fn replace(&mut self, old: Option<Class>, new: Option<Class>) {
@@ -25,8 +46,8 @@ impl ModeCounts {
             return;
         }
         for (class, change) in [(old, -1), (new, 1)] {
-            let Some((kind, mode)) = class else { continue };
-            let counts = self.0.entry(kind).or_default();
+            let Some((group, mode)) = class else { continue };
+            let counts = self.0.entry(group).or_default();
             match counts.iter_mut().find(|(it, _)| *it == mode) {
                 Some((_, count)) => *count = count.saturating_add_signed(change),
                 None => counts.push((mode, 1)),
@@ -42,7 +63,18 @@ impl ModeCounts {
 
     /// Returns the modes of the children of `kind` that calls have created, each with its count.
     #[cfg(feature = "runtime")]
-    pub(in crate::node) fn on_demand(&self, kind: &Kind) -> &[(Option<Exclusivity>, usize)] {
-        self.0.get(&Some(kind.clone())).map_or(&[], Vec::as_slice)
+    pub(in crate::node) fn on_demand(&self, kind: &Kind) -> Counts {
+        let groups = self.0.iter().filter(|(it, _)| it.is_on_demand && it.kind == *kind);
+        groups.flat_map(|(_, counts)| counts).copied().collect()
+    }
+
+    /// Returns the modes of the singletons of each kind, each with its count.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn singletons(&self) -> BTreeMap<&Kind, Counts> {
+        let mut by_kind = BTreeMap::<_, Counts>::new();
+        for (group, counts) in self.0.iter().filter(|(it, _)| it.follows_quorum) {
+            by_kind.entry(&group.kind).or_default().extend(counts);
+        }
+        by_kind
     }
 }

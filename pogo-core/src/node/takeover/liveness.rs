@@ -148,7 +148,7 @@ pub(in crate::node) fn requirement(
     match exclusivity {
         Exclusivity::Available => None,
         Exclusivity::Quorum { size } => Some(Requirement::Quorum { size }),
-        Exclusivity::Strict => {
+        Exclusivity::Strict | Exclusivity::Singleton => {
             let ttl = ttl?;
             Some(Requirement::Lease { budget: grace(shutdown).min(ttl / 5) + KILL })
         }

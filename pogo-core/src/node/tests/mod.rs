@@ -39,6 +39,7 @@ mod safe_stops;
 mod sets;
 mod signals;
 mod stalls;
+mod singletons;
 mod starting;
 mod state_loss;
 mod stopping;

@@ -15,7 +15,7 @@ use crate::{
     id::{Generation, MemberName},
     placement::rules::SoftRules,
     record::Version,
-    spec::{ChildSpec, may_be_misread},
+    spec::{ChildSpec, Exclusivity, Resolution, may_be_misread},
 };
 
 /// The fixed JSON before a spec's id, kind and arguments.
@@ -167,6 +167,10 @@ impl SpecRecord {
         let mut spec = Cow::Borrowed(&**spec);
         let has_soft_rules = spec.placement.soft.is_some();
         let balancing = if has_soft_rules { spec.to_mut().placement.soft.take() } else { None };
+        let is_singleton = spec.is_singleton();
+        if is_singleton {
+            spec.to_mut().exclusivity = spec.resolved_exclusivity();
+        }
         match encoding {
             Encoding::Short => to_json(&Short {
                 generation,
@@ -180,6 +184,7 @@ impl SpecRecord {
                 completion: completion.clone(),
                 spec: spec.without_defaults(),
                 balancing,
+                is_singleton,
             }),
             Encoding::Full => to_json(self),
         }
@@ -241,6 +246,9 @@ struct Short<S> {
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     balancing: Option<Box<SoftRules>>,
+    /// Whether the spec's mode was resolved from `Singleton`, which 0.5.0 cannot decode.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_singleton: bool,
 }
 
 impl From<Short<ChildSpec>> for SpecRecord {
@@ -257,8 +265,12 @@ impl From<Short<ChildSpec>> for SpecRecord {
             completion,
             mut spec,
             balancing,
+            is_singleton,
         } = value;
         spec.placement.soft = balancing.or(spec.placement.soft);
+        if is_singleton {
+            spec.resolution = Resolution(spec.exclusivity.replace(Exclusivity::Singleton));
+        }
         Self {
             generation,
             restarts_asked,
@@ -311,7 +323,7 @@ mod tests {
     use crate::{
         id::{BootId, ChildId, Kind},
         node::wire::tests::nested,
-        spec::{Args, Exclusivity, Handover, Restart, Shutdown, limits},
+        spec::{Args, Handover, Restart, Shutdown, limits},
     };
 
     fn spec_records() -> Vec<SpecRecord> {
@@ -383,6 +395,15 @@ mod tests {
         let text = r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":1},"balancing":{"colocate":"g"}}"#;
         let record = SpecRecord::read(text.as_bytes()).unwrap();
         assert_eq!(record.spec.placement.colocate(), Some("g"));
+        assert_eq!(record.write(Encoding::Short).unwrap(), text);
+    }
+
+    #[test]
+    fn singleton_is_stored_as_a_mode_that_earlier_releases_know() {
+        let text = r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":1,"exclusivity":"strict"},"is-singleton":true}"#;
+        let record = SpecRecord::read(text.as_bytes()).unwrap();
+        assert_eq!(record.spec.exclusivity, Some(Exclusivity::Singleton));
+        assert_eq!(record.spec.resolved_exclusivity(), Some(Exclusivity::Strict));
         assert_eq!(record.write(Encoding::Short).unwrap(), text);
     }
 

@@ -340,6 +340,8 @@ impl<B: Backends> Builder<B> {
 /// # Prevent duplicate instances
 impl<B: Backends> Builder<B> {
     /// Sets the exclusivity of children whose spec does not set one. Defaults to `Available`.
+    ///
+    /// [`Exclusivity::Singleton`] prevents duplicates on every backend. This member writes it into the specs that it stores.
     pub const fn exclusivity(mut self, exclusivity: Exclusivity) -> Self {
         self.config.exclusivity = exclusivity;
         self
@@ -651,7 +653,7 @@ impl<B: Backends> Builder<B> {
         let mut sets = Vec::new();
         let mut seen = BTreeSet::new();
         for (name, specs) in std::mem::take(&mut self.sets) {
-            let set = DeclaredSet::new(&name, specs, kinds, self.config.exclusivity, &mut seen)?;
+            let set = DeclaredSet::new(&name, specs, kinds, &self.config, &mut seen)?;
             self.config.declared_lists.insert(set.name.clone(), set.digest);
             sets.push(Arc::new(set));
         }
@@ -711,8 +713,20 @@ impl<B: Backends> Builder<B> {
         }
         let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
         let wanted = std::iter::once(self.config.exclusivity)
-            .chain(children.filter_map(|child| child.exclusivity));
+            .chain(children.filter_map(|child| child.exclusivity))
+            .chain(
+                self.config
+                    .entities
+                    .values()
+                    .filter_map(|it| it.exclusivity)
+                    .filter(|it| *it == Exclusivity::Singleton),
+            );
         for exclusivity in wanted {
+            let exclusivity = match (exclusivity, capabilities.quorum) {
+                (Exclusivity::Singleton, Some(size)) => Exclusivity::Quorum { size },
+                (Exclusivity::Singleton, None) if claims != Guarantee::None => Exclusivity::Strict,
+                (other, _) => other,
+            };
             match (exclusivity, capabilities.lease_ttl) {
                 (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !capabilities.contacts => {
                     return Err(StartError::QuorumNotOffered { backend });
@@ -722,6 +736,9 @@ impl<B: Backends> Builder<B> {
                 }
                 (Exclusivity::Strict, Some(ttl)) if !is_long_enough_a_lease(ttl) => {
                     return Err(StartError::LeaseTooShort { backend, ttl });
+                }
+                (Exclusivity::Singleton, _) => {
+                    return Err(StartError::SingletonNeedsQuorum { backend });
                 }
                 (Exclusivity::Available | Exclusivity::Quorum { .. } | Exclusivity::Strict, _) => {}
             }

@@ -94,7 +94,7 @@ impl Dispatcher {
             }
             Command::WakeEntity(mut spec, entity, reply) => {
                 let mode = inspect.mode_of_new(entity);
-                if mode != spec.exclusivity {
+                if mode != spec.exclusivity && !inspect.is_singleton(spec.exclusivity) {
                     Arc::make_mut(&mut spec).exclusivity = mode;
                 }
                 let request = Request::Activate { id: spec.id.clone(), spec: Some(spec) };

@@ -44,7 +44,8 @@ impl QuorumFences {
 
     /// Returns the fence for a run of `spec`, if it needs a quorum.
     pub(in crate::runtime) fn fence(&self, spec: &ChildSpec) -> Option<Fence> {
-        let Exclusivity::Quorum { size } = spec.exclusivity.unwrap_or(self.default_mode) else {
+        let Exclusivity::Quorum { size } = spec.resolved_exclusivity().unwrap_or(self.default_mode)
+        else {
             return None;
         };
         let quorum = Arc::clone(self.quorums.get(&size)?);

@@ -145,7 +145,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     for set in &inner.declared {
         tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
     }
-    if !plan.config.entities.is_empty() {
+    if !plan.config.entities.is_empty() || capabilities.quorum.is_some() {
         // The task calls `Entity::configure`, and application code must not run on this thread (R24).
         runs.runtime().spawn(mode_changes::maintain(supervisor.clone()));
     }

@@ -1,4 +1,4 @@
-//! Gives existing entities the mode of their kind, once all members agree on it (R39).
+//! Gives existing entities the mode of their kind, and singletons the quorum of the voters, once all members agree on it (R39).
 //!
 //! Each member changes the entities that it runs or owns, a batch at a time. Replacing a spec restarts a running entity
 //! in the new mode, and leaves an idle or paused one as it is.
@@ -10,14 +10,16 @@
 
 use std::{error::Error, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
+
 use crate::{
     LOG,
     id::ChildId,
     invisible::Escaped,
     membership::{Answer, Expect, MembershipRequest, Put, PutOutcome},
     node::{
-        SavedChild, StartMode,
-        mode_changes::{ModeChange, VARIES, signal},
+        Reply, Request, SavedChild, StartChildError, StartMode,
+        mode_changes::{ModeChange, Subject, VARIES, signal},
     },
     runtime::{
         error::Stopped,
@@ -27,7 +29,7 @@ use crate::{
         },
         messages::command::Command,
     },
-    spec::ChildSpec,
+    spec::{ChildSpec, Exclusivity},
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,12 +62,20 @@ async fn pause(member: &Supervisor<()>, time: Duration) -> Result<(), Stopped> {
 
 async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result<(), Failure> {
     let kind = &change.kind;
+    let query = Arc::clone(&change);
+    let ids = member.read(move |node| node.entities_to_change(&query)).await?;
+    if change.subject == Subject::Singletons {
+        for batch in ids.chunks(BATCH) {
+            change_batch(member, &change, batch.into(), Exclusivity::Singleton).await?;
+        }
+        return Ok(());
+    }
     let Some(settings) = member.inner.kinds.code(kind).and_then(|it| it.entity_settings()) else {
         return Ok(());
     };
-    let query = Arc::clone(&change);
-    let ids = member.read(move |node| node.entities_to_change(&query)).await?;
     let named = settings.mode(kind).exclusivity;
+    let is_singleton = member.read(move |node| node.is_singleton(named)).await?;
+    let setting = if is_singleton { Exclusivity::Singleton } else { change.mode };
     for batch in ids.chunks(BATCH) {
         let differs = |id: &&ChildId| {
             settings.spec((*id).clone(), kind).and_then(|it| it.exclusivity) != named
@@ -82,15 +92,17 @@ async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result
                 .send(Command::Signal(varies, true))
                 .or(Err(Stopped))?);
         }
-        change_batch(member, &change, batch.into()).await?;
+        change_batch(member, &change, batch.into(), setting).await?;
     }
     Ok(())
 }
 
+/// Changes the mode of `ids`. Their specs then name `setting`.
 async fn change_batch(
     member: &Supervisor<()>,
     change: &Arc<ModeChange>,
     ids: Arc<[ChildId]>,
+    setting: Exclusivity,
 ) -> Result<(), Failure> {
     // The change is not complete until the last copy below, although the specs have the new mode before that.
     let _in_progress = signal(&change.kind, ids.len() as u64).map(|it| member.raise(it));
@@ -99,8 +111,7 @@ async fn change_batch(
     let query = Arc::clone(change);
     let batch = Arc::clone(&ids);
     let specs = member.read(move |node| node.specs_to_change(&query, &batch)).await?;
-    let specs = specs.iter().map(|it| ChildSpec::clone(it).exclusivity(change.mode)).collect();
-    let results = batch::start(&member.inner, specs, StartMode::Replace, Batch::EachAlone).await;
+    let written = write_specs(member, &specs, setting, change.mode).await;
 
     // An old instance can write until it has stopped, and its quorum need not overlap with the new one.
     loop {
@@ -115,10 +126,36 @@ async fn change_batch(
     while copy_to_voters(member, &ids).await.is_err() {
         pause(member, CHECK_INTERVAL).await?;
     }
-    let mut errors = results.into_iter().filter_map(Result::err);
-    errors
-        .find(|it| !matches!(it, crate::node::StartChildError::NotFound { .. }))
-        .map_or(Ok(()), |it| Err(it.into()))
+    written
+}
+
+/// Gives the specs the `setting`, and switches the singletons among them to `mode`.
+async fn write_specs(
+    member: &Supervisor<()>,
+    specs: &[Arc<ChildSpec>],
+    setting: Exclusivity,
+    mode: Exclusivity,
+) -> Result<(), Failure> {
+    let outdated = specs.iter().filter(|it| it.exclusivity != Some(setting));
+    let replaced = outdated.map(|it| ChildSpec::clone(it).exclusivity(setting)).collect();
+    for result in batch::start(&member.inner, replaced, StartMode::Replace, Batch::EachAlone).await
+    {
+        if !matches!(result, Err(StartChildError::NotFound { .. })) {
+            result?;
+        }
+    }
+    if setting == Exclusivity::Singleton {
+        let mut switches = Vec::new();
+        for spec in specs {
+            switches.push(member.inner.request(Request::SwitchMode(spec.id.clone(), mode)));
+        }
+        for reply in join_all(switches).await {
+            if let Reply::Restarted(result) = reply? {
+                result?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Reads the states and specs from all members, and writes them to all voters. A store needs no copies.

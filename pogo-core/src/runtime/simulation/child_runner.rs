@@ -155,7 +155,7 @@ impl ChildRunner {
     ) -> Result<(), StartError> {
         let mut listed =
             self.sets.iter().flat_map(|(set, _)| &set.specs).map(|it| it.id.clone()).collect();
-        let set = DeclaredSet::new(set, specs, self.runs.kinds(), config.exclusivity, &mut listed)?;
+        let set = DeclaredSet::new(set, specs, self.runs.kinds(), config, &mut listed)?;
         config.declared_lists.insert(set.name.clone(), set.digest);
         self.sets.push((Arc::new(set), seed));
         Ok(())

@@ -97,7 +97,7 @@ impl ManualDriver {
         for (set, seed) in sets {
             runtime.spawn(declared::maintain(Arc::clone(set), supervisor.clone(), *seed));
         }
-        if !runs.kinds().entities().is_empty() {
+        if runs.kinds().names().next().is_some() {
             runtime.spawn(mode_changes::maintain(supervisor.clone()));
         }
         Self { supervisor, runtime, connect, commands, next: None, dispatcher }

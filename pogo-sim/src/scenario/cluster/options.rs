@@ -20,13 +20,12 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
     };
     let millis = |what: &str, choices: &[u64]| Duration::from_millis(pick(what, choices));
     let small = |what: &str, choices: &[u64]| u32::try_from(pick(what, choices)).unwrap_or(0);
-    let nodes = shape.nodes.max(2) as u64;
     let mut options = Options {
         backend: shape.backend,
         mode: shape.mode,
         clock_skew: millis("skew", &[0, 500, 20_000]),
         drift: small("drift", &[0, 0, 100, 1_000]),
-        min_members: count(pick("members", &[1, 1, nodes / 2 + 1])),
+        min_members: count(pick("members", &[1, 1, majority(shape).get().into()])),
         start_timeout: millis("start", &[1_000, 5_000, 30_000]),
         handover_timeout: millis("handover", &[500, 10_000, 30_000]),
         request_timeout: millis("request", &[1_000, 5_000, 20_000]),
@@ -35,6 +34,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         max_load: small("load", &[0, 0, 0, 0, 1_000, 1_250]).try_into().ok(),
         rebalance_delay: millis("rebalance", &[0, 5_000]),
         groups: draws.chance("cluster option", "groups", 0, 300),
+        singletons: draws.chance("cluster option", "singletons", 0, 500),
         failover_delay: millis("failover", &[0, 0, 0, 3_000]),
         patience: millis("patience", &[0, 60_000]),
         retry_unapplied: draws.chance("cluster option", "retry", 0, 500),

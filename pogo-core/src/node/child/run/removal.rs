@@ -132,7 +132,7 @@ fn guard_release(view: &mut ChildView<'_>) {
                 view.child.hold_start(hold);
             }
         }
-        Exclusivity::Quorum { .. } | Exclusivity::Strict => {}
+        Exclusivity::Quorum { .. } | Exclusivity::Strict | Exclusivity::Singleton => {}
     }
 }
 

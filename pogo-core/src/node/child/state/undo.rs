@@ -54,8 +54,8 @@ pub(super) fn may_restart_with_state(view: &ChildView<'_>, then: AfterExport) ->
     let is_replaced = matches!(then, AfterExport::Release { .. } | AfterExport::Drop)
         && version != local.version()
         && !child.is_held_elsewhere()
-        && (&spec.kind, spec.exclusivity, &spec.placement)
-            == (&local.spec().kind, local.spec().exclusivity, &local.spec().placement);
+        && (&spec.kind, spec.resolved_exclusivity(), &spec.placement)
+            == (&local.spec().kind, local.spec().resolved_exclusivity(), &local.spec().placement);
     (then == AfterExport::Restart || is_replaced)
         && !child.has_outlived(local)
         && may_stay(view, local)

@@ -8,11 +8,11 @@ use self::difference::first_difference;
 use crate::{
     id::{ChildId, MemberName, SetName},
     node::{
-        Declaration, Inspect, StartChildError,
+        Config, Declaration, Inspect, StartChildError,
         sets::{Manifest, agreement::Agreement},
     },
     runtime::{child::kinds::Kinds, error::StartError},
-    spec::{ChildSpec, Exclusivity, limits},
+    spec::{ChildSpec, limits},
 };
 
 /// A set for which live members have [declared](crate::runtime::Builder::declare) different lists. This is normal during a
@@ -64,16 +64,17 @@ impl DeclaredSet {
         name: &str,
         specs: Vec<ChildSpec>,
         kinds: &Kinds,
-        exclusivity: Exclusivity,
+        config: &Config,
         seen: &mut BTreeSet<ChildId>,
     ) -> Result<Self, StartError> {
         if specs.len() > limits::SET_CHILDREN {
             let reason = "has more children than one set allows: use several sets";
             return Err(StartError::Setting { setting: "declare", reason });
         }
+        let specs: Vec<_> = specs.into_iter().map(|it| config.with_default_mode(it)).collect();
         for spec in &specs {
             let checked = if seen.insert(spec.id.clone()) {
-                kinds.check(spec).and_then(|()| Ok(spec.fits(exclusivity)?))
+                kinds.check(spec).and_then(|()| Ok(spec.fits(config.exclusivity)?))
             } else {
                 Err(StartChildError::Duplicate { id: spec.id.clone() })
             };

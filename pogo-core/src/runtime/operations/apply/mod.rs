@@ -163,6 +163,7 @@ impl<B> Supervisor<B> {
             }
             _ => {}
         }
+        let specs = self.read(move |node| node.with_default_mode(specs)).await?;
         let report = run(self.over(), specs, options).await?;
         if let (Some(set), Some(current), false) =
             (&options.set, report.superseded_by, options.dry_run)

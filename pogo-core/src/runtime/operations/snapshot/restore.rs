@@ -103,8 +103,8 @@ impl<B> Supervisor<B> {
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
     /// The states of absent children are written before the first spec, so a message that creates its receiver finds the saved
-    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities get
-    /// the mode that this cluster gives new ones.
+    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities and
+    /// singletons get the mode that this cluster gives new ones.
     ///
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
     ///

@@ -1,4 +1,4 @@
-//! Checks that the target of a restore can run the saved children, and adapts entities to it.
+//! Checks that the target of a restore can run the saved children, and adapts entities and singletons to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::{
     membership::{Capabilities, MembershipError},
     node::{
         Inspect,
-        snapshot::{ClusterSnapshot, Stored, adapted_spec, on_demand_spec},
+        snapshot::{ClusterSnapshot, Stored, adapted_spec, on_demand_spec, singleton_mode},
     },
     record::Record,
     runtime::handle::supervisor::Supervisor,
@@ -21,6 +21,8 @@ pub(super) struct Target {
     pub(super) capabilities: Capabilities,
     /// The mode that the cluster gives each kind of entity, unless this member's `configure` names one.
     modes: BTreeMap<Kind, Option<Exclusivity>>,
+    /// The mode of new singletons, if the cluster can run any.
+    singleton_mode: Option<Exclusivity>,
 }
 
 impl Target {
@@ -38,10 +40,10 @@ impl Target {
                 let mode = node.mode_of_kind(&kind, own.map(|it| it.mode(&kind)));
                 (kind, mode)
             };
-            kinds.into_iter().map(with_mode).collect()
+            (kinds.into_iter().map(with_mode).collect(), node.singleton_mode())
         });
-        let modes = modes.await?;
-        Ok(Self { member, capabilities, modes })
+        let (modes, singleton_mode) = modes.await?;
+        Ok(Self { member, capabilities, modes, singleton_mode })
     }
 
     /// Returns the scope of `snapshot` if it is known to differ from this one.
@@ -103,7 +105,7 @@ impl Target {
         first.map_or(Ok(()), |(id, reason)| Err(SnapshotError::CannotRun { count, id, reason }))
     }
 
-    /// Gives the spec record of an entity the mode of this cluster, and pauses it if `pause` is set.
+    /// Gives the spec record of an entity or singleton the mode of this cluster, and pauses it if `pause` is set.
     pub(super) fn adapt(
         &self,
         record: &mut Record,
@@ -112,8 +114,10 @@ impl Target {
         pause: bool,
     ) {
         let mode = self.mode(spec, record, stored.spec.as_ref());
-        if (pause || mode != spec.exclusivity)
-            && let Some(adapted) = adapted_spec(record, mode, pause)
+        // Only R39 can safely change the mode of a singleton that exists.
+        let resolved = stored.spec.as_ref().and_then(singleton_mode).or(self.singleton_mode);
+        if (pause || mode != spec.exclusivity || spec.is_singleton())
+            && let Some(adapted) = adapted_spec(record, mode, resolved, pause)
         {
             *record = adapted;
         }
@@ -136,10 +140,19 @@ impl Target {
         match self.member.inner.kinds.code(&spec.kind).and_then(|it| it.entity_settings()) {
             Some(settings) => {
                 let configured = settings.spec(spec.id.clone(), &spec.kind);
-                configured.map_or(saved, |it| it.exclusivity.or(*of_kind))
+                let mode = configured.map_or(saved, |it| it.exclusivity.or(*of_kind));
+                let is_still_singleton =
+                    spec.is_singleton() && mode.is_some() && mode == self.singleton_mode;
+                if is_still_singleton { saved } else { mode }
             }
             // A backend implies no other mode than a quorum, so the entity's code has named this one.
-            None if matches!(saved, Some(Exclusivity::Strict | Exclusivity::Available)) => saved,
+            None if matches!(
+                saved,
+                Some(Exclusivity::Strict | Exclusivity::Available | Exclusivity::Singleton)
+            ) =>
+            {
+                saved
+            }
             None => *of_kind,
         }
     }
