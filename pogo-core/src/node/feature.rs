@@ -69,6 +69,8 @@ features! {
     Voters => "voters",
     /// A child with `Exclusivity::Singleton` keeps that setting, and follows a change of the quorum.
     Singletons => "singletons",
+    /// The callers of `apply_set` can agree on another list under the same revision.
+    ListAmendments => "list-amendments",
 }
 
 impl Feature {

@@ -109,7 +109,7 @@ pub use self::{
     config::EntityMode,
     requests::ListRequest,
     saved_child::{RestorePlan, SavedChild, Stored, state_json},
-    wire::{Declaration, is_forgotten},
+    wire::{Declaration, ListId, is_forgotten},
 };
 #[doc(hidden)]
 pub use crate::history::{
@@ -150,6 +150,7 @@ pub struct Node {
     departure: Departure,
     collector: Collector,
     sets: sets::Sets,
+    own_lists: sets::own_lists::OwnLists,
     timers: Timers,
     takeover: Takeover,
     /// The buffer for the effects of a child. It is empty outside `with_child`.
@@ -197,6 +198,7 @@ impl Node {
             departure: Departure::default(),
             collector: Collector::default(),
             sets: sets::Sets::new(),
+            own_lists: sets::own_lists::OwnLists::default(),
             timers,
             takeover: Takeover::default(),
             effects: Vec::new(),

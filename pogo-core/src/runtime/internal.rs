@@ -10,9 +10,11 @@ use super::{
         definition::Callable,
         entity_support::{EntitySettings, MetricLabels},
     },
+    error::Stopped,
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
 };
 use crate::id::BootId;
+pub use crate::node::sets::amendment::ListConflict;
 
 /// Returns the same context with another state type.
 pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
@@ -50,4 +52,16 @@ pub fn is_live<B>(member: &Supervisor<B>, process: BootId) -> bool {
 /// Returns when `member` last saw a member fail that could run children.
 pub fn last_member_failure<B>(member: &Supervisor<B>) -> Option<Instant> {
     member.inner.router.processes().last_failure()
+}
+
+/// Returns the sets whose callers have different lists under one revision.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn list_conflicts(member: &Supervisor<()>) -> Result<Vec<ListConflict>, Stopped> {
+    member.read(move |node| node.list_conflicts()).await
 }

@@ -13,7 +13,7 @@ use pogo_core::{
 };
 use tokio::task::JoinSet;
 
-use crate::cluster::{Builder, Supervisor, WITHIN, alone, child, eventually, id, ready};
+use crate::cluster::{Builder, Cluster, Supervisor, WITHIN, alone, child, eventually, id, ready};
 
 /// Publishes the arguments of all its runs so far, which it keeps in a checkpoint.
 async fn tenant(version: u32, cx: ChildContext<String>) -> Exit {
@@ -225,4 +225,47 @@ async fn pauses_survive_lists_and_snapshots_keep_sets_revisions_and_pauses() {
     options.revive = true;
     target.restore_snapshot(&snapshot, options, |_| ()).await.unwrap();
     has_runs(&target, "b", "11").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_and_rollback_change_the_list_under_one_revision() {
+    let cluster = Cluster::new();
+    // A member that never applies the set delays nothing.
+    let runner = member(cluster.member("runner")).await;
+    let mut old = member(cluster.member("v1").weight(0)).await;
+    apply(&old, 1, "a1 b1").await;
+    has_runs(&runner, "a", "1").await;
+    for (name, text, runs) in [("v2", "a2 c2", "12"), ("v1-again", "a1 b1", "121")] {
+        let new = member(cluster.member(name).weight(0)).await;
+        let report = new.apply_set("s", 1, list(text)).await.unwrap();
+        assert_eq!(report.waits_for, [old.me().await.unwrap().id.name]);
+        assert_eq!(difference(&report), ["", "", "", ""]);
+        let changed = new.apply_set("s", 1, list("z9")).await;
+        assert!(matches!(changed, Err(ApplyError::RevisionConflict { .. })), "{changed:?}");
+
+        old.shutdown().await;
+        has_specs(&runner, text).await;
+        has_runs(&runner, "a", runs).await;
+        old = new;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_caller_and_operator_still_get_a_conflict() {
+    let cluster = Cluster::new();
+    let a = member(cluster.member("a")).await;
+    let b = member(cluster.member("b")).await;
+    apply(&a, 1, "a1").await;
+    let concurrent = b.apply_set("s", 1, list("a2")).await;
+    let c = member(cluster.member("c")).await;
+    a.shutdown().await;
+    b.shutdown().await;
+    let mut options = ApplyOptions::default();
+    options.set = Some("s".parse().unwrap());
+    options.revision = Some(1);
+    options.prune = true;
+    for result in [concurrent, c.apply(list("a2"), &options).await] {
+        assert!(matches!(result, Err(ApplyError::RevisionConflict { .. })), "{result:?}");
+    }
+    has_specs(&c, "a1").await;
 }

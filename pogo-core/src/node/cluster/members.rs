@@ -52,6 +52,8 @@ pub(in crate::node) struct Member {
     pub(in crate::node) rejected: BTreeSet<ChildId>,
     /// The signals that the member has raised.
     pub(in crate::node) signals: Vec<crate::node::Signal>,
+    /// When the lists that the member proposes last changed (R33).
+    pub(in crate::node) proposed_at: Timestamp,
 }
 
 impl Member {
@@ -71,6 +73,7 @@ impl Member {
             wants: BTreeSet::new(),
             rejected: BTreeSet::new(),
             signals: Vec::new(),
+            proposed_at: Timestamp::ZERO,
         }
     }
 

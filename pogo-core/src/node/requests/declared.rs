@@ -8,12 +8,12 @@ use super::{
     in_flight::{Change, ReplyKind},
 };
 use crate::{
-    id::{ChildId, RequestId},
+    id::{ChildId, RequestId, SetName},
     node::{
         Node, Output, Reply, Started, Terminated,
         send_queue::ChangeId,
         sets::{Action, Stored},
-        wire::Declaration,
+        wire::{Declaration, ListId},
     },
     record::{Key, Record, Stamp},
     spec::ChildSpec,
@@ -29,6 +29,10 @@ pub enum ListRequest {
     Declare(Arc<Declaration>, Vec<Arc<ChildSpec>>),
     /// Removes children that the list lacks. The reply is [`Reply::TerminatedMany`].
     Prune(Arc<Declaration>, Vec<ChildId>),
+    /// Records that this process's list is the stored one. The reply is [`Reply::Member`].
+    Applied(SetName, ListId),
+    /// Proposes a list that differs from the stored list of its revision. The reply is [`Reply::Member`].
+    Propose(SetName, ListId),
 }
 
 impl Node {
@@ -41,6 +45,18 @@ impl Node {
             ListRequest::Merge(records) => {
                 for (key, record) in records {
                     self.merge_answered(&key, record);
+                }
+                return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
+            }
+            ListRequest::Applied(set, list) => {
+                if self.own_lists.on_applied(set, list) {
+                    self.refresh_metadata();
+                }
+                return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
+            }
+            ListRequest::Propose(set, list) => {
+                if self.own_lists.propose(set, list, self.now.mono) {
+                    self.refresh_metadata();
                 }
                 return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
             }

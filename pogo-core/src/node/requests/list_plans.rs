@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use crate::{
     id::{ChildId, MemberName, SetName},
     node::{
-        Declaration, Feature, Inspect, StartMode,
+        Declaration, Feature, Inspect, ListId, StartMode,
         sets::{
             Manifest,
             agreement::Agreement,
+            amendment::{ListConflict, Verdict},
             plan::{Removal, Step},
         },
     },
@@ -39,9 +40,29 @@ impl Inspect<'_> {
         ours: &Manifest,
     ) -> Option<Agreement> {
         let node = self.node();
-        let is_complete =
-            self.is_ready() && !node.is_leaving() && node.context().view_blocker().is_none();
-        node.stored().agreement(node.boot, set, digest, ours).filter(|_| is_complete)
+        node.stored().agreement(node.boot, set, digest, ours).filter(|_| self.is_view_complete())
+    }
+
+    fn is_view_complete(self) -> bool {
+        self.is_ready()
+            && !self.node().is_leaving()
+            && self.node().context().view_blocker().is_none()
+    }
+
+    /// Judges a list that this process has proposed.
+    pub(crate) fn verdict(self, set: &SetName, list: ListId) -> Verdict {
+        let node = self.node();
+        let Some((me, backend)) = self.me().zip(self.capabilities()) else {
+            return Verdict::Refuse;
+        };
+        let is_informed = self.is_view_complete() && self.isolation().is_none();
+        let doubter = (!is_informed).then(|| me.name.clone());
+        let informed_until = node.now.mono.earlier_by(backend.detection);
+        node.stored().verdict(&node.own_lists, set, list, informed_until, doubter)
+    }
+
+    pub(crate) fn list_conflicts(self) -> Vec<ListConflict> {
+        self.node().stored().conflicts(self.node().now.mono)
     }
 
     /// Returns the manifest records of all sets, sorted by name.

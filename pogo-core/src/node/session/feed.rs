@@ -115,6 +115,7 @@ impl Node {
         }
         // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
+        self.own_lists.on_snapshot(&self.sets);
         self.session.state = SessionState::Live;
         self.session.is_displaced = false;
         self.set_my_status(MemberStatus::Active);

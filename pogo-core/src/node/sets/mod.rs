@@ -7,6 +7,9 @@
 
 #[cfg(feature = "runtime")]
 pub(crate) mod agreement;
+#[cfg(feature = "runtime")]
+pub(crate) mod amendment;
+pub(super) mod own_lists;
 
 #[cfg(feature = "runtime")]
 pub(crate) mod plan;

@@ -4,6 +4,8 @@
 mod agreement;
 mod alarms;
 mod allow_lists;
+#[cfg(feature = "runtime")]
+mod amendments;
 mod backpressure;
 mod balancing;
 mod busy;
@@ -38,8 +40,8 @@ mod safe_stops;
 #[cfg(feature = "runtime")]
 mod sets;
 mod signals;
-mod stalls;
 mod singletons;
+mod stalls;
 mod starting;
 mod state_loss;
 mod stopping;

@@ -17,6 +17,8 @@ impl Node {
             http: self.config.http.clone(),
             pogo: self.config.pogo_version.map(str::to_owned),
             met_minimum: self.met_minimum(),
+            applies: self.own_lists.set_hashes(),
+            proposals: self.own_lists.proposals(),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),
@@ -54,6 +56,11 @@ impl Node {
     pub(in crate::node) fn on_member_metadata(&mut self, boot: BootId, record: MetadataRecord) {
         if self.members.get(boot).is_none_or(|it| it.record.as_deref() == Some(&record)) {
             return;
+        }
+        if let Some(member) = self.members.get_mut(boot)
+            && member.record.as_ref().is_none_or(|it| it.proposals != record.proposals)
+        {
+            member.proposed_at = self.now.mono;
         }
         let change = self.members.set_record(boot, Arc::new(record));
         if change != ViewChange::None {

@@ -53,6 +53,19 @@ pub(in crate::node) struct MetadataRecord {
     /// The member's `min_members`, if that exceeds 1 and has been met (R12).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) met_minimum: Option<NonZeroU32>,
+    /// Hashes of the sets to which the member has applied a list with a revision (R33).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::node) applies: BTreeSet<u16>,
+    /// The member's lists that differ from the stored list of their revision (R33).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(in crate::node) proposals: BTreeMap<SetName, ListId>,
+}
+
+/// Identifies a list of a set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListId {
+    pub(crate) revision: u64,
+    pub(crate) digest: u64,
 }
 
 /// The values that a member allows for one argument of a kind.

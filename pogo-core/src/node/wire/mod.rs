@@ -27,6 +27,7 @@ pub(super) use self::crashes_record::{CrashesRecord, Measure, Suspicion};
 pub use self::declaration::Declaration;
 pub(super) use self::drain_record::DrainRecord;
 pub(super) use self::failures_record::FailuresRecord;
+pub use self::metadata_record::ListId;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};

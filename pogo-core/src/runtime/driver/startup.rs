@@ -133,6 +133,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         ready: dispatcher.ready.subscribe(),
         kinds: plan.kinds,
         router,
+        runtime: runs.runtime().clone(),
         clock: None,
         scope: Some(plan.joiner.join.scope.clone()),
         drain_timeout: capabilities.drain_timeout,

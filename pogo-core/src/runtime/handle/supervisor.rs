@@ -84,6 +84,8 @@ pub(in crate::runtime) struct Inner {
     pub(in crate::runtime) ready: fifo_watch::Receiver<bool>,
     pub(in crate::runtime) kinds: Kinds,
     pub(in crate::runtime) router: Arc<Router>,
+    /// The children's runtime.
+    pub(in crate::runtime) runtime: tokio::runtime::Handle,
     /// The clock of a manually driven member, or `None` for the system's.
     pub(in crate::runtime) clock: Option<MemberClock>,
     /// `None` for a manually driven member.

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::apply::{self, ApplyError, ApplyOptions};
+use super::apply::{self, ApplyError, ApplyOptions, Caller};
 use crate::{
     LOG,
     invisible::Escaped,
@@ -61,7 +61,9 @@ async fn apply_list(declared: &DeclaredSet, supervisor: &Supervisor<()>, revisio
     let set = Some(declared.name.clone());
     let revision = Some(revision);
     let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
-    match apply::run(supervisor.clone(), declared.specs.clone(), &options).await {
+    match apply::run(supervisor.clone(), Caller::Declaration, declared.specs.clone(), &options)
+        .await
+    {
         Ok(report) => report.superseded_by.is_none(),
         // Another member was faster, or this one is leaving.
         Err(ApplyError::RevisionConflict { .. } | ApplyError::Stopped(_)) => false,

@@ -87,6 +87,7 @@ impl ManualDriver {
             ready: dispatcher.ready.subscribe(),
             kinds: runs.kinds().clone(),
             router,
+            runtime: runtime.clone(),
             clock,
             scope: None,
             drain_timeout: DRAIN_TIMEOUT,

@@ -1,12 +1,13 @@
 //! Declared sets: the API that makes children equal to a list of specs (R33).
 
+mod amendment;
 mod steps;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     LOG,
-    id::{ChildId, IdError, SetName},
+    id::{ChildId, IdError, MemberName, SetName},
     membership::MembershipError,
     node::{RequestError, StartChildError},
     runtime::{error::Stopped, handle::supervisor::Supervisor},
@@ -60,6 +61,9 @@ pub struct ApplyReport {
     pub failed: Vec<(ChildId, StartChildError)>,
     /// The set's newer revision, if it has one. The call made no changes after it found that revision.
     pub superseded_by: Option<u64>,
+    /// The members that must agree before this list replaces another one of the same revision. If there are any, the call
+    /// has changed nothing yet. See [`Supervisor::apply_set`].
+    pub waits_for: Vec<MemberName>,
 }
 
 /// An error from applying a list of specs. The call is idempotent, so it can always be repeated.
@@ -120,9 +124,17 @@ impl<B> Supervisor<B> {
     /// Every member may make this call. Raise `revision` whenever the list changes. A call with an
     /// older revision changes nothing, and returns [`superseded_by`](ApplyReport::superseded_by).
     ///
+    /// # Deploys
+    /// A new release may build other specs from the same revision. If this process has started since that revision was stored,
+    /// the call succeeds and returns [`waits_for`](ApplyReport::waits_for). The member then applies the list in the background,
+    /// once every live member that applies the set has passed the same list. A rollback works in the same way.
+    ///
     /// # Errors
     /// Returns [`ApplyError::Incomplete`] if a spec is refused, for example because its child is in
     /// another set. The other specs are then applied, but no child is stopped.
+    ///
+    /// Returns [`ApplyError::RevisionConflict`] if this process has passed another list under the same revision. It also does if
+    /// another member has stored its list first while this one ran. That conflict ends once all live callers agree, so repeat the call.
     ///
     /// # Cancel safety
     /// Dropping the future may leave the list applied in part. Repeat the call to finish it.
@@ -135,7 +147,7 @@ impl<B> Supervisor<B> {
         let set = Some(set.parse()?);
         let revision = Some(revision);
         let options = ApplyOptions { set, revision, prune: true, ..ApplyOptions::default() };
-        self.apply(specs, &options).await
+        self.apply_for(Caller::Application, specs.into_iter().collect(), &options).await
     }
 
     /// Creates or replaces many children, as `pogo apply` does, and returns the difference.
@@ -144,7 +156,8 @@ impl<B> Supervisor<B> {
     /// pruning of [`apply_set`](Self::apply_set). A finished job runs again only if its spec has changed.
     ///
     /// # Errors
-    /// Returns an [`ApplyError`], as [`apply_set`](Self::apply_set) does.
+    /// Returns an [`ApplyError`], as [`apply_set`](Self::apply_set) does. Another list under an equal revision is always a
+    /// conflict.
     ///
     /// # Cancel safety
     /// Dropping the future may leave the list applied in part. Repeat the call to finish it.
@@ -153,7 +166,15 @@ impl<B> Supervisor<B> {
         specs: impl IntoIterator<Item = ChildSpec>,
         options: &ApplyOptions,
     ) -> Result<ApplyReport, ApplyError> {
-        let specs: Vec<_> = specs.into_iter().collect();
+        self.apply_for(Caller::Operator, specs.into_iter().collect(), options).await
+    }
+
+    async fn apply_for(
+        &self,
+        caller: Caller,
+        specs: Vec<ChildSpec>,
+        options: &ApplyOptions,
+    ) -> Result<ApplyReport, ApplyError> {
         let count = specs.len() + options.keep.len();
         match (&options.set, options.revision) {
             (None, Some(_)) => return Err(ApplyError::RevisionWithoutSet),
@@ -164,7 +185,11 @@ impl<B> Supervisor<B> {
             _ => {}
         }
         let specs = self.read(move |node| node.with_default_mode(specs)).await?;
-        let report = run(self.over(), specs, options).await?;
+        let report = if caller == Caller::Application {
+            amendment::apply_or_defer(self.detached(), specs, options).await?
+        } else {
+            run(self.over(), caller, specs, options).await?
+        };
         if let (Some(set), Some(current), false) =
             (&options.set, report.superseded_by, options.dry_run)
         {
@@ -181,12 +206,24 @@ impl<B> Supervisor<B> {
     }
 }
 
+/// The origin of a list, which decides what happens if its revision has another one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    /// `apply_set`, which proposes its list.
+    Application,
+    /// `apply`, which gets a conflict.
+    Operator,
+    /// `Builder::declare`, which has its own agreement (R36).
+    Declaration,
+}
+
 /// Applies a list whose options are valid.
 pub(super) async fn run(
     supervisor: Supervisor<()>,
+    caller: Caller,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
 ) -> Result<ApplyReport, ApplyError> {
-    let report = steps::run(supervisor, specs, options).await?;
+    let report = steps::run(supervisor, caller, specs, options).await?;
     if report.failed.is_empty() { Ok(report) } else { Err(ApplyError::Incomplete(report.into())) }
 }

@@ -4,13 +4,15 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::future::join_all;
 
-use super::{ApplyError, ApplyOptions, ApplyReport};
+use super::{ApplyError, ApplyOptions, ApplyReport, Caller};
 use crate::{
-    id::ChildId,
+    id::{ChildId, SetName},
     node::{
-        Declaration, Feature, ListRequest, Reply, Request, RequestError, Started, Terminated,
+        Declaration, Feature, ListId, ListRequest, Reply, Request, RequestError, Started,
+        Terminated,
         sets::{
             Action, Manifest,
+            amendment::Verdict,
             plan::{Removal, Step, set_key, spec_key},
         },
     },
@@ -33,6 +35,7 @@ const MANIFEST_ATTEMPTS: usize = 32;
 /// One call of [`Supervisor::apply`].
 struct Apply<'a> {
     supervisor: Supervisor<()>,
+    caller: Caller,
     options: &'a ApplyOptions,
     list: Arc<Declaration>,
     listed: Arc<BTreeSet<ChildId>>,
@@ -42,12 +45,14 @@ struct Apply<'a> {
 
 pub(super) async fn run(
     supervisor: Supervisor<()>,
+    caller: Caller,
     specs: Vec<ChildSpec>,
     options: &ApplyOptions,
 ) -> Result<ApplyReport, ApplyError> {
     let list = Declaration { set: options.set.clone(), revision: options.revision, is_copy: false };
     let mut apply = Apply {
         supervisor,
+        caller,
         options,
         list: Arc::new(list),
         listed: Arc::new(specs.iter().map(|it| &it.id).chain(&options.keep).cloned().collect()),
@@ -61,6 +66,7 @@ pub(super) async fn run(
     if !apply.store_manifest(prunes).await? {
         return Ok(apply.report);
     }
+    apply.register().await;
     apply.write(steps).await;
     if apply.report.failed.is_empty() && apply.store_manifest(options.prune).await? && options.prune
     {
@@ -128,7 +134,7 @@ impl Apply<'_> {
         self.supervisor.inner.request(Request::List(request)).await.ok()
     }
 
-    /// Stores the list's manifest, if it has one. Returns `false` if the set has a newer revision.
+    /// Stores the list's manifest, if it has one. Returns `false` if the set has a newer revision, or if the list must wait.
     async fn store_manifest(&mut self, prunes: bool) -> Result<bool, ApplyError> {
         let Some(set) = &self.options.set else { return Ok(true) };
         let conflict = |current| Err(ApplyError::RevisionConflict { set: set.clone(), current });
@@ -136,7 +142,7 @@ impl Apply<'_> {
             let stamp = self.refresh(vec![set_key(set)]).await?.pop();
             let name = set.clone();
             let stored = self.supervisor.read(move |node| node.manifest(&name)).await?;
-            let Some(ours) = &mut self.manifest else {
+            let Some(ours) = &self.manifest else {
                 return stored.map_or(Ok(true), |it| conflict(it.revision));
             };
             match stored {
@@ -148,18 +154,49 @@ impl Apply<'_> {
                 }
                 Some(it) if it.is_same_list(ours) && (it.prunes || !prunes) => return Ok(true),
                 Some(it) if it.revision == ours.revision && it.prunes => {
-                    return conflict(it.revision);
+                    match self.propose(set, ours.id()).await? {
+                        Verdict::Refuse => return conflict(it.revision),
+                        Verdict::Wait(members) => {
+                            self.report.waits_for = members;
+                            return Ok(false);
+                        }
+                        Verdict::Apply => {}
+                    }
                 }
                 _ if self.options.dry_run => return Ok(true),
-                Some(_) | None => ours.prunes = prunes,
+                Some(_) | None => {}
             }
-            let puts = [ours.to_put(set, stamp)];
+            let mut next = ours.clone();
+            next.prunes = prunes;
+            let puts = [next.to_put(set, stamp)];
             let lost = self.supervisor.retrying(|| self.supervisor.put_records(&puts)).await;
             if lost.map_err(backend_error)?.is_empty() {
                 return Ok(true);
             }
         }
         Err(ApplyError::Backend(unavailable("other callers keep changing the set")))
+    }
+
+    /// Publishes that this process applies the set, so that no other list replaces this one without its agreement.
+    async fn register(&self) {
+        if let Some((set, manifest)) = self.options.set.as_ref().zip(self.manifest.as_ref())
+            && self.caller != Caller::Declaration
+            && !self.options.dry_run
+        {
+            // Only a leaving member refuses this, and it refuses the specs too.
+            self.request(ListRequest::Applied(set.clone(), manifest.id())).await;
+        }
+    }
+
+    /// Proposes a list that differs from the stored list of its revision.
+    async fn propose(&self, set: &SetName, list: ListId) -> Result<Verdict, Stopped> {
+        if self.caller != Caller::Application {
+            return Ok(Verdict::Refuse);
+        }
+        let reply = self.request(ListRequest::Propose(set.clone(), list)).await;
+        let Some(Reply::Member(Ok(()))) = reply else { return Err(Stopped) };
+        let set = set.clone();
+        self.supervisor.read(move |node| node.verdict(&set, list)).await
     }
 
     /// Writes the valid specs. Unchanged ones are sent too, so that the node confirms them (R3).

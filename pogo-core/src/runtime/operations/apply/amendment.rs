@@ -1,0 +1,78 @@
+//! Applies a list in the background if it must wait for the set's other callers (R33).
+
+use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+
+use super::{ApplyError, ApplyOptions, ApplyReport, Caller, run};
+use crate::{
+    LOG,
+    id::SetName,
+    invisible::Escaped,
+    membership::Backoff,
+    node::sets::{Manifest, amendment::Verdict},
+    runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
+    spec::ChildSpec,
+    store::lock,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const LONGEST_RETRY: Duration = Duration::from_secs(30);
+
+/// The sets for which a member has a background task. Only the revision that a set had at the member's start can wait.
+#[derive(Default)]
+struct Deferred(Mutex<BTreeSet<SetName>>);
+
+/// Applies the list now, or else once all callers agree. A service may call `apply_set` only when its data changes.
+pub(super) async fn apply_or_defer(
+    member: Supervisor<()>,
+    specs: Vec<ChildSpec>,
+    options: &ApplyOptions,
+) -> Result<ApplyReport, ApplyError> {
+    let report = run(member.clone(), Caller::Application, specs.clone(), options).await?;
+    let Some(set) = options.set.clone().filter(|_| !report.waits_for.is_empty()) else {
+        return Ok(report);
+    };
+    let deferred = member.extension::<Deferred>();
+    if lock(&deferred.0).insert(set.clone()) {
+        let message =
+            "the set has another list under this revision; this one applies once all callers agree";
+        tracing::info!(target: LOG, set = %Escaped(&set), "{message}");
+        let options = options.clone();
+        member.inner.runtime.clone().spawn(async move {
+            let result = apply_when_agreed(&member, &set, specs, &options).await;
+            lock(&deferred.0).remove(&set);
+            result
+        });
+    }
+    Ok(report)
+}
+
+async fn apply_when_agreed(
+    member: &Supervisor<()>,
+    set: &SetName,
+    specs: Vec<ChildSpec>,
+    options: &ApplyOptions,
+) -> Result<(), Stopped> {
+    let list = Manifest::new(options.revision.unwrap_or_default(), &specs, &[]).id();
+    let mut backoff = Backoff::new(CHECK_INTERVAL, LONGEST_RETRY);
+    let mut delay = CHECK_INTERVAL;
+    loop {
+        member.inner.ask(|reply| Command::Sleep(delay, reply)).await?;
+        let name = set.clone();
+        match member.read(move |node| node.verdict(&name, list)).await? {
+            // The application has passed another list since.
+            Verdict::Refuse => return Ok(()),
+            Verdict::Wait(_) => continue,
+            // Every proposer applies the list, because the first one may fail midway.
+            Verdict::Apply => {}
+        }
+        match run(member.clone(), Caller::Application, specs.clone(), options).await {
+            Ok(report) if report.waits_for.is_empty() => return Ok(()),
+            Ok(_) => {}
+            Err(ApplyError::Stopped(stopped)) => return Err(stopped),
+            Err(error) => {
+                tracing::warn!(target: LOG, set = %Escaped(set), %error, "cannot apply the agreed list; retrying");
+                delay = backoff.next_delay(list.digest);
+            }
+        }
+    }
+}
