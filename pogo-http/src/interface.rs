@@ -9,15 +9,13 @@ use std::{
 
 use axum::{
     Router,
-    extract::State,
     middleware::from_fn_with_state,
     routing::{get, post, put},
 };
-use futures_util::{FutureExt, future::BoxFuture};
-use pogo_core::node::Event;
+use futures_util::future::BoxFuture;
 use pogo_core::{
-    membership::MemberStatus,
-    runtime::{EventFilter, EventItem, Snapshot, Stopped, Supervisor},
+    node::Event,
+    runtime::{EventFilter, EventItem, Snapshot, Supervisor},
 };
 use tokio::{net::TcpListener, sync::watch, task::AbortHandle};
 
@@ -39,7 +37,7 @@ use crate::{
         history::{self, History},
         items, jobs, members,
         metrics::{self, Missed},
-        mixed_groups, preflight, services, snapshot, specs, state,
+        mixed_groups, preflight, probes, services, snapshot, specs, state,
     },
     server::{
         Server, closed,
@@ -285,9 +283,7 @@ impl Interface {
         Router::new()
             .route("/", get(dashboard::index))
             .route("/assets/{name}", get(dashboard::asset))
-            .route("/healthz", get(|| async { "ok\n" }))
-            .route("/readyz", get(readyz))
-            .route("/v1/boot", get(boot))
+            .merge(probes::routes())
             .route("/metrics", get(metrics::show).layer(metrics_limit.clone()))
             .route("/v1/openapi.json", get(dashboard::openapi))
             .route("/v1/failures", get(crate::status::failures).layer(metrics_limit.clone()))
@@ -423,26 +419,4 @@ fn member_routes() -> Router<Interface> {
         .route("/v1/members/{name}/forget", post(members::forget))
         .route("/v1/members/{name}/drain", post(members::drain))
         .route("/v1/members/{name}/last-drain", get(members::last_drain))
-}
-
-/// Returns this process's boot id. Peers verify it before they send their token.
-async fn boot(State(api): State<Interface>) -> Result<String, ApiError> {
-    Ok(api.supervisor()?.me().await?.id.boot.to_string())
-}
-
-/// Succeeds if the member has joined, its view of the cluster has settled, and it is not leaving.
-async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> {
-    let supervisor = api.supervisor()?;
-    match supervisor.ready().now_or_never() {
-        Some(Ok(())) => {}
-        Some(Err(Stopped)) => return Err(Stopped.into()),
-        None => return Err(ApiError::joining()),
-    }
-    let members = supervisor.members().await?;
-    let is_active = |status: MemberStatus| status == MemberStatus::Active;
-    if members.iter().any(|member| member.is_me && is_active(member.status)) {
-        Ok("ready\n")
-    } else {
-        Err(ApiError::not_ready("the member is leaving or rejoining the cluster"))
-    }
 }

@@ -7,7 +7,11 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Health, MemberStatus, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
-    runtime::{ModeChange, entity_metrics::LARGE_STATE_REASON},
+    runtime::{
+        ModeChange,
+        entity_metrics::LARGE_STATE_REASON,
+        internal::{self, ListConflict, RejectingMember},
+    },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -47,7 +51,7 @@ pub struct ClusterStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
-    /// The id of the child or replica group, or `None` if the problem is with the member itself.
+    /// The id of the child, replica group or set, or `None` if the problem is with the member itself.
     pub child: Option<String>,
     /// The member that has the problem or runs the child.
     pub member: Option<MemberName>,
@@ -162,6 +166,26 @@ impl ClusterStatus {
         self.problems.splice(..0, problems);
         self.healthy &= blocked.is_empty();
         self
+    }
+
+    /// Adds the members that cannot run children which earlier members run.
+    fn with_rejecting(mut self, members: &[RejectingMember]) -> Self {
+        let problems =
+            members.iter().map(|it| Problem::of_member(&it.name, "rejecting", it.to_string()));
+        self.problems.splice(..0, problems);
+        self.healthy &= members.is_empty();
+        self
+    }
+
+    /// Adds the sets whose callers disagree. That is normal during a rolling update, so it is a problem only if it lasts.
+    fn with_list_conflicts(mut self, conflicts: Vec<ListConflict>) -> Self {
+        let (lasting, recent): (Vec<_>, Vec<_>) =
+            conflicts.into_iter().partition(|it| it.is_lasting);
+        self.notices.extend(recent.iter().map(ToString::to_string));
+        let problem = |it: &ListConflict| {
+            Problem::of_service(it.set.as_str(), "list-conflict", &it.to_string())
+        };
+        self.with_services(lasting.iter().map(problem).collect())
     }
 
     /// Adds a warning if the store is nearly full.
@@ -320,6 +344,8 @@ pub(super) async fn show(
     let mut status =
         ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
             .with_services(Services::read(supervisor, &children).await?.problems)
+            .with_list_conflicts(internal::list_conflicts(supervisor).await?)
+            .with_rejecting(&internal::rejecting_members(supervisor).await?)
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage)
             .with_lost_quorum(&members, supervisor.quorum_out_of_reach().await?)

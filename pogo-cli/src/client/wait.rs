@@ -34,6 +34,9 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// have yet to move. It also waits for entities that are changing their mode.
 /// Routine wakes and idle stops do not count. Neither do other failing children; `pogo status` lists them.
 ///
+/// A member that has just joined must start its share of the children. If a member cannot run children that earlier
+/// members run, the command does not succeed. A broken release thus stops at its first member.
+///
 /// The queried member must be able to use its backend, and no member may be joining, draining, failed or on
 /// probation. Each replica group must be ready on two members, unless all its replicas are ready and need not move.
 /// On-demand children count only while they move or wait for a takeover. After the timeout, the command prints what
@@ -115,7 +118,11 @@ async fn obstacle(client: &Client) -> Result<Option<String>, ClientError> {
             return Ok(Some(format!("{} has yet to move to {owner}", child.id)));
         }
     }
-    Ok(None)
+    match client.agent.text("/readyz/rollout").await {
+        // An agent of 0.5.0 or earlier lacks this probe.
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => Ok(None),
+        result => result.map(|_| None),
+    }
 }
 
 async fn awaited_children(client: &Client) -> Result<Vec<ChildInfo>, ClientError> {

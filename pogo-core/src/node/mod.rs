@@ -39,6 +39,7 @@ mod invariants;
 pub(crate) mod mode_changes;
 mod register;
 mod requests;
+pub(crate) mod rollout;
 mod saved_child;
 mod send_queue;
 mod session;
@@ -141,6 +142,7 @@ pub struct Node {
     disruptions: Disruptions,
     /// The children that this member cannot run (R31).
     rejections: BTreeMap<ChildId, Evidence>,
+    rollout: rollout::Rollout,
     balancer: Balancer,
     publisher: Publisher,
     /// The signals that this member has raised, oldest first.
@@ -190,6 +192,7 @@ impl Node {
             moves: Moves::default(),
             disruptions: Disruptions::default(),
             rejections: BTreeMap::new(),
+            rollout: rollout::Rollout::default(),
             balancer: Balancer::default(),
             publisher: Publisher::default(),
             signals: Vec::new(),

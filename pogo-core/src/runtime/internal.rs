@@ -14,7 +14,7 @@ use super::{
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
 };
 use crate::id::BootId;
-pub use crate::node::sets::amendment::ListConflict;
+pub use crate::node::{rollout::checks::RejectingMember, sets::amendment::ListConflict};
 
 /// Returns the same context with another state type.
 pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
@@ -64,4 +64,28 @@ pub fn last_member_failure<B>(member: &Supervisor<B>) -> Option<Instant> {
 )]
 pub async fn list_conflicts(member: &Supervisor<()>) -> Result<Vec<ListConflict>, Stopped> {
     member.read(move |node| node.list_conflicts()).await
+}
+
+/// Returns the members that cannot run children which earlier members run.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn rejecting_members(member: &Supervisor<()>) -> Result<Vec<RejectingMember>, Stopped> {
+    member.read(move |node| node.rejecting_members()).await
+}
+
+/// Returns whether the member has just joined, and has yet to show that it can run its share of the children.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn is_on_trial(member: &Supervisor<()>) -> Result<bool, Stopped> {
+    member.read(move |node| node.is_on_trial()).await
 }

@@ -108,7 +108,7 @@ fn is_public(path: &str, headers: &HeaderMap) -> bool {
 
 /// Returns whether `path` is a health or identity probe, which needs no token.
 pub(super) fn is_probe(path: &str) -> bool {
-    matches!(path, "/healthz" | "/readyz" | "/v1/boot")
+    matches!(path, "/healthz" | "/readyz" | "/readyz/rollout" | "/v1/boot")
 }
 
 /// Returns whether `Origin` and `Host` have the same host and port. Either scheme is accepted,

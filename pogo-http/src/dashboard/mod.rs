@@ -112,6 +112,7 @@ GET    /v1/events                             stream a snapshot, then events (se
 GET    /v1/openapi.json                       OpenAPI description of this API
 GET    /metrics                               Prometheus metrics
 GET    /healthz, /readyz                      liveness and readiness probes
+GET    /readyz/rollout                        readiness probe that halts the rollout of a broken release
 GET    /v1/boot                               boot id of this process
 
 Percent-encode each id or name as a single path segment.

@@ -19,6 +19,7 @@ pub(crate) mod metrics;
 pub(crate) mod mixed_groups;
 mod paging;
 pub(crate) mod preflight;
+pub(crate) mod probes;
 pub(crate) mod services;
 pub(crate) mod snapshot;
 pub(crate) mod specs;

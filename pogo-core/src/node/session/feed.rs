@@ -7,7 +7,7 @@ use crate::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
-        singletons, takeover,
+        rollout, singletons, takeover,
     },
     spec::{ChildSpec, Exclusivity},
 };
@@ -115,6 +115,7 @@ impl Node {
         }
         // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
+        rollout::on_snapshot(self);
         self.own_lists.on_snapshot(&self.sets);
         self.session.state = SessionState::Live;
         self.session.is_displaced = false;

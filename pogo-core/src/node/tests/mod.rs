@@ -36,6 +36,8 @@ mod outcomes;
 mod read_only;
 mod replaced_members;
 mod requests;
+#[cfg(feature = "runtime")]
+mod rollout;
 mod safe_stops;
 #[cfg(feature = "runtime")]
 mod sets;

@@ -8,7 +8,7 @@ use crate::{
         Event, Feature, Node,
         child::{Child, run},
         cluster::{Member, ViewChange},
-        takeover,
+        rollout, takeover,
         wire::ViewRecord,
     },
 };
@@ -144,6 +144,7 @@ impl Node {
         if boot == self.boot || stale {
             return;
         }
+        rollout::before_departure(self, boot);
         if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
             self.before_voter_fails(boot);
         }

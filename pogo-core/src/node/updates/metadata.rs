@@ -19,6 +19,8 @@ impl Node {
             met_minimum: self.met_minimum(),
             applies: self.own_lists.set_hashes(),
             proposals: self.own_lists.proposals(),
+            joined_at: self.rollout.joined_at,
+            former_rejections: self.rollout.former_rejections.clone(),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RecordError, from_json};
 use crate::{
-    id::{Kind, SetName},
+    id::{Kind, MemberName, SetName},
     placement::MaxLoad,
     spec::Exclusivity,
 };
@@ -59,6 +59,12 @@ pub(in crate::node) struct MetadataRecord {
     /// The member's lists that differ from the stored list of their revision (R33).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(in crate::node) proposals: BTreeMap<SetName, ListId>,
+    /// A hybrid clock time that is later than the children and members in this process's first snapshot (R31).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) joined_at: Option<u64>,
+    /// Hashes of the reasons for which departed members rejected children without that being a problem (R31).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::node) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
 }
 
 /// Identifies a list of a set.

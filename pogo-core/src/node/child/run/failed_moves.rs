@@ -55,6 +55,12 @@ impl Child {
 }
 
 impl Local {
+    /// Returns whether the child has moved here in good health, and does not run well yet.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn is_unproven(&self) -> bool {
+        self.is_on_probation && !(self.is_running() && self.failures.is_clear())
+    }
+
     pub(super) fn end_probation_if_stable(&mut self, now: Timestamp) {
         if matches!(self.phase, Phase::Running { since, .. } if now.since(since) >= PROBATION) {
             self.is_on_probation = false;
