@@ -9,7 +9,9 @@ use std::{
 
 use axum::{
     Router,
-    middleware::from_fn_with_state,
+    http::{HeaderValue, header::CONTENT_TYPE},
+    middleware::{from_fn_with_state, map_response},
+    response::Response,
     routing::{get, post, put},
 };
 use futures_util::future::BoxFuture;
@@ -327,6 +329,7 @@ impl Interface {
             .route("/v1/live", get(live::stream))
             .fallback(|| async { ApiError::not_found("unknown path: GET / lists the routes") })
             .method_not_allowed_fallback(|| async { ApiError::method() })
+            .layer(map_response(without_proxy_buffering))
             .layer(from_fn_with_state(self.clone(), auth::authorize))
             .with_state(self.clone())
     }
@@ -419,4 +422,13 @@ fn member_routes() -> Router<Interface> {
         .route("/v1/members/{name}/forget", post(members::forget))
         .route("/v1/members/{name}/drain", post(members::drain))
         .route("/v1/members/{name}/last-drain", get(members::last_drain))
+}
+
+/// Asks nginx to pass each part of a stream on at once. By default, it waits until a buffer is full.
+async fn without_proxy_buffering(mut response: Response) -> Response {
+    let media_type = response.headers().get(CONTENT_TYPE);
+    if media_type.is_some_and(|it| it == "text/event-stream" || it == "application/x-ndjson") {
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
+    response
 }

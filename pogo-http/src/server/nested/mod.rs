@@ -21,7 +21,7 @@ use pogo_core::runtime::Supervisor;
 
 use crate::{
     Interface, Settings,
-    auth::{ClientAddr, is_loopback_host},
+    auth::{ClientAddr, is_loopback_host, is_probe},
     error::ApiError,
 };
 
@@ -35,7 +35,7 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "via", "x-forwarded-for", "x-real
 ///
 /// The application must supply each client's address, as in the example. Otherwise every request
 /// is refused. If `settings` has no full-access token, only direct clients on loopback are served.
-/// Always set a token behind a reverse proxy.
+/// The probes respond to any address. Always set a token behind a reverse proxy.
 ///
 /// TLS, connection limits and write timeouts are up to the application's server, so the certificates
 /// in `settings` do not apply to incoming requests. The router keeps the member alive, like any other
@@ -90,7 +90,7 @@ async fn handle(
     {
         parts.headers.insert(HOST, host);
     }
-    if nested.is_local_only {
+    if nested.is_local_only && !is_probe(parts.uri.path()) {
         check_local(peer, &parts.headers)?;
     }
     // The extensions include the path parameters of the prefix, which the routes would take for their own.

@@ -126,3 +126,24 @@ async fn dropping_the_router_releases_the_member() {
     drop((router(&member, Settings::default()), member));
     tokio::time::timeout(Duration::from_secs(30), stopped).await.unwrap();
 }
+
+#[tokio::test]
+async fn probes_respond_to_any_address_without_a_token() {
+    let app = Router::new().nest_service("/p", router(&member().await, Settings::default()));
+    let host = [("host", "192.0.2.2:3000")];
+    for line in ["GET /p/healthz", "GET /p/readyz", "GET /p/readyz/rollout"] {
+        send(&app, line, REMOTE, &host).await.expect(line);
+    }
+    assert_eq!(send(&app, "GET /p/v1/status", REMOTE, &host).await.unwrap_err(), "local_only");
+}
+
+#[tokio::test]
+async fn only_streams_ask_a_proxy_not_to_buffer() {
+    let app = TowerToHyperService::new(router(&member().await, Settings::default()));
+    for (path, is_stream) in [("/v1/events", true), ("/v1/live", true), ("/v1/members", false)] {
+        let peer = ConnectInfo(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
+        let request = Request::get(path).header(HOST, "localhost").extension(peer);
+        let Ok(response) = app.call(request.body(Body::empty()).unwrap()).await;
+        assert_eq!(response.headers().contains_key("x-accel-buffering"), is_stream, "{path}");
+    }
+}
