@@ -18,7 +18,7 @@ if [[ " $* " == *" --soak "* ]]; then export POGO_SOAK=1; fi
 
 QUICK_STAGES=(test compute)
 # These stages mostly wait for timers and servers.
-WAITING_STAGES=(agent network wan stores faults containers browser api alerts)
+WAITING_STAGES=(agent network wan stores faults containers browser api alerts manifests)
 LINT_STAGES=(fmt rules links scripts clippy minimal doc)
 # No test in the next two lists depends on real time, so they can run at the lowest priority. Each list often uses only one
 # core, so they also run beside each other. Only the second takes cargo's lock on the build directory.
@@ -70,6 +70,7 @@ tests:
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document
   alerts      every Prometheus alert fires when it should
+  manifests   the Kubernetes manifests match Kubernetes' schemas
   sim         random clusters keep every invariant in the simulator
   counts      messages, allocations, instructions and memory stay within their limits
   doctest     the code examples in the documentation

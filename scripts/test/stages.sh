@@ -324,6 +324,15 @@ stage_alerts() {
     echo "summary: $count alerts"
 }
 
+stage_manifests() {
+    local files=(packaging/kubernetes.yaml packaging/embedded/*.yaml) valid
+    python_tool kubernetes-validate --strict "${files[@]}" | tee "$LOGS/manifests.results"
+    # The tool only warns about a resource for which it has no schema.
+    valid=$(grep -c ' passed for resource ' "$LOGS/manifests.results")
+    [[ $valid -eq $(cat "${files[@]}" | grep -c '^kind:') ]]
+    echo "summary: $valid resources"
+}
+
 stage_latency() {
     export_store_images
     export POGO_LATENCY=1

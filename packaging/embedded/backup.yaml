@@ -1,0 +1,43 @@
+# Saves a daily snapshot of the service in store.yaml or gossip.yaml. Build the image pogo:local with scripts/image.sh.
+# Each job writes its own file. Copy the files out of the cluster, and delete the old ones.
+# Needs Kubernetes 1.31 or newer. This file is checked against Kubernetes' schemas, but no live cluster has run it.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: tenants-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 10Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: tenants-backup
+spec:
+  schedule: "0 3 * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      activeDeadlineSeconds: 3600
+      template:
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+          containers:
+            - name: backup
+              image: pogo:local
+              args: [snapshot, save, "/backups/$(POD).snapshot", --http, "http://tenants:3000/pogo"]
+              env:
+                - name: POD
+                  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+                - name: POGO_HTTP_TOKEN
+                  valueFrom: {secretKeyRef: {name: tenants, key: token}}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+          volumes:
+            - name: backups
+              persistentVolumeClaim: {claimName: tenants-backups}
