@@ -42,13 +42,14 @@ impl Callable for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    const USAGE: &str = "usage: counter BACKEND_URL [quorum|strict]";
+    const USAGE: &str = "usage: counter BACKEND_URL [singleton|quorum|strict]";
     tracing_subscriber::fmt().init();
     let url = env::args().nth(1).ok_or(USAGE)?;
     let mode = match env::args().nth(2).as_deref() {
         None => Exclusivity::Available,
         Some("quorum") => Exclusivity::Quorum { size: 2.try_into()? }, // of three members
         Some("strict") => Exclusivity::Strict,
+        Some("singleton") => Exclusivity::Singleton,
         Some(_) => return Err(USAGE.into()),
     };
     let spec = ChildSpec::new::<Counter>("visits", &())?;

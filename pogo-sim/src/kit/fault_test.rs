@@ -223,6 +223,11 @@ impl FaultTest {
     }
 
     fn needs_quorum(&self) -> Result<bool, KitError> {
+        let of_workloads = self.workloads.iter().map(|it| it.model().exclusivity);
+        let mut modes = self.listed().map(|it| it.exclusivity).chain(of_workloads);
+        if modes.any(|it| it == Some(Exclusivity::Singleton)) {
+            return Ok(true);
+        }
         Ok((self.kinds)()?
             .entities()
             .values()
