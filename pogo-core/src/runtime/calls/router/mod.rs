@@ -61,8 +61,8 @@ pub(in crate::runtime) struct Router {
     counter: CallCounter,
     /// Whether this member is draining or shutting down.
     is_leaving: AtomicBool,
-    /// Whether the backend is degraded. An owner may then run a child that it cannot report.
-    is_degraded: AtomicBool,
+    /// Why the backend is degraded, if it is. An owner may then run a child that it cannot report.
+    degradation: Mutex<Option<String>>,
 }
 
 impl Router {
@@ -81,7 +81,7 @@ impl Router {
             timer,
             counter: CallCounter::default(),
             is_leaving: AtomicBool::new(false),
-            is_degraded: AtomicBool::new(false),
+            degradation: Mutex::default(),
         }
     }
 
@@ -98,7 +98,11 @@ impl Router {
             self.processes().add(&member.id, member.role);
             (&member.id, false)
         } else if let Event::Health { health } = event {
-            return self.is_degraded.store(*health != Health::Healthy, Ordering::Relaxed);
+            *lock(&self.degradation) = match health {
+                Health::Healthy => None,
+                Health::Degraded { reason } => Some(reason.clone()),
+            };
+            return;
         } else {
             return;
         };
@@ -144,7 +148,10 @@ impl Router {
             }
             // Dropping the unfinished attempt here withdraws its request.
         };
-        ended.unwrap_or_else(|| Err(progress.timed_out(target.id, within)))
+        ended.unwrap_or_else(|| {
+            progress.note_degradation(lock(&self.degradation).as_deref());
+            Err(progress.timed_out(target.id, within))
+        })
     }
 
     fn known_kind(&self, id: &ChildId) -> Option<Kind> {

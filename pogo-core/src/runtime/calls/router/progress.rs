@@ -20,6 +20,8 @@ use crate::{
 pub(in crate::runtime) struct Progress {
     /// True if the child may have read the request.
     may_be_delivered: AtomicBool,
+    /// True if the call has had to wake or create the child.
+    needs_start: AtomicBool,
     /// The error that prevented delivery in the latest attempt.
     last_error: Mutex<Option<CallError>>,
     /// The child's latest failure during the call, unless it has been running since.
@@ -39,6 +41,18 @@ impl Progress {
 
     pub(super) fn set_wait_reason(&self, reason: String) {
         *lock(&self.wait_reason) = Some(reason);
+    }
+
+    pub(super) fn note_wake(&self) {
+        self.needs_start.store(true, Ordering::Relaxed);
+    }
+
+    /// Names a degraded backend as the reason for a missing start, unless the call has another reason to wait.
+    pub(super) fn note_degradation(&self, reason: Option<&str>) {
+        if let Some(reason) = reason.filter(|_| self.needs_start.load(Ordering::Relaxed)) {
+            lock(&self.wait_reason)
+                .get_or_insert_with(|| format!("it cannot be started: {reason}"));
+        }
     }
 
     /// Records that the child's absence is being checked, unless the call already has a reason to wait.

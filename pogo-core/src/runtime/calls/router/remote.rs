@@ -1,12 +1,13 @@
 //! Delivers a request to a child that runs on another member.
 
-use std::sync::{Arc, atomic::Ordering};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use super::{
     Router,
     attempt::{AttemptError, decode_response, rejection},
+    lock,
     pool::{ConnectError, Slot},
     progress::Progress,
 };
@@ -39,7 +40,7 @@ impl Router {
     ) -> Result<Replied<E::Reply>, AttemptError> {
         let id = target.id;
         let status = self.status(id).await?;
-        let is_degraded = self.is_degraded.load(Ordering::Relaxed);
+        let is_degraded = lock(&self.degradation).is_some();
         let member = holder(id, call.kind(), status.borrow().as_ref(), is_degraded)?;
         let slot = self.pool.slot(&member);
         let failure = slot.watch_failure();

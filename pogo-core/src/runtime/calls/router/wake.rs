@@ -20,6 +20,7 @@ impl Router {
         mut status: ChildStatus,
         progress: &Progress,
     ) -> Result<(), CallError> {
+        progress.note_wake();
         let result = tokio::select! {
             biased;
             changed = status.changed() => changed.map_err(|_closed| CallError::from(Stopped)),
