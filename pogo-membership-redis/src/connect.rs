@@ -14,12 +14,13 @@ use crate::{
     address::{Address, Servers},
     config::RedisConfig,
     discovery,
-    error::Failure,
+    error::{Failure, REPLICA},
     keys::Keys,
     replication::Barriers,
     reply::Reply,
     scripts::READ_GENERATION,
     sentinel::{self, FailoverState},
+    server_info::is_replica,
     transport,
 };
 
@@ -76,8 +77,12 @@ impl Connection {
         };
         let connection =
             Box::pin(Self::dial(config, address, credentials.as_ref(), config.database)).await?;
-        // This script fails on a replica, and on a cluster node that does not own the keys.
+        // This script fails on a read-only replica, and on a cluster node that does not own the keys.
         connection.run(&READ_GENERATION, keys, [b"0"]).await?;
+        // A writable replica acknowledges writes that the primary never gets.
+        if is_replica(&connection).await? {
+            return Err(Failure::Broken(REPLICA.to_owned()));
+        }
         Ok(connection)
     }
 

@@ -1,12 +1,12 @@
 //! Classification of Redis errors.
-//!
-//! A request without a response may still have been applied. Failed writes therefore map to
-//! `Ambiguous` unless the server rejected them. Failed reads map to `Unavailable`.
 
 use std::time::Duration;
 
-use pogo_core::{membership::MembershipError, store::Disconnect};
-use redis::{ErrorKind, RedisError};
+use pogo_core::{
+    membership::MembershipError,
+    store::log_store::{ErrorKind, Intent, StoreError},
+};
+use redis::RedisError;
 
 use crate::NAME;
 
@@ -14,12 +14,9 @@ use crate::NAME;
 pub(crate) const FULL: &str = "the server's memory is full (OOM): raise its `maxmemory`, or delete other data. Running \
      children continue and can be stopped, but new ones cannot be started";
 
-/// Whether a request is a read or a write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Intent {
-    Read,
-    Write,
-}
+/// The message for a server that is not the primary.
+pub(crate) const REPLICA: &str =
+    "the server is a replica: use the primary's address, or use `redis+sentinel://`";
 
 /// A Redis error, classified by how it must be handled.
 #[derive(Debug, Clone)]
@@ -91,7 +88,7 @@ impl Failure {
         }
         if mentions("WRONGPASS")
             || mentions("invalid password")
-            || error.kind() == ErrorKind::AuthenticationFailed
+            || error.kind() == redis::ErrorKind::AuthenticationFailed
         {
             return Self::Denied(format!(
                 "the name or the password of {who} is wrong: check `user` and `password_file`, or the variable \
@@ -113,9 +110,7 @@ impl Failure {
         Some(if mentions("OOM ") {
             Self::Full
         } else if mentions("READONLY") {
-            Self::Broken(
-                "the server is a replica and is read-only: use the primary's address, or use `redis+sentinel://`".to_owned(),
-            )
+            Self::Broken(REPLICA.to_owned())
         } else if mentions("MISCONF") {
             Self::Refused(
                 "the server cannot save to its disk, and rejects writes until it can (MISCONF): see its log".to_owned(),
@@ -138,50 +133,42 @@ impl Failure {
         })
     }
 
-    /// Converts this to a [`MembershipError`].
-    pub(crate) fn into_error(self, intent: Intent) -> MembershipError {
-        match self {
-            Self::Broken(reason) if intent == Intent::Write => ambiguous(reason),
-            Self::TimedOut(within) if intent == Intent::Write => {
-                ambiguous(format!("no response within {within:?}"))
-            }
-            Self::TimedOut(within) => unavailable(format!("no response within {within:?}")),
-            Self::Broken(reason) | Self::Refused(reason) => unavailable(reason),
-            Self::Moved(node) => unavailable(format!("Redis Cluster has moved the keys to {node}")),
-            Self::Migrating => unavailable("Redis Cluster is migrating the keys to another node"),
-            Self::Denied(reason) => MembershipError::Denied { backend: NAME, reason },
-            Self::Misconfigured(reason) => misconfigured(reason),
-            Self::Gone => MembershipError::SessionEnded,
-            Self::Conflict => unavailable("another client made a conflicting change; retry"),
-            Self::Full => unavailable(FULL),
-        }
-    }
-
-    /// Converts a failure to replicate a write. The primary has applied the write, but a failover can lose it.
-    pub(crate) fn after_write(self) -> MembershipError {
-        let error = self.into_error(Intent::Read);
-        if let MembershipError::Unavailable { reason, .. } = error {
-            return ambiguous(reason);
-        }
-        ambiguous(error.to_string())
-    }
-
-    /// Converts this to the reason for abandoning the connection.
-    pub(crate) fn disconnect_reason(self) -> Disconnect {
-        if matches!(self, Self::Gone) {
-            return Disconnect::Ended;
-        }
-        Disconnect::Broken(self.into_error(Intent::Read))
-    }
-
     /// Converts this to a read error that names the server.
     pub(crate) fn at(self, place: &impl std::fmt::Display) -> MembershipError {
-        let error = self.into_error(Intent::Read);
-        if let MembershipError::Unavailable { reason, .. } = error {
-            return unavailable(format!("{place}: {reason}"));
-        }
-        error
+        StoreError::from(self).at(place)
     }
+}
+
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> Self {
+        let new = |kind, reason: &str| Self::new(NAME, kind, reason);
+        match failure {
+            Failure::Broken(reason) => new(ErrorKind::Broken, &reason),
+            Failure::TimedOut(within) => Self::timed_out(NAME, within),
+            Failure::Denied(reason) => Self::denied(NAME, reason),
+            Failure::Misconfigured(reason) => Self::misconfigured(NAME, reason),
+            Failure::Refused(reason) => new(ErrorKind::Refused, &reason),
+            Failure::Moved(node) => {
+                new(ErrorKind::Unusable, &format!("Redis Cluster has moved the keys to {node}"))
+            }
+            Failure::Migrating => {
+                new(ErrorKind::Unusable, "Redis Cluster is migrating the keys to another node")
+            }
+            Failure::Gone => Self::GONE,
+            Failure::Conflict => {
+                new(ErrorKind::Conflict, "another client made a conflicting change; retry")
+            }
+            Failure::Full => new(ErrorKind::Full, FULL),
+        }
+    }
+}
+
+pub(crate) fn read_error(failure: Failure) -> MembershipError {
+    StoreError::from(failure).into_error(Intent::Read)
+}
+
+pub(crate) fn write_error(failure: Failure) -> MembershipError {
+    StoreError::from(failure).into_error(Intent::Write)
 }
 
 /// Appends a suggested remedy to a connection error.

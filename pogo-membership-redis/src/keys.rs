@@ -29,7 +29,7 @@
 use percent_encoding::percent_encode_byte;
 use pogo_core::{
     id::{ClusterName, MemberId, MemberName, Scope},
-    store::ConnectionId,
+    store::{ConnectionId, log_store::session_id},
 };
 
 /// The keys of one scope in one cluster.
@@ -63,7 +63,7 @@ impl Keys {
     }
 
     pub(crate) fn last(&self, name: &MemberName) -> String {
-        format!("{}{}", self.scope, last(name))
+        format!("{}last:{name}", self.scope)
     }
 
     pub(crate) fn log(&self) -> String {
@@ -71,28 +71,14 @@ impl Keys {
     }
 
     pub(crate) fn segments(&self, member: &MemberId) -> String {
-        format!("{}said:{}", self.scope, session(member))
+        format!("{}said:{}", self.scope, session_id(member))
     }
 }
-
-/// Returns the member's session id, which is [`SESSION_BYTES`] long.
-pub(crate) fn session(member: &MemberId) -> String {
-    format!("{:016x}-{:032x}", member.incarnation.get(), member.boot.bits())
-}
-
-/// The length of a [`session`] id in bytes.
-pub(crate) const SESSION_BYTES: usize = 49;
 
 /// Returns the connection id that scripts compare: the session id and the connection number. The final `s` tells
 /// writers that this member reads summaries of state records.
 pub(crate) fn mark(member: &MemberId, link: ConnectionId) -> String {
-    format!("{}-{}s", session(member), link.number)
-}
-
-/// Returns the scope-relative key that records a member's last write, for
-/// [`READ_GENERATION`](crate::scripts::READ_GENERATION).
-pub(crate) fn last(name: &MemberName) -> String {
-    format!("last:{name}")
+    format!("{}-{}s", session_id(member), link.number)
 }
 
 /// Percent-encodes the characters that delimit hash tags and key components.
@@ -111,7 +97,10 @@ fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pogo_core::id::{BootId, Incarnation};
+    use pogo_core::{
+        id::{BootId, Incarnation},
+        store::log_store::SESSION_BYTES,
+    };
 
     use super::*;
 
@@ -146,7 +135,7 @@ mod tests {
                 incarnation: Incarnation::new(incarnation),
                 boot: BootId::from_random(boot),
             };
-            assert_eq!(session(&member).len(), SESSION_BYTES);
+            assert_eq!(session_id(&member).len(), SESSION_BYTES);
         }
     }
 

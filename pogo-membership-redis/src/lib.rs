@@ -9,47 +9,40 @@
 //! * A stream of consecutively numbered entries delivers all changes.
 //!
 //! See [`RedisOnly`] for the URL parameters and [`RedisConfig`] for configuration in code. In the
-//! source, `keys.rs` has the key layout, `generation.rs` handles data loss, `discovery.rs` finds
-//! the primary, and `reconnect.rs` handles broken connections.
+//! source, `keys.rs` has the key layout, and `discovery.rs` finds the primary. The session's protocol is in
+//! `pogo_core::store::log_store`.
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
 compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
 
 mod address;
-mod claims;
 mod cluster;
 mod config;
 mod connect;
 mod discovery;
-mod dump;
+mod epoch;
 mod error;
-mod feed;
-mod generation;
-mod joining;
 mod keys;
-mod lease;
 mod membership;
-mod out_of_memory;
 mod pacing;
-mod presence;
 mod quota;
-mod reconnect;
+mod reader;
 mod records;
 mod replication;
 mod reply;
+mod requests;
 mod scripts;
 mod sentinel;
 mod server_info;
 mod session;
-mod snapshot;
-mod tls;
+mod store;
 mod transport;
 mod url;
 
 pub use self::{
     address::Servers,
     config::{RedisConfig, RedisConfigError},
-    generation::Epoch,
+    epoch::Epoch,
     membership::RedisMembership,
     server_info::ServerTraffic,
     url::RedisOnly,

@@ -1,36 +1,33 @@
 //! The Redis implementation of [`Membership`].
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Mutex, time::Duration};
 
 use async_trait::async_trait;
 use pogo_core::{
-    id::{BootId, ClusterName, Scope},
+    id::{ClusterName, Scope},
     membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
-    store::{JoinProgress, capabilities, lock},
+    store::{
+        JoinProgress, capabilities, lock,
+        log_store::{self, RetainedStates},
+        random_u64,
+    },
 };
 use pogo_net::calls::Calls;
 
 use crate::{
-    LOG, NAME, config::RedisConfig, connect::Connection, generation::RetainedState,
-    joining::Attempt, keys::Keys, server_info::Server,
+    LOG, NAME, config::RedisConfig, connect::Connection, keys::Keys, server_info::Server,
+    store::Store,
 };
 
 /// A margin for detecting an expired lease on a busy machine. Members normally check at the moment
 /// of expiry.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
 
-/// The state that each supervisor in this process retains between sessions.
-type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), Arc<Mutex<RetainedState>>>;
-
 /// The Redis and Valkey membership backend. See [`RedisConfig`] for an example.
 #[derive(Debug)]
 pub struct RedisMembership {
     config: RedisConfig,
-    retained: Mutex<RetainedStates>,
+    retained: RetainedStates,
     /// The durability that the server last reported.
     durability: Mutex<Option<Durability>>,
     calls: Calls,
@@ -40,10 +37,9 @@ pub struct RedisMembership {
 impl RedisMembership {
     /// Creates the backend. It does not connect until the first join.
     pub const fn new(config: RedisConfig) -> Self {
-        let retained = Mutex::new(BTreeMap::new());
         Self {
             config,
-            retained,
+            retained: RetainedStates::new(),
             durability: Mutex::new(None),
             calls: Calls::new(NAME),
             progress: JoinProgress::new(),
@@ -60,11 +56,6 @@ impl RedisMembership {
         let connection = Connection::open(&self.config, 0, &keys).await?;
         *lock(&self.durability) = Server::of(&connection).await?.durability;
         Ok(self.capabilities())
-    }
-
-    fn remembered(&self, join: &Join) -> Arc<Mutex<RetainedState>> {
-        let key = (join.cluster.clone(), join.scope.clone(), join.boot);
-        Arc::clone(lock(&self.retained).entry(key).or_default())
     }
 }
 
@@ -97,8 +88,14 @@ impl Membership for RedisMembership {
         tracing::debug!(target: LOG, %name, servers = ?self.config.addresses, "joining");
         let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
         let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
-        let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
-        *lock(&self.durability) = attempt.server.durability;
-        way.attach(Box::pin(attempt.join(&self.progress)).await?).await
+        let mut store = Store::new(&self.config, &join.cluster, &join.scope)?;
+        let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
+        let connection = Connection::open(&self.config, from, &store.keys).await?;
+        connection.failover.check_writable()?;
+        let server = Server::of(&connection).await?;
+        *lock(&self.durability) = server.durability;
+        store.is_cluster |= server.is_cluster;
+        let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
+        way.attach(Box::pin(joining).await?).await
     }
 }

@@ -6,11 +6,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pogo_core::membership::MembershipError;
+use pogo_core::{membership::MembershipError, store::log_store::StoreError};
 use redis::pipe;
 use tokio::sync::Mutex;
 
 use crate::{
+    NAME,
     config::RedisConfig,
     connect::Connection,
     error::{Failure, ambiguous, unavailable},
@@ -37,6 +38,15 @@ pub(crate) async fn barrier(
     let mut replies = connection.pipeline(&commands, within).await.map_err(|failure| {
         if let Failure::Denied(reason) = failure {
             return Failure::Denied(format!("`replicas={required}` needs `+wait`, but {reason}"));
+        }
+        if let Failure::Misconfigured(reason) = failure {
+            return Failure::Misconfigured(format!(
+                "`replicas={required}` needs `WAIT`, which some managed services lack: remove `replicas`, or use \
+                 another server; {reason}"
+            ));
+        }
+        if let Failure::Refused(reason) = failure {
+            return Failure::Refused(format!("cannot wait for `replicas={required}`: {reason}"));
         }
         failure
     })?;
@@ -70,7 +80,7 @@ struct State {
 
 /// Like [`barrier`], but does not block the session's connection `main`.
 pub(crate) async fn shared_barrier(shared: &Shared, main: &Connection) -> Result<(), Failure> {
-    if shared.config.replicas == 0 {
+    if shared.store.config.replicas == 0 {
         return Ok(());
     }
     // A barrier that has already started may precede the caller's write.
@@ -91,7 +101,7 @@ impl State {
             Some(connection) => connection,
             empty @ None => empty.insert(Box::new(Box::pin(open_beside(shared, main)).await?)),
         };
-        barrier(connection, &shared.config, &shared.keys).await
+        barrier(connection, &shared.store.config, &shared.store.keys).await
     }
 }
 
@@ -99,15 +109,15 @@ impl State {
 ///
 /// After a failover, the same address can lead to the new primary, whose barriers do not cover writes on the old one.
 pub(crate) async fn open_beside(shared: &Shared, main: &Connection) -> Result<Connection, Failure> {
-    let other = main.another(&shared.config, &shared.keys).await?;
-    if shared.config.replicas == 0 {
+    let other = main.another(&shared.store.config, &shared.store.keys).await?;
+    if shared.store.config.replicas == 0 {
         return Ok(other);
     }
     let _probing = main.barriers.probing.lock().await;
     let name = shared.me.name.as_str().as_bytes();
-    let nonce = shared.next_label();
-    main.run(&PROBE, &shared.keys, [name, nonce.as_slice()]).await?;
-    let stored = other.run(&PROBE, &shared.keys, [name, b"".as_slice()]).await?.bytes()?;
+    let nonce = shared.store.next_label();
+    main.run(&PROBE, &shared.store.keys, [name, nonce.as_slice()]).await?;
+    let stored = other.run(&PROBE, &shared.store.keys, [name, b"".as_slice()]).await?.bytes()?;
     if stored != Some(nonce) {
         return Err(Failure::Broken(format!("{} now leads to another primary", main.address)));
     }
@@ -119,24 +129,22 @@ pub(crate) async fn replicated<T>(
     shared: &Shared,
     write: impl Future<Output = Result<T, MembershipError>>,
 ) -> Result<T, MembershipError> {
-    if shared.config.replicas == 0 {
-        return write.await;
-    }
     let (main, id) = shared.link.connection()?;
     let outcome = write.await?;
     if !shared.link.connection().is_ok_and(|(_, current)| current == id) {
         return Err(ambiguous("the connection failed before the replicas acknowledged the write"));
     }
     if let Err(failure) = Box::pin(shared_barrier(shared, &main)).await {
+        let failure = StoreError::from(failure);
         shared.note_failure(id, &failure);
-        return Err(failure.after_write());
+        return Err(failure.after_write(NAME));
     }
     Ok(outcome)
 }
 
 /// Checks, after a read, that the server has reached its replicas within the lease period.
 pub(crate) fn check_lease(shared: &Shared) -> Result<(), MembershipError> {
-    if shared.config.replicas > 0 && shared.clock.now().mono >= shared.lease_deadline() {
+    if shared.store.config.replicas > 0 && shared.clock.now().mono >= shared.lease_deadline() {
         return Err(unavailable(
             "this member's lease has expired, so the server may no longer be the primary",
         ));

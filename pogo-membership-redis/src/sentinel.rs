@@ -93,7 +93,7 @@ pub(crate) async fn connect(
     views.dedup_by(|a, b| a.primary == b.primary);
     let mut errors = Vec::new();
     for (index, view) in views.iter().enumerate() {
-        match open_primary(config, &view.primary, keys).await {
+        match Connection::open_primary(config, &view.primary, keys).await {
             Ok(mut connection) => {
                 connection.failover.epoch = epoch;
                 if is_promoting {
@@ -105,20 +105,6 @@ pub(crate) async fn connect(
         }
     }
     Err(most_useful(errors))
-}
-
-/// Also checks the server's role, because a replica can be configured to accept writes.
-async fn open_primary(
-    config: &RedisConfig,
-    address: &Address,
-    keys: &Keys,
-) -> Result<Connection, Failure> {
-    let connection = Connection::open_primary(config, address, keys).await?;
-    let role = Reply::of(connection.query_optional(&cmd("ROLE")).await?)?.text()?;
-    if role.is_some_and(|role| role != "master") {
-        return Err(Failure::Broken("the server is no longer the primary".to_owned()));
-    }
-    Ok(connection)
 }
 
 /// Queries all known sentinels in parallel, and updates the list of sentinels.

@@ -10,9 +10,9 @@ use crate::{
     LOG,
     config::RedisConfig,
     connect::Connection,
-    error::{Failure, Intent, misconfigured},
+    error::{Failure, misconfigured, read_error},
     keys::Keys,
-    reply::bytes,
+    reply::{Reply, bytes},
 };
 
 /// The minimum major version. Redis 5 added streams and writes after `TIME` in scripts, and Redis 6
@@ -34,7 +34,7 @@ impl Server {
     /// # Errors
     /// Returns `Misconfigured` if the server is too old or evicts keys without a TTL.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, MembershipError> {
-        Self::check(info(connection).await?.as_deref())
+        Self::check(info(connection, None).await.map_err(read_error)?.as_deref())
     }
 
     /// Validates an `INFO` reply. `info` is `None` if this user may not run the command.
@@ -77,18 +77,34 @@ impl Server {
 }
 
 /// Runs `INFO`. Returns `None` if the command is denied or disabled.
-async fn info(connection: &Connection) -> Result<Option<String>, MembershipError> {
-    let read_error = |failure: Failure| failure.into_error(Intent::Read);
-    match connection.query_optional(&cmd("INFO")).await {
-        Ok(Value::VerbatimString { text, .. }) => Ok(Some(text)),
-        Ok(reply) => {
-            Ok(bytes(reply).map_err(read_error)?.and_then(|it| String::from_utf8(it).ok()))
-        }
-        Err(failure) => Err(read_error(failure)),
+pub(crate) async fn info(
+    connection: &Connection,
+    section: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let reply = connection.query_optional(cmd("INFO").arg(section)).await?;
+    if let Value::VerbatimString { text, .. } = reply {
+        return Ok(Some(text));
     }
+    Ok(bytes(reply)?.and_then(|it| String::from_utf8(it).ok()))
 }
 
-fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+/// Returns whether the server says that it is a replica.
+pub(crate) async fn is_replica(connection: &Connection) -> Result<bool, Failure> {
+    if let Some(role) = Reply::of(connection.query_optional(&cmd("ROLE")).await?)?.text()? {
+        return Ok(role != "master");
+    }
+    // Every user may run this command, but some proxies lack it.
+    let mut properties = Reply::of(connection.query_optional(cmd("HELLO").arg(2)).await?)?;
+    while let Some(name) = properties.text()? {
+        if name == "role" {
+            return Ok(properties.text()?.is_some_and(|role| role != "master"));
+        }
+        properties.next();
+    }
+    Ok(false)
+}
+
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     let mut lines = info.lines().filter_map(|line| line.split_once(':'));
     lines.find_map(|(field, value)| (field == name).then_some(value.trim()))
 }
@@ -116,7 +132,7 @@ impl ServerTraffic {
     ) -> Result<Option<Self>, MembershipError> {
         let keys = Keys::new(cluster, &Scope::new("any")?);
         let connection = Connection::open(config, 0, &keys).await?;
-        let info = info(&connection).await?.unwrap_or_default();
+        let info = info(&connection, None).await.map_err(read_error)?.unwrap_or_default();
         let count = |name: &str| field(&info, name)?.parse().ok();
         let received = count("total_net_input_bytes");
         let sent = count("total_net_output_bytes");

@@ -6,6 +6,12 @@ use std::{
 };
 
 use futures_util::future::select_ok;
+use pogo_core::backend::TlsParameters;
+use pogo_net::tls::client::{Verification, client_config};
+#[cfg(feature = "aws-lc-rs")]
+use rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]
+use rustls::crypto::ring::default_provider;
 use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -15,7 +21,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::{LOG, address::Address, config::RedisConfig, error::Failure, tls::client_config};
+use crate::{LOG, address::Address, config::RedisConfig, error::Failure};
 
 /// A byte stream to a server.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -34,16 +40,23 @@ pub(crate) async fn open(
     let Some(tls) = &config.tls else { return Ok(Box::new(stream)) };
 
     let tls = tls.reload().await;
-    let verifies_server = config.verifies_server;
-    if !verifies_server {
+    let verification = if !config.verifies_server {
         warn_unverified();
-    }
+        Verification::None
+    } else if tls.domain.is_some() {
+        Verification::Full
+    } else {
+        Verification::FullOrPinned
+    };
     let name = tls.domain.as_ref().unwrap_or(&address.host);
     let name = ServerName::try_from(name.clone()).map_err(|_invalid| {
         Failure::Misconfigured(format!("{name:?} is not a valid TLS server name: set `domain`"))
     })?;
-    let client = spawn_blocking(move || client_config(&tls, verifies_server)).await;
-    let connector = TlsConnector::from(Arc::new(client.map_err(|error| failure(error.into()))??));
+    let build =
+        move || client_config(&tls, TlsParameters::STANDARD, verification, default_provider);
+    let client = spawn_blocking(build).await.map_err(|error| failure(error.into()))?;
+    // The error is retryable, because files can be inconsistent during a rotation.
+    let connector = TlsConnector::from(Arc::new(client.map_err(Failure::Broken)?));
     match timeout(within, Box::pin(connector.connect(name, stream))).await {
         Ok(stream) => Ok(Box::new(stream.map_err(failure)?)),
         // A plaintext server treats the handshake as an incomplete command and waits.

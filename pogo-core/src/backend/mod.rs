@@ -14,6 +14,8 @@ mod user_input;
 
 use std::{io, sync::Arc};
 
+#[doc(hidden)]
+pub use self::secrets::TlsParameters;
 pub use self::{
     host::{HostPort, NoHostPort},
     reloading::Reloading,

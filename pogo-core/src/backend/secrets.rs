@@ -17,6 +17,12 @@ pub struct Login {
 }
 
 impl Login {
+    /// Creates the login of a user whose password is in `file`.
+    #[doc(hidden)]
+    pub const fn with_file(user: String, file: String) -> Self {
+        Self { user: Some(user), file: Some(file) }
+    }
+
     /// Extracts the login parameters from `url`.
     pub fn take(url: &mut BackendUrl) -> Self {
         Self { user: url.take("user"), file: url.take("password_file") }
@@ -85,6 +91,24 @@ pub struct TlsFiles {
     cert: Option<String>,
     key: Option<String>,
     domain: Option<String>,
+    names: TlsParameters,
+}
+
+/// The names that a backend's URL has for the TLS files.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TlsParameters {
+    /// The parameter for the trusted certificates.
+    pub ca: &'static str,
+    /// The parameter for the client's certificate.
+    pub cert: &'static str,
+    /// The parameter for the client's key.
+    pub key: &'static str,
+}
+
+impl TlsParameters {
+    /// The names that [`TlsFiles::take`] uses.
+    pub const STANDARD: Self = Self { ca: "ca", cert: "cert", key: "key" };
 }
 
 /// TLS client settings. `Debug` redacts the private key.
@@ -144,7 +168,14 @@ impl TlsFiles {
             cert: url.take("cert"),
             key: url.take("key"),
             domain: url.take("domain"),
+            names: TlsParameters::STANDARD,
         }
+    }
+
+    /// Extracts the client's certificate and key under other names. `ca` is the file of the trusted certificates.
+    #[doc(hidden)]
+    pub fn take_as(url: &mut BackendUrl, names: TlsParameters, ca: Option<String>) -> Self {
+        Self { ca, cert: url.take(names.cert), key: url.take(names.key), domain: None, names }
     }
 
     /// Loads the certificate and key files. `ca` is required.
@@ -164,15 +195,18 @@ impl TlsFiles {
     /// # Errors
     /// Returns [`BackendError::Setting`] if a parameter is missing or a file is unreadable.
     pub fn read_or_trust(self, scheme: &str) -> Result<Tls, BackendError> {
-        let ca = self.ca.map(|ca| read(scheme, "ca", &ca)).transpose()?;
+        let names = self.names;
+        let ca = self.ca.map(|ca| read(scheme, names.ca, &ca)).transpose()?;
         let identity = match (self.cert, self.key) {
             (Some(cert), Some(key)) => {
-                Some((read(scheme, "cert", &cert)?, read(scheme, "key", &key)?))
+                Some((read(scheme, names.cert, &cert)?, read(scheme, names.key, &key)?))
             }
             (None, None) => None,
             _ => {
-                let why = "`cert` and `key` must be used together: set both or neither";
-                return Err(BackendError::setting(scheme, why));
+                let TlsParameters { cert, key, .. } = names;
+                let why =
+                    format!("`{cert}` and `{key}` must be used together: set both or neither");
+                return Err(BackendError::setting(scheme, &why));
             }
         };
         Ok(Tls { ca, identity, domain: self.domain })

@@ -59,6 +59,17 @@ impl StateSummary {
         self.state_len.saturating_add(self.head.len() + self.tail.len())
     }
 
+    /// Returns the kind that wrote the state.
+    pub fn kind(&self) -> Option<Kind> {
+        take_packed::<Kind>(&self.head).ok().map(|(kind, _)| kind)
+    }
+
+    /// Returns the position of the state in the encoded record, which has `len` bytes.
+    pub fn state_range(&self, len: usize) -> Option<std::ops::Range<usize>> {
+        let end = len.checked_sub(self.tail.len())?;
+        Some(end.checked_sub(self.state_len)?..end)
+    }
+
     /// Returns the value that the record would have with this state.
     pub(crate) fn value_with(&self, state: &[u8]) -> Bytes {
         // Ten bytes hold any length, so encoding cannot fail.

@@ -1,4 +1,4 @@
-//! Building blocks for backends that use an external store, such as etcd or Redis.
+//! Building blocks for backends that use an external store, such as etcd, Redis or PostgreSQL.
 //!
 //! They cover value encoding, the owned-record log, data loss detection, event ordering,
 //! compare-and-set writes, flow control, lease timing and reconnection. The backend performs all I/O.
@@ -14,6 +14,9 @@ mod generation;
 mod lanes;
 #[cfg(feature = "runtime")]
 mod lease;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod log_store;
 mod owned_record_log;
 #[cfg(feature = "runtime")]
 mod paging;

@@ -47,7 +47,19 @@ async fn documented_acl_permissions_are_sufficient() {
     let key = [pogo_core::record::Key::new("claim")];
     claims.acquire(&key).await.expect("acquire failed");
     claims.release(&key).await.expect("release failed");
+    let garbage = one.record("garbage", "value");
+    one.applies(vec![garbage.clone()]).await;
+    one.records.collect(vec![(garbage.key, garbage.record.stamp)]).await.expect("collect failed");
+    one.records.dump(None, None).await.expect("dump failed");
     one.presence.leave().await.expect("leave failed");
+    assert_eq!(server.admin(&["acl", "log"]).await, "", "no command should have been denied");
+
+    // These commands have no key, so the user's key pattern does not restrict them.
+    for command in ["scan 0", "randomkey", "dbsize", "script flush", "function flush"] {
+        let arguments: Vec<_> =
+            ["acl", "dryrun", USER].into_iter().chain(command.split(' ')).collect();
+        assert!(server.admin(&arguments).await.contains("no permissions"), "{command}");
+    }
 }
 
 #[tokio::test]
@@ -93,6 +105,25 @@ async fn replica_is_rejected_and_a_listed_primary_is_used() {
     // Given several endpoints, the backend picks the one that accepts writes.
     let both = process(&[replica.endpoint(), primary.endpoint()]);
     Member::join(&both, "both", "one").await;
+}
+
+#[tokio::test]
+async fn writable_replica_is_rejected_even_if_the_user_may_not_ask_for_its_role() {
+    let (_primary, replica) = RedisServer::start_with_replica().await;
+    replica.admin(&["config", "set", "replica-read-only", "no"]).await;
+    for permission in ["+role", "-role"] {
+        replica.admin(&["acl", "setuser", "default", permission]).await;
+        let text = refused(config(&[replica.endpoint()])).await;
+        assert!(text.contains("is a replica"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn server_without_wait_gets_an_error_that_names_the_parameter() {
+    let lines = vec!["rename-command WAIT \"\"".to_owned()];
+    let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
+    let text = refused(config(&[server.endpoint()]).replicas(1)).await;
+    assert!(text.contains("remove `replicas`"), "{text}");
 }
 
 #[tokio::test]

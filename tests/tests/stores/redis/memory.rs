@@ -171,3 +171,27 @@ async fn records_that_approach_the_largest_movable_key_are_reported_on_a_cluster
     let [member] = members(&standalone, "large").await;
     assert_eq!(member.presence.storage(), None);
 }
+
+#[tokio::test]
+async fn server_that_approaches_its_memory_limit_is_reported_unless_it_is_a_cache() {
+    let server = evicting_server().await;
+    server.admin(&["setrange", "other", "30000000", "x"]).await;
+    server.admin(&["config", "set", "maxmemory", "42mb"]).await;
+    let [member] = members(&server, "filling").await;
+    let storage = eventually("the memory is measured", WITHIN, || async {
+        member.presence.storage().ok_or(())
+    })
+    .await;
+    assert_eq!(storage.quota_bytes, 42 << 20);
+    assert!(storage.warning().is_some_and(|it| it.contains("`maxmemory`")), "{storage:?}");
+
+    server
+        .admin(&["eval", "for n = 1, 100 do redis.call('SET', n, '', 'EX', 3600) end", "0"])
+        .await;
+    // A new connection measures at once.
+    member.route.as_ref().expect("member has a route").break_connections();
+    eventually("the warning ends", WITHIN, || async {
+        member.presence.storage().map_or(Ok(()), Err)
+    })
+    .await;
+}

@@ -1,5 +1,9 @@
 //! Verification of TLS server certificates, including self-signed ones.
 
+#[cfg(feature = "tls-client")]
+#[doc(hidden)]
+pub mod client;
+
 use std::sync::Arc;
 
 use rustls::{

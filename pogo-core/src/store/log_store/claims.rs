@@ -1,0 +1,55 @@
+//! Claims: locks that end with their holder's session.
+
+use async_trait::async_trait;
+
+use super::{SessionRequests, error::unavailable, generation::raise_epoch, session::Handle};
+use crate::{
+    id::MemberId,
+    membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
+    record::Key,
+};
+
+/// Maximum number of claims per request.
+const MAX_BATCH: usize = 500;
+
+/// A claim that is held.
+#[derive(Debug)]
+pub struct StoredClaim {
+    pub owner: MemberId,
+    /// The fencing token without its epoch.
+    pub number: i64,
+}
+
+#[async_trait]
+impl<S: SessionRequests> Claims for Handle<S> {
+    async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
+        self.shared.entered.require_epoch(S::NAME)?;
+        let corrupt =
+            || unavailable(S::NAME, "a stored claim is corrupt or was not written by pogo");
+        let mut outcomes = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(MAX_BATCH) {
+            for claim in S::replicated(&self.shared, S::acquire(&self.shared, keys)).await? {
+                let StoredClaim { owner, number } = claim.ok_or_else(corrupt)?;
+                let token = self.shared.entered.token(number).ok_or_else(corrupt)?;
+                outcomes.push(if owner == self.shared.me {
+                    ClaimOutcome::Held { token }
+                } else {
+                    ClaimOutcome::HeldBy { owner, token }
+                });
+            }
+        }
+        Ok(outcomes)
+    }
+
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        raise_epoch(&self.shared, at_least).await?;
+        Ok(self.shared.entered.token_epoch())
+    }
+
+    async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
+        for keys in keys.chunks(MAX_BATCH) {
+            S::replicated(&self.shared, S::release(&self.shared, keys)).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,173 @@
+//! Detection of data loss, and changes of the store generation (R18).
+//!
+//! A restart or failover can silently lose recent writes. A process therefore checks that the
+//! latest log entry it received and its own last write are still there.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use super::{ErrorKind, Intent, LogStore, SessionRequests, Shared, StoreError, error::read_error};
+use crate::{
+    id::{BootId, ClusterName, Scope},
+    membership::{Join, MembershipError},
+    mutant::is_mutated,
+    store::{
+        EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, lock,
+        next_epoch, random_u64,
+    },
+    time::WallTime,
+};
+
+/// A placeholder for the server cluster id. These stores have none that changes with a restore.
+const NO_CLUSTER_ID: u64 = 0;
+
+/// The store state that a process remembers between sessions, to detect data loss.
+#[derive(Debug, Clone, Default)]
+pub(super) struct RetainedState {
+    pub(super) known: KnownState,
+    /// The label of the latest log entry received.
+    pub(super) label: Option<String>,
+}
+
+type BySupervisor<T> = BTreeMap<(ClusterName, Scope, BootId), T>;
+
+/// The state that each supervisor in this process retains between sessions.
+#[derive(Debug, Default)]
+pub struct RetainedStates(Mutex<BySupervisor<Arc<Mutex<RetainedState>>>>);
+
+impl RetainedStates {
+    pub const fn new() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    pub(super) fn of(&self, join: &Join) -> Arc<Mutex<RetainedState>> {
+        let key = (join.cluster.clone(), join.scope.clone(), join.boot);
+        Arc::clone(lock(&self.0).entry(key).or_default())
+    }
+}
+
+/// What the store still has of the writes that a process remembers.
+#[derive(Debug)]
+pub struct Evidence {
+    /// The encoded generation record, or empty if there is none.
+    pub generation: Vec<u8>,
+    /// The number of the newest log entry.
+    pub newest: i64,
+    /// The label of the last entry that the process has received, if the log has that number.
+    pub label: Option<String>,
+    /// Whether the write of a witness is missing.
+    pub lacks_witness: bool,
+}
+
+impl Evidence {
+    fn life(&self) -> Option<StoreGeneration> {
+        if self.generation.is_empty() { None } else { decode(b"epoch", &self.generation) }
+    }
+
+    /// Returns whether writes seen earlier are missing.
+    fn is_older_than(&self, memory: &RetainedState) -> bool {
+        // An entry without a label may simply have been trimmed.
+        let labels = self.label.as_ref().zip(memory.label.as_ref());
+        let is_another = labels.is_some_and(|(stored, known)| stored != known);
+        self.newest < memory.known.revision || is_another || self.lacks_witness
+    }
+}
+
+/// Returns whether the store still has the session's generation and all writes seen so far.
+pub(super) async fn is_intact<S: LogStore>(
+    shared: &Shared<S>,
+    connection: &S::Connection,
+) -> Result<bool, StoreError> {
+    let memory = lock(&shared.memory).clone();
+    let stored = shared.store.read_generation(connection, &memory.known).await?;
+    let is_older = stored.is_older_than(&memory) && !is_mutated("replica is taken to know all");
+    Ok(stored.life() == Some(shared.entered.life) && !is_older)
+}
+
+/// Reads the store generation. Starts a new one if this process is the first to detect data loss.
+pub(super) async fn enter<S: LogStore>(
+    store: &S,
+    connection: &S::Connection,
+    memory: &RetainedState,
+    now: WallTime,
+) -> Result<JoinedGeneration, MembershipError> {
+    let known = &memory.known;
+    let first = store.is_new().then(|| first_epoch(now));
+    let mut rolled_back = false;
+    loop {
+        let stored = store.read_generation(connection, known).await.map_err(read_error)?;
+        let life = stored.life();
+        let is_older = stored.is_older_than(memory);
+        rolled_back |= known.has_lost(life, is_older);
+        let Some(next) = known.next(life, is_older, first) else {
+            return Ok(JoinedGeneration::new(life, NO_CLUSTER_ID, rolled_back));
+        };
+        let life = successor::<S>(known.life.map(|(known, _)| known), next.epoch)?;
+        if begin(store, connection, stored.generation, life, next.settles).await? {
+            return Ok(JoinedGeneration::new(Some(life), NO_CLUSTER_ID, rolled_back));
+        }
+    }
+}
+
+/// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.
+pub(super) async fn raise_epoch<S: SessionRequests>(
+    shared: &Shared<S>,
+    at_least: u64,
+) -> Result<(), MembershipError> {
+    let Shared { entered, store, clock, .. } = shared;
+    let Some(next) = entered.raised(at_least, random_u64(S::NAME)?, clock.now().wall) else {
+        return Ok(());
+    };
+    let (connection, _) = shared.link.connection()?;
+    begin(store, &connection, entered.life.value(), next, true).await?;
+    S::replicate_beside(shared, &connection).await.map_err(|it| it.after_write(S::NAME))
+}
+
+fn successor<S: LogStore>(
+    previous: Option<StoreGeneration>,
+    epoch: Option<u64>,
+) -> Result<StoreGeneration, MembershipError> {
+    let after = previous.map(|it| it.number);
+    Ok(StoreGeneration { number: random_u64(S::NAME)?, cluster: NO_CLUSTER_ID, epoch, after })
+}
+
+/// Writes a new generation record. Returns `false` if another client changed it first.
+async fn begin<S: LogStore>(
+    store: &S,
+    connection: &S::Connection,
+    stored: Vec<u8>,
+    life: StoreGeneration,
+    settles: bool,
+) -> Result<bool, MembershipError> {
+    let pause = if settles { store.ttl() } else { Duration::ZERO };
+    match store.set_generation(connection, stored, life.value(), pause).await {
+        Ok(()) => Ok(true),
+        Err(failure) if failure.kind == ErrorKind::Conflict => Ok(false),
+        Err(failure) => Err(failure.into_error(Intent::Write)),
+    }
+}
+
+/// Returns the stored epoch, or `None` if it is not set.
+pub async fn read_epoch(store: &impl LogStore) -> Result<Option<u64>, MembershipError> {
+    let connection = store.connect(None, 0).await?;
+    let stored = store.read_generation(&connection, &KnownState::default()).await;
+    Ok(stored.map_err(read_error)?.life().and_then(|life| life.epoch))
+}
+
+/// Sets the epoch to `to`, or increments it, and returns the new epoch.
+pub async fn bump_epoch<S: LogStore>(store: &S, to: Option<u64>) -> Result<u64, EpochError> {
+    let connection = store.connect(None, 0).await?;
+    let stored = store.read_generation(&connection, &KnownState::default()).await;
+    let stored = stored.map_err(read_error)?;
+    let previous = stored.life();
+    let epoch = next_epoch(previous.and_then(|life| life.epoch), to)?;
+    let life = successor::<S>(previous, Some(epoch))?;
+    if !begin(store, &connection, stored.generation, life, true).await? {
+        return Err(EpochError::Raced);
+    }
+    store.replicate(&connection).await.map_err(|it| it.after_write(S::NAME))?;
+    Ok(epoch)
+}

@@ -1,0 +1,239 @@
+//! The requests that a store with a numbered log must provide.
+
+use std::{fmt::Debug, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+use tracing::Level;
+
+use super::{
+    Caller, DumpScan, Entry, Evidence, Heartbeat, LogPosition, NameAction, NameState, Reread,
+    SegmentWrite, Shared, SnapshotPage, StoreError, StoredClaim,
+};
+use crate::{
+    id::{MemberId, MemberName},
+    membership::{MembershipError, Storage},
+    record::{Key, Stamp},
+    store::{ConnectionId, KnownState, Segment, StoredRecord, Write},
+};
+
+/// A message that the backend logs under its own `tracing` target.
+#[derive(Debug, Clone, Copy)]
+pub struct LogLine<'a> {
+    pub level: Level,
+    pub member: &'a MemberId,
+    pub message: &'a str,
+    pub reason: Option<&'a str>,
+}
+
+/// One scope of a store. These requests need no session, and each is atomic.
+#[async_trait]
+pub trait LogStore: Debug + Send + Sync + Sized + 'static {
+    /// A connection to the primary.
+    type Connection: Debug + Send + Sync;
+    type Reader: LogReader;
+
+    /// The backend's name.
+    const NAME: &'static str;
+    /// The cause and the remedy that members report while the store is full.
+    const FULL: &'static str;
+
+    fn log(line: LogLine<'_>);
+
+    /// Returns the duration of this member's lease.
+    fn ttl(&self) -> Duration;
+
+    /// Returns whether the operator has declared the store new.
+    fn is_new(&self) -> bool;
+
+    /// Returns whether the session must track the total size of the shared records.
+    fn tracks_size(&self) -> bool {
+        false
+    }
+
+    /// Connects to the primary. `tries` counts the attempts to replace the connection `failed`.
+    async fn connect(
+        &self,
+        failed: Option<&Self::Connection>,
+        tries: u32,
+    ) -> Result<Self::Connection, MembershipError>;
+
+    /// Opens another connection to the same server, so that long reads delay no other request.
+    async fn open_reader(&self, beside: &Arc<Self::Connection>)
+    -> Result<Self::Reader, StoreError>;
+
+    /// Waits until the replicas have all earlier writes, unless each request does that. This may block the connection.
+    async fn replicate(&self, _connection: &Self::Connection) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Reads the store generation, and looks for the writes in `known`. The key of its own witness is the member's name.
+    async fn read_generation(
+        &self,
+        connection: &Self::Connection,
+        known: &KnownState,
+    ) -> Result<Evidence, StoreError>;
+
+    /// Replaces the generation record, and blocks all claims for `pause`. Fails with `Conflict` unless it was `expected`.
+    async fn set_generation(
+        &self,
+        connection: &Self::Connection,
+        expected: Vec<u8>,
+        next: Vec<u8>,
+        pause: Duration,
+    ) -> Result<(), StoreError>;
+
+    /// Applies `action`, and returns the state of a member name.
+    async fn look_up(
+        &self,
+        connection: &Self::Connection,
+        name: &MemberName,
+        action: NameAction<'_>,
+    ) -> Result<NameState, StoreError>;
+
+    /// Registers a member with a lease, and returns the log entry. Fails with `Conflict` if its name is in use.
+    async fn register(
+        &self,
+        connection: &Self::Connection,
+        caller: &Caller<'_>,
+        registration: Vec<u8>,
+    ) -> Result<i64, StoreError>;
+
+    /// Renews a lease on any connection. The member needs the log from the entry `read_up_to` on, or else all of it.
+    async fn renew(
+        &self,
+        connection: &Self::Connection,
+        caller: &Caller<'_>,
+        read_up_to: Option<i64>,
+    ) -> Result<Heartbeat, StoreError>;
+}
+
+/// A connection that reads snapshots and the log.
+#[async_trait]
+pub trait LogReader: Send + Sync {
+    /// Returns the number of the newest log entry, and the members' registrations as of that entry or later.
+    async fn members(&self) -> Result<(i64, Vec<Vec<u8>>), StoreError>;
+
+    /// Returns a member's log of owned records, in write order.
+    async fn segments(&self, member: &MemberId) -> Result<Vec<Segment>, StoreError>;
+
+    /// Returns about `limit` shared records. The first page has no cursor.
+    async fn scan(&self, cursor: Option<Vec<u8>>, limit: usize)
+    -> Result<SnapshotPage, StoreError>;
+
+    /// Returns the encoded generation record, which is empty if there is none.
+    async fn generation(&self) -> Result<Vec<u8>, StoreError>;
+
+    /// Returns up to `limit` of the entries after the entry `after`.
+    async fn entries(&self, after: i64, limit: usize) -> Result<Vec<Entry>, StoreError>;
+
+    /// Like [`entries`](Self::entries), but may wait a while for new ones. The feed calls this in a loop.
+    async fn next_entries(&mut self, after: i64, limit: usize) -> Result<Vec<Entry>, StoreError>;
+}
+
+/// The requests of a session. A write must fail unless its [`Caller`] is current.
+///
+/// Pass each error to [`Shared::failed`], and the log entry of each write to [`Shared::note_written`].
+#[async_trait]
+pub trait SessionRequests: LogStore {
+    /// Makes `link` the member's connection, which fences the writes of older ones.
+    async fn resume(
+        shared: &Shared<Self>,
+        connection: &Self::Connection,
+        link: ConnectionId,
+    ) -> Result<(), StoreError>;
+
+    /// Does the backend's background work, until `connection` must be replaced.
+    async fn watch(shared: &Shared<Self>, connection: &Self::Connection) -> StoreError;
+
+    /// Returns whether a store that was full accepts new records again.
+    async fn has_space(shared: &Shared<Self>, connection: &Self::Connection) -> bool;
+
+    fn storage(_shared: &Shared<Self>) -> Option<Storage> {
+        None
+    }
+
+    /// Like [`LogStore::replicate`], but does not block the connection.
+    async fn replicate_beside(
+        _shared: &Shared<Self>,
+        _connection: &Self::Connection,
+    ) -> Result<(), StoreError> {
+        Ok(())
+    }
+
+    /// Runs the requests in `write`, and returns once the replicas have everything that those wrote or read.
+    fn replicated<'a, T: Send + 'a>(
+        _shared: &'a Shared<Self>,
+        write: BoxFuture<'a, Result<T, MembershipError>>,
+    ) -> BoxFuture<'a, Result<T, MembershipError>> {
+        write
+    }
+
+    /// Fails if a read that has just returned may have come from a former primary.
+    fn check_read(_shared: &Shared<Self>) -> Result<(), MembershipError> {
+        Ok(())
+    }
+
+    async fn set_registration(
+        shared: &Shared<Self>,
+        registration: Vec<u8>,
+    ) -> Result<(), MembershipError>;
+
+    /// Removes the member with its owned records and claims.
+    async fn leave(shared: &Shared<Self>) -> Result<(), MembershipError>;
+
+    async fn append_segment(
+        shared: &Shared<Self>,
+        write: SegmentWrite,
+    ) -> Result<(), MembershipError>;
+
+    /// Returns a member's log of owned records, in write order.
+    async fn segments(
+        shared: &Shared<Self>,
+        member: &MemberId,
+    ) -> Result<Vec<Segment>, MembershipError>;
+
+    /// Reads shared records, whose values are expected to have `bytes` bytes.
+    async fn read(
+        shared: &Shared<Self>,
+        keys: &[Key],
+        bytes: usize,
+    ) -> Result<Vec<StoredRecord>, MembershipError>;
+
+    /// Reads the stamps of shared records without transferring their values.
+    async fn stamps(
+        shared: &Shared<Self>,
+        keys: &[Key],
+    ) -> Result<Vec<Option<Stamp>>, MembershipError>;
+
+    /// Implements [`Table::write`](crate::store::Table::write) for a table that compares stamps.
+    async fn write(
+        shared: &Shared<Self>,
+        writes: &[&mut Write<'_>],
+    ) -> Result<Vec<Option<StoredRecord>>, MembershipError>;
+
+    /// Deletes each record that still has the given revision.
+    async fn delete(shared: &Shared<Self>, records: &[(Key, i64)]) -> Result<(), MembershipError>;
+
+    /// Acquires the free claims, and returns the holder of each one. A corrupt claim yields `None`.
+    async fn acquire(
+        shared: &Shared<Self>,
+        keys: &[Key],
+    ) -> Result<Vec<Option<StoredClaim>>, MembershipError>;
+
+    async fn release(shared: &Shared<Self>, keys: &[Key]) -> Result<(), MembershipError>;
+
+    /// Returns about `limit` whole records. The first page has no cursor.
+    async fn scan(
+        shared: &Shared<Self>,
+        cursor: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<DumpScan, MembershipError>;
+
+    /// Atomically reads some of the records that the log names after `from`, which defaults to the end of the log.
+    /// Returns `None` if the next entry has been trimmed.
+    async fn reread(
+        shared: &Shared<Self>,
+        from: Option<LogPosition>,
+    ) -> Result<Option<Reread>, MembershipError>;
+}

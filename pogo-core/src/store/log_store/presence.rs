@@ -1,0 +1,98 @@
+//! Publishes a member's status and owned records.
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+use super::{SessionRequests, session::Handle};
+use crate::{
+    id::MemberId,
+    membership::{self, MemberStatus, MembershipError, OwnedUpdate, Storage},
+    record::Key,
+    store::{Log, Presence, check_size, encode, latest_values, lock},
+    time::Timestamp,
+};
+
+/// A segment to append to the member's log of owned records.
+#[derive(Debug)]
+pub struct SegmentWrite {
+    pub number: u64,
+    pub value: Vec<u8>,
+    /// Whether the segment belongs to a compaction, which the change log omits.
+    pub is_repeat: bool,
+    /// If set, the segments before this number are deleted.
+    pub keep_from: Option<u64>,
+}
+
+#[async_trait]
+impl<S: SessionRequests> membership::Presence for Handle<S> {
+    async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
+        let mut info = lock(&self.info).clone();
+        if info.status == status {
+            return Ok(());
+        }
+        info.status = status;
+        let registration = encode(&Presence::Here(info.clone()));
+        S::replicated(&self.shared, S::set_registration(&self.shared, registration)).await?;
+        *lock(&self.info) = info;
+        Ok(())
+    }
+
+    async fn publish(&self, batch: Vec<OwnedUpdate>) -> Result<(), MembershipError> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        check_size(batch.iter().filter_map(|update| update.value.as_ref()))?;
+        let mut log = self.owned_log.lock().await;
+        let parts = log.append(batch);
+        S::replicated(&self.shared, Box::pin(self.write_segments(&mut log, parts, None))).await?;
+        if let Some((first, all)) = log.repeat() {
+            self.write_segments(&mut log, all, Some(first)).await?;
+            log.repeated(first);
+        }
+        Ok(())
+    }
+
+    async fn owned(
+        &self,
+        member: &MemberId,
+        keys: &[Key],
+    ) -> Result<Vec<Option<Bytes>>, MembershipError> {
+        Ok(latest_values(S::segments(&self.shared, member).await?.into_iter(), keys))
+    }
+
+    fn lease_deadline(&self) -> Option<Timestamp> {
+        Some(self.shared.lease_deadline())
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        S::storage(&self.shared)
+    }
+
+    async fn leave(&self) -> Result<(), MembershipError> {
+        S::leave(&self.shared).await?;
+        self.shared.link.end();
+        Ok(())
+    }
+}
+
+impl<S: SessionRequests> Handle<S> {
+    /// Appends segments. The last request also deletes the segments before `keep_from`.
+    async fn write_segments(
+        &self,
+        log: &mut Log,
+        parts: Vec<Vec<u8>>,
+        keep_from: Option<u64>,
+    ) -> Result<(), MembershipError> {
+        let last = parts.len().saturating_sub(1);
+        for (at, value) in parts.into_iter().enumerate() {
+            let write = SegmentWrite {
+                number: log.number(),
+                value,
+                is_repeat: keep_from.is_some(),
+                keep_from: keep_from.filter(|_| at == last),
+            };
+            S::append_segment(&self.shared, write).await?;
+        }
+        Ok(())
+    }
+}

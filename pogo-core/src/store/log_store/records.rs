@@ -1,0 +1,142 @@
+//! Reads and writes shared records. A record's revision is the number of the log entry that wrote it.
+
+use std::num::NonZeroU32;
+
+use async_trait::async_trait;
+use futures_util::future::try_join_all;
+
+use super::{SessionRequests, Shared, dump, session::Handle};
+use crate::{
+    history::is_completion,
+    membership::{DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords},
+    record::{Key, Record, Stage, Stamp},
+    store::{StoredRecord, Table, Write, check_size, put},
+};
+
+/// Maximum number of records per request, which limits how long other writers wait.
+const MAX_BATCH: usize = 250;
+/// Maximum request size in bytes, unless a single record is larger.
+const MAX_REQUEST_BYTES: usize = 1024 * 1024;
+
+/// Returns whether a record stops or completes a child, or deletes data. A full store should accept these.
+pub fn is_removal(record: &Record) -> bool {
+    record.value.is_none() || record.stamp.stage == Stage::Done || is_completion(record)
+}
+
+#[async_trait]
+impl<S: SessionRequests> Table for Shared<S> {
+    fn backend(&self) -> &'static str {
+        S::NAME
+    }
+
+    fn compares_stamps(&self) -> bool {
+        true
+    }
+
+    async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
+        let mut records = Vec::with_capacity(keys.len());
+        for (keys, bytes) in self.sizes.split(keys, MAX_BATCH) {
+            records.extend(S::read(self, keys, bytes).await?);
+        }
+        Ok(records)
+    }
+
+    fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
+        let mut total = 0;
+        let fits = |size: &usize| {
+            total += size;
+            total <= MAX_REQUEST_BYTES
+        };
+        sizes.take(MAX_BATCH).take_while(fits).count().max(1)
+    }
+
+    async fn write(
+        &self,
+        writes: &[&mut Write<'_>],
+    ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
+        S::write(self, writes).await
+    }
+}
+
+impl<S: SessionRequests> Handle<S> {
+    /// Writes only the removals in a batch that a full store has rejected, so that other writes
+    /// cannot block a stop. Returns `None` if nothing was written.
+    async fn put_removals(&self, batch: &[Put]) -> Option<Vec<PutOutcome>> {
+        let removals: Vec<Put> =
+            batch.iter().filter(|it| is_removal(&it.record)).cloned().collect();
+        if removals.is_empty() {
+            return None;
+        }
+        let mut outcomes = match put(&*self.shared, &removals).await {
+            Ok(outcomes) => outcomes,
+            Err(MembershipError::Ambiguous { .. }) => Vec::new(),
+            Err(_) => return None,
+        }
+        .into_iter();
+        let known =
+            batch.iter().map(|it| if is_removal(&it.record) { outcomes.next() } else { None });
+        Some(known.map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
+    }
+
+    /// Deletes the records that still have the given stamps, and returns those that remain (R19).
+    async fn delete(&self, batch: &[(Key, Stamp)]) -> Result<Vec<Option<Record>>, MembershipError> {
+        let mut remaining = Vec::with_capacity(batch.len());
+        for batch in batch.chunks(MAX_BATCH) {
+            let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+            let mut unchanged = Vec::new();
+            for ((key, stamp), stored) in batch.iter().zip(self.shared.read(&keys).await?) {
+                if stored.has(*stamp) {
+                    unchanged.push((key.clone(), stored.revision));
+                }
+            }
+            S::delete(&self.shared, &unchanged).await?;
+            remaining.extend(self.shared.read(&keys).await?.into_iter().map(|it| it.record));
+        }
+        Ok(remaining)
+    }
+}
+
+#[async_trait]
+impl<S: SessionRequests> SharedRecords for Handle<S> {
+    async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
+        check_size(batch.iter().filter_map(|put| put.record.value.as_ref()))?;
+        let write = async {
+            match put(&*self.shared, &batch).await {
+                Err(error) if self.shared.is_full() => self.put_removals(&batch).await.ok_or(error),
+                result => result,
+            }
+        };
+        S::replicated(&self.shared, Box::pin(write)).await
+    }
+
+    async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
+        let records = self.shared.read(keys).await?;
+        S::check_read(&self.shared)?;
+        Ok(records.into_iter().map(|stored| stored.record).collect())
+    }
+
+    async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
+        let batches: Vec<_> =
+            keys.chunks(MAX_BATCH).map(|it| S::stamps(&self.shared, it)).collect();
+        let stamps = try_join_all(batches).await?.concat();
+        S::check_read(&self.shared)?;
+        Ok(stamps)
+    }
+
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        S::replicated(&self.shared, Box::pin(self.delete(&batch))).await
+    }
+
+    async fn dump(
+        &self,
+        cursor: Option<DumpCursor>,
+        _quorum: Option<NonZeroU32>,
+    ) -> Result<DumpPage, MembershipError> {
+        let page = dump::page(&self.shared, cursor).await?;
+        S::check_read(&self.shared)?;
+        Ok(page)
+    }
+}
