@@ -3,11 +3,17 @@
 # A second run finds what the first has made. Whoever has an image of his own names it in the variable of that name.
 set -euo pipefail
 
+POSTGRES_FILES=(
+    'usr/lib/postgresql/*/bin/'{postgres,initdb,psql,pg_dump,pg_basebackup}
+    'usr/lib/postgresql/*/lib/'{plpgsql,dict_snowball,libpqwalreceiver}.so
+    usr/share/postgresql
+)
 # One line for each store: the variable | the image that is built here | official images, the first that comes is taken |
-# packages of Debian | programs in them. Another store is another line.
+# packages of Debian | programs and directories in them, as patterns. Another store is another line.
 STORES=(
     "ETCD_IMAGE|pogo-etcd:local|quay.io/coreos/etcd:v3.5.21 gcr.io/etcd-development/etcd:v3.5.21|etcd-server etcd-client|usr/bin/etcd usr/bin/etcdctl"
     "REDIS_IMAGE|pogo-redis:local|docker.io/library/redis:7.2 public.ecr.aws/docker/library/redis:7.2|redis-server redis-tools|usr/bin/redis-server usr/bin/redis-cli"
+    "POSTGRES_IMAGE|pogo-postgres:local|docker.io/library/postgres:17 public.ecr.aws/docker/library/postgres:17|postgresql|${POSTGRES_FILES[*]}"
 )
 # What a local image holds besides, for whoever looks into a container: a shell.
 SHELL_PACKAGE=busybox-static
@@ -45,10 +51,11 @@ download() {
     apt-get download -qq "$@" >&2
 }
 
-# The packages of libraries that those named rest on, however this release of Debian calls them.
+# The packages of libraries that those named rest on, however this release of Debian calls them. PostgreSQL's
+# programs are in versioned packages, and its tests need neither the JIT compiler nor Perl.
 rests_on() {
     apt-cache depends --recurse --no-recommends --no-suggests --no-conflicts --no-breaks --no-replaces --no-enhances "$@" |
-        grep -oE '^lib[a-z0-9.+-]+' | sort -u
+        grep -E '^(lib|zlib|postgresql-(client-)?[0-9])[a-z0-9.+-]*$' | grep -vE '^lib(llvm|z3|perl)|-perl$' | sort -u
 }
 
 # What a program of the folder $1 is linked with, as the loader of that folder finds it: paths within it.
@@ -69,7 +76,12 @@ build() {
     (cd "$work/packages" && download $packages "$SHELL_PACKAGE" && download $(rests_on $packages)) || return 1
     for package in "$work"/packages/*.deb; do dpkg-deb -x "$package" "$work/all"; done
     loader=$(find "$work/all" -name 'ld-linux*.so*' | head -n 1)
-    for program in $programs; do
+    # shellcheck disable=SC2086  # a list of patterns
+    for program in $(cd "$work/all" && printf '%s\n' $programs); do
+        if [[ -d $work/all/$program ]]; then
+            (cd "$work/all" && cp -R --parents "$program" "$work/image") || return 1
+            continue
+        fi
         install -D "$work/all/$program" "$work/image/$program"
         libraries "$work/all" "$program" "$loader" >"$work/libraries" || return 1
         while IFS= read -r library; do

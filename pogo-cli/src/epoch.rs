@@ -18,7 +18,7 @@ use serde_json::json;
 /// children start after one lease period.
 #[derive(Debug, Clone, Args)]
 pub struct EpochArgs {
-    /// etcd or Redis backend URL that the members use
+    /// etcd, Redis or PostgreSQL backend URL that the members use
     #[arg(long, value_name = "URL", env = "POGO_BACKEND", hide_env_values = true)]
     pub backend: String,
     /// Increment the epoch
@@ -40,9 +40,9 @@ pub enum EpochError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The backend does not support epochs.
-    #[error("{0} has no fencing epoch: use an etcd or Redis backend")]
+    #[error("{0} has no fencing epoch: use an etcd, Redis or PostgreSQL backend")]
     NoStore(&'static str),
-    /// The request to the store (etcd or Redis) failed.
+    /// The request to the store failed.
     #[error(transparent)]
     Etcd(#[from] Refused),
     /// Starting the runtime or writing to stdout failed.
@@ -80,7 +80,7 @@ async fn epoch(args: &EpochArgs) -> Result<Option<u64>, EpochError> {
     let url = args.backend.clone();
     let opening = tokio::task::spawn_blocking(move || AllBackends::open(&url));
     let backend = opening.await.map_err(io::Error::other)??;
-    #[cfg(any(feature = "etcd", feature = "redis"))]
+    #[cfg(any(feature = "etcd", feature = "postgres", feature = "redis"))]
     macro_rules! epoch_of {
         ($config:ty, $epoch:ty) => {{
             let (config, cluster) = <$config>::from_url(&args.backend)?;
@@ -98,6 +98,10 @@ async fn epoch(args: &EpochArgs) -> Result<Option<u64>, EpochError> {
     #[cfg(feature = "redis")]
     if backend.membership.name() == "redis" {
         epoch_of!(pogo::redis::RedisConfig, pogo::redis::Epoch);
+    }
+    #[cfg(feature = "postgres")]
+    if backend.membership.name() == "postgres" {
+        epoch_of!(pogo::postgres::PostgresConfig, pogo::postgres::Epoch);
     }
     Err(EpochError::NoStore(backend.membership.name()))
 }

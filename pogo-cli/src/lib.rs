@@ -16,6 +16,7 @@ mod log_backlog;
 pub mod program;
 pub mod run_log;
 pub mod run_tracker;
+mod schema;
 pub mod text;
 pub mod verdict;
 

@@ -26,6 +26,7 @@ use crate::{
         bench::{self, BenchCommand},
         demo::{self, DemoCommand},
     },
+    schema::{self, SchemaArgs},
     text::{is_unset, printable_lines, without_passwords},
     verdict::Verdict,
 };
@@ -82,6 +83,7 @@ enum Command {
     Snapshot(client::snapshot::SnapshotCommand),
     Keygen(KeygenArgs),
     PeerId(PeerIdArgs),
+    Schema(SchemaArgs),
     Epoch(EpochArgs),
     Completions(CompletionsArgs),
 }
@@ -146,10 +148,19 @@ pub fn main(build: Build) -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, false),
         },
+        Command::Schema(args) => print_schema(&args),
         Command::Epoch(args) => match run(epoch::run(args)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, error.is_usage()),
         },
+    }
+}
+
+fn print_schema(args: &SchemaArgs) -> ExitCode {
+    match schema::sql(args).map(|sql| std::io::stdout().write_all(sql.as_bytes())) {
+        Ok(Ok(())) => ExitCode::SUCCESS,
+        Ok(Err(error)) => fail(&error, false),
+        Err(error) => fail(&error, true),
     }
 }
 

@@ -1,1 +1,42 @@
-//! Pogo's membership over PostgreSQL.
+//! The PostgreSQL membership backend for Pogo: `postgres://USER@HOST/DATABASE?cluster=NAME`.
+//!
+//! `design/backends.md` in the repository explains how it works. It follows two rules:
+//!
+//! 1. Every request is one `CALL`, which commits before the server waits for the client.
+//! 2. No result counts until a later commit has confirmed it on the disk and on the synchronous standbys.
+//!
+//! See [`PostgresOnly`] for the URL parameters, and [`Schema`] for the SQL that creates the tables. In the source, `sql/`
+//! has the tables and procedures. The session's protocol is in `pogo_core::store::log_store`.
+
+#[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
+compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
+
+mod cancel;
+mod config;
+mod connection;
+mod epoch;
+mod error;
+mod lane;
+mod maintenance;
+mod membership;
+mod reader;
+mod requests;
+mod schema;
+mod server_clock;
+mod store;
+mod tls;
+mod url;
+mod values;
+mod writes;
+
+pub use pogo_core::store::EpochError;
+
+pub use self::{
+    config::PostgresConfig, epoch::Epoch, membership::PostgresMembership, schema::Schema,
+    url::PostgresOnly,
+};
+
+/// The backend's display name.
+const NAME: &str = "postgres";
+/// The `tracing` target of all log messages from this crate.
+const LOG: &str = "pogo::postgres";

@@ -6,6 +6,8 @@ use pogo_membership_etcd::EtcdOnly;
 use pogo_membership_gossip::GossipOnly;
 #[cfg(feature = "libp2p")]
 use pogo_membership_libp2p::Libp2pOnly;
+#[cfg(any(feature = "postgres", feature = "postgres-ring"))]
+use pogo_membership_postgres::PostgresOnly;
 #[cfg(any(feature = "redis", feature = "redis-ring"))]
 use pogo_membership_redis::RedisOnly;
 
@@ -19,6 +21,7 @@ use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly
 /// | `gossip://BIND?seeds=A,B&key=FILE` | `gossip` (default) | Peer-to-peer gossip |
 /// | `etcd://HOST1,HOST2:2379/CLUSTER` | `etcd` | etcd; `etcds://` uses TLS |
 /// | `redis://HOST:6379/CLUSTER` | `redis` | Redis; also `rediss://` (TLS), `valkey://`, `redis+sentinel://` and `redis+cluster://` |
+/// | `postgres://USER@HOST/DATABASE?cluster=NAME` | `postgres` | PostgreSQL; also `postgresql://` |
 /// | `libp2p://BIND?bootstrap=A,B` | `libp2p` | Gossip with public-key identities and NAT traversal |
 ///
 /// # Examples
@@ -43,12 +46,14 @@ impl Backends for AllBackends {
             "gossip" => gossip(url),
             "libp2p" => libp2p(url),
             "memory" => MemoryOnly::open(url),
+            "postgres" | "postgresql" => postgres(url),
             "redis" | "rediss" | "valkey" | "valkeys" => redis(url),
             _ => Err(BackendError::UnknownScheme {
                 scheme: scheme.to_owned(),
-                known: "etcd, etcds, gossip, libp2p, memory, redis, rediss, redis+sentinel, \
+                known:
+                    "etcd, etcds, gossip, libp2p, memory, postgres, redis, rediss, redis+sentinel, \
                         redis+cluster, valkey, valkeys"
-                    .to_owned(),
+                        .to_owned(),
             }),
         }
     }
@@ -94,6 +99,16 @@ fn redis(_url: &str) -> Result<Backend, BackendError> {
     Err(BackendError::NotBuiltIn { scheme: "redis".to_owned(), feature: "redis" })
 }
 
+#[cfg(any(feature = "postgres", feature = "postgres-ring"))]
+fn postgres(url: &str) -> Result<Backend, BackendError> {
+    PostgresOnly::open(url)
+}
+
+#[cfg(not(any(feature = "postgres", feature = "postgres-ring")))]
+fn postgres(_url: &str) -> Result<Backend, BackendError> {
+    Err(BackendError::NotBuiltIn { scheme: "postgres".to_owned(), feature: "postgres" })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,7 +121,7 @@ mod tests {
     fn unknown_scheme_error_lists_valid_schemes() {
         assert_eq!(
             error("carrier://pigeon"),
-            "unknown backend \"carrier\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
+            "unknown backend \"carrier\"; expected one of: etcd, etcds, gossip, libp2p, memory, postgres, redis, \
              rediss, redis+sentinel, redis+cluster, valkey, valkeys"
         );
         assert!(error("memory").contains("`://` is missing"));

@@ -100,6 +100,9 @@ pub use pogo_membership_gossip as gossip;
 /// The libp2p backend: configuration, peer identities and traffic statistics.
 #[cfg(feature = "libp2p")]
 pub use pogo_membership_libp2p as libp2p;
+/// The PostgreSQL backend: configuration, the schema and the fencing token epoch.
+#[cfg(any(feature = "postgres", feature = "postgres-ring"))]
+pub use pogo_membership_postgres as postgres;
 /// The Redis backend: configuration and the fencing token epoch.
 #[cfg(any(feature = "redis", feature = "redis-ring"))]
 pub use pogo_membership_redis as redis;

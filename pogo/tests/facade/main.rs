@@ -73,7 +73,7 @@ async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     let error = refusal("carrier-pigeon://loft").await;
     assert_eq!(
         error.to_string(),
-        "unknown backend \"carrier-pigeon\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
+        "unknown backend \"carrier-pigeon\"; expected one of: etcd, etcds, gossip, libp2p, memory, postgres, redis, \
          rediss, redis+sentinel, redis+cluster, valkey, valkeys"
     );
     let error = refusal("gossip://127.0.0.1:0?sedes=a").await.to_string();

@@ -75,6 +75,10 @@ pub(crate) enum Fault {
     RollingRestart,
     /// Stops all members with the signal, and then starts them.
     FullRestart(Signal),
+    /// Kills and restarts the primary. Needs PostgreSQL.
+    CrashStore,
+    /// Promotes the synchronous standby, while the members still reach the former primary. Needs PostgreSQL.
+    FailOverStore,
 }
 
 impl Fault {
@@ -125,6 +129,8 @@ impl Fault {
                 }
             }
             Self::FullRestart(signal) => restart(cluster, load, &all, signal),
+            Self::CrashStore => crash_store(cluster, load),
+            Self::FailOverStore => fail_over_store(cluster, load),
         }
         cluster.record("the fault ends".to_owned());
         load.run_until(cluster, "all members are ready", Cluster::is_ready);
@@ -140,6 +146,20 @@ impl Until {
         }
         load.burst(cluster, faulty);
     }
+}
+
+fn crash_store(cluster: &mut Cluster, load: &mut impl Workload) {
+    load.burst(cluster, 0);
+    load.step(cluster);
+    cluster.crash_primary();
+}
+
+fn fail_over_store(cluster: &mut Cluster, load: &mut impl Workload) {
+    load.burst(cluster, 0);
+    cluster.promote_standby();
+    // The former primary commits these writes, and then loses them.
+    load.run_for(cluster, RESPONSE_TIME);
+    cluster.start_standby();
 }
 
 /// Stops `members` together, starts them again, and waits until they are ready.

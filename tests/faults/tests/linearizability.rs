@@ -46,6 +46,9 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
         Fault::RollingRestart,
         Fault::FullRestart(Signal::KILL),
     ];
+    if backend == Backend::Postgres {
+        faults.extend([Fault::CrashStore, Fault::FailOverStore]);
+    }
     if by_tier(false, true) {
         let to = rng.below(MEMBERS);
         let from = if backend.is_store() { cluster.server_machine } else { (to + 1) % MEMBERS };
@@ -105,6 +108,11 @@ fn entities_are_linearizable_on_etcd() {
 #[test]
 fn entities_are_linearizable_on_redis() {
     histories_are_linearizable(Backend::Redis);
+}
+
+#[test]
+fn entities_are_linearizable_on_postgres() {
+    histories_are_linearizable(Backend::Postgres);
 }
 
 /// Shows that the clients, the partition and the checker together expose an outdated instance.

@@ -172,6 +172,9 @@ fn total_is_constant(backend: Backend) {
             Fault::Isolate(member, Until::Elapsed(healthy)),
         ]);
     }
+    if backend == Backend::Postgres {
+        faults.extend([Fault::CrashStore, Fault::FailOverStore]);
+    }
     for fault in faults {
         customers.run_for(&cluster, healthy);
         fault.inject(&mut cluster, &mut customers);
@@ -203,4 +206,12 @@ fn transfers_keep_the_total_on_etcd() {
 #[test]
 fn transfers_keep_the_total_on_redis() {
     total_is_constant(Backend::Redis);
+}
+
+/// The default tier runs the same faults of PostgreSQL with histories.
+mod soak {
+    #[test]
+    fn transfers_keep_the_total_on_postgres() {
+        super::total_is_constant(super::Backend::Postgres);
+    }
 }

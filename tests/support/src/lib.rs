@@ -14,6 +14,7 @@ pub mod lan;
 pub mod ledger;
 #[cfg(all(feature = "network", target_os = "linux"))]
 pub mod namespace;
+pub mod postgres;
 pub mod proxy;
 pub mod runtime;
 pub mod wait;

@@ -1,4 +1,4 @@
-//! One program takes its children through all four backends, as `docs/production/snapshots.md` describes.
+//! One program takes its children through all backends, as `docs/production/snapshots.md` describes.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
 
 use pogo::{Args, Batch, ClusterSnapshot, Exclusivity, RestoreOptions, prelude::*};
 
-use crate::{etcd::EtcdServer, redis::RedisServer, wait::eventually};
+use crate::{etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, wait::eventually};
 
 const COUNTERS: u64 = 1_000;
 const WITHIN: Duration = Duration::from_secs(120);
@@ -75,8 +75,10 @@ async fn restore(target: &Supervisor, file: &[u8]) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn counters_survive_all_backends_and_no_job_runs_again() {
     let (redis, etcd) = tokio::join!(RedisServer::start(), EtcdServer::start());
+    let postgres = PostgresServer::start().await;
     let urls = [
         "gossip://127.0.0.1:0?preset=lan".to_owned(),
+        postgres.url(""),
         format!("redis://{}/first?new=yes", redis.endpoint()),
         format!("etcd://{}/second?new=yes", etcd.endpoint()),
         "libp2p://127.0.0.1:0?preset=lan".to_owned(),
@@ -109,7 +111,7 @@ async fn counters_survive_all_backends_and_no_job_runs_again() {
         if round > 0 {
             assert_eq!(restore(&worker, &file).await, 0, "a second restore should write nothing");
         }
-        if url.starts_with("redis") || url.starts_with("etcd") {
+        if ["postgres", "redis", "etcd"].iter().any(|it| url.starts_with(it)) {
             tokens.push(next_token(&worker).await);
         }
         worker.shutdown().await;

@@ -20,9 +20,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::{etcd::EtcdServer, redis::RedisServer, wait::eventually};
+use crate::{etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, wait::eventually};
 
-const BACKENDS: [&str; 4] = ["gossip", "redis", "libp2p", "etcd"];
+const BACKENDS: [&str; 5] = ["gossip", "postgres", "redis", "libp2p", "etcd"];
 const OPENING: i64 = 1_000;
 const WITHIN: Duration = Duration::from_secs(120);
 /// The number of transfers that are requested at the same time.
@@ -66,9 +66,16 @@ fn count() -> usize {
 struct Servers {
     redis: Arc<RedisServer>,
     etcd: Arc<EtcdServer>,
+    postgres: Arc<PostgresServer>,
 }
 
 impl Servers {
+    async fn start() -> Self {
+        let (redis, etcd, postgres) =
+            tokio::join!(RedisServer::start(), EtcdServer::start(), PostgresServer::start());
+        Self { redis, etcd, postgres }
+    }
+
     /// Starts three members of a new cluster.
     async fn cluster(&self, backend: &str, name: &str) -> Vec<Supervisor> {
         let seed = free_address().unwrap();
@@ -79,6 +86,9 @@ impl Servers {
             let url = match (backend, at) {
                 ("redis", _) => store(self.redis.endpoint()),
                 ("etcd", _) => store(self.etcd.endpoint()),
+                ("postgres", _) => {
+                    self.postgres.url(&format!("cluster={name}&ttl=5s&calls=127.0.0.1:0"))
+                }
                 (_, 0) => format!("{backend}://{seed}?preset=lan&quorum=2"),
                 // Members with equal URLs would share one endpoint.
                 _ => {
@@ -123,7 +133,10 @@ async fn save(member: &Supervisor) -> Vec<u8> {
     file
 }
 
-async fn save_under_load(members: &[Supervisor]) -> Vec<Vec<u8>> {
+async fn save_under_load(
+    members: &[Supervisor],
+    save: impl AsyncFn(&Supervisor) -> Vec<u8>,
+) -> Vec<Vec<u8>> {
     for at in 0..count() {
         wallet(&members[0], at).write(Wallet::add, OPENING).within(WITHIN).await.unwrap();
     }
@@ -165,10 +178,9 @@ async fn total(member: &Supervisor) -> i64 {
 }
 
 async fn restores_elsewhere(source: &str) {
-    let (redis, etcd) = tokio::join!(RedisServer::start(), EtcdServer::start());
-    let servers = Servers { redis, etcd };
+    let servers = Box::pin(Servers::start()).await;
     let members = servers.cluster(source, "source").await;
-    let files = save_under_load(&members).await;
+    let files = save_under_load(&members, save).await;
     join_all(members.iter().map(Supervisor::shutdown)).await;
 
     let later = BACKENDS.iter().cycle().skip_while(|it| **it != source);
@@ -204,4 +216,23 @@ async fn snapshots_of_etcd_under_load_are_exact() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_of_redis_under_load_are_exact() {
     restores_elsewhere("redis").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_of_postgres_under_load_are_exact() {
+    restores_elsewhere("postgres").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pg_dump_of_postgres_under_load_restores_the_exact_total() {
+    let servers = Box::pin(Servers::start()).await;
+    let members = servers.cluster("postgres", "bank").await;
+    let files = save_under_load(&members, async |_| servers.postgres.dump().await).await;
+    join_all(members.iter().map(Supervisor::shutdown)).await;
+    for file in files {
+        servers.postgres.load_dump(&file).await;
+        let members = servers.cluster("postgres", "bank").await;
+        assert_eq!(total(&members[0]).await, OPENING * i64::try_from(count()).unwrap());
+        join_all(members.iter().map(Supervisor::shutdown)).await;
+    }
 }

@@ -1,4 +1,4 @@
-//! Runs `pogo bench` on etcd and Redis with real agent processes. Checks correctness, not speed.
+//! Runs `pogo bench` on each store with real agent processes. Checks correctness, not speed.
 
 use pogo_test_support::by_tier;
 use serde_json::Value;
@@ -6,6 +6,7 @@ use tokio::process::Command;
 
 use crate::{
     etcd::EtcdServer,
+    postgres::PostgresServer,
     redis::RedisServer,
     support::{output, program},
 };
@@ -30,9 +31,14 @@ fn figure(trial: &Value, name: &str) -> f64 {
     trial[name].as_f64().unwrap_or_else(|| panic!("{name} in {trial}"))
 }
 
-/// The tests of `pogo-cli` run these scenarios on gossip, and the fault tests kill members on both stores.
+/// The tests of `pogo-cli` run these scenarios on gossip, and the fault tests kill members on each store.
 mod soak {
-    use super::{EtcdServer, RedisServer, loses_none};
+    use super::{EtcdServer, PostgresServer, RedisServer, loses_none};
+
+    #[tokio::test]
+    async fn no_child_is_lost_or_doubled_over_postgres_whoever_joins_or_is_killed() {
+        loses_none(&PostgresServer::start().await.url("ttl=5s")).await;
+    }
 
     #[tokio::test]
     async fn no_child_is_lost_or_doubled_over_etcd_whoever_joins_or_is_killed() {
@@ -106,4 +112,13 @@ async fn idle_agents_are_measured_by_their_servers() {
             assert!(figure(&idle, name) > 0.0, "{idle}");
         }
     }
+}
+
+#[tokio::test]
+async fn idle_agents_on_postgres_are_measured_without_traffic() {
+    let idle = trial(&PostgresServer::start().await.url(""), "idle", 10).await;
+    assert!(
+        figure(&idle, "rss_mb_per_node") > 0.0 && idle["bytes_per_s_per_node"].is_null(),
+        "{idle}"
+    );
 }

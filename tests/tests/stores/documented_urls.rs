@@ -7,7 +7,8 @@ use pogo_conformance::free_address;
 use rustix::process::Signal;
 
 use crate::{
-    etcd::EtcdServer, redis::RedisServer, strict::Process, support::program, wait::eventually,
+    etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, strict::Process,
+    support::program, wait::eventually,
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -118,7 +119,9 @@ fn visits(member: &Process) -> Option<u64> {
 async fn counter_survives_a_stop(page: &str, scheme: &str) {
     let row = page.split_once(&format!("]({scheme}.md) | `")).expect("a row with the mode").1;
     let mode = row.split('`').next().unwrap();
-    let urls = page.lines().filter(|it| it.starts_with(&format!("{scheme}://127.0.0.1")));
+    let urls = page
+        .lines()
+        .filter(|it| it.starts_with(&format!("{scheme}://")) && it.contains("127.0.0.1"));
     let mut members = Vec::new();
     for url in urls {
         let member = Process::start("counter", &[url, mode]);
@@ -164,4 +167,11 @@ async fn counter_runs_on_etcd() {
 async fn counter_runs_on_redis() {
     let server = RedisServer::start().await;
     counter_survives_a_stop(&BACKENDS.replace("127.0.0.1:6379", &server.endpoint()), "redis").await;
+}
+
+#[tokio::test]
+async fn counter_runs_on_postgres() {
+    let server = PostgresServer::start().await;
+    counter_survives_a_stop(&BACKENDS.replace("127.0.0.1:5432", &server.endpoint()), "postgres")
+        .await;
 }

@@ -11,6 +11,7 @@ use pogo_core::{
 use crate::{
     etcd::EtcdServer,
     members::{Member, WITHIN, process},
+    postgres::{self, PostgresServer},
     redis::{self, RedisServer},
     state_summaries::checkpoints_of,
 };
@@ -118,13 +119,34 @@ async fn redis_returns_the_records_of_the_last_page() {
 async fn redis_rereads_a_bounded_number_of_bytes_per_script() {
     let server = RedisServer::start().await;
     let member = Member::join(&redis::process(&[server.endpoint()]), CLUSTER, "ash").await;
-    let mut expected = store(&member, states(STATES), 1, 100).await;
+    rereads_are_bounded(&member).await;
+}
+
+#[tokio::test]
+async fn postgres_returns_the_records_of_the_last_page_in_bounded_replies() {
+    let server = PostgresServer::start().await;
+    let backend = postgres::backend(&server.url(""));
+    rereads_are_bounded(&Member::join(&backend, "bounded", "ash").await).await;
+    let member = Member::join(&backend, CLUSTER, "ash").await;
+    let [_, after, dumped] = dump_during_changes(&member).await;
+    assert!(dumped == after);
+
     let dump = Dump::begin(&member).await;
+    for hlc in [3, 4] {
+        store(&member, states(1), hlc, 100).await;
+    }
+    server.trim_log().await;
+    assert!(dump.finish(&member).await.err().unwrap().contains("trimmed"));
+}
+
+async fn rereads_are_bounded(member: &Member) {
+    let mut expected = store(member, states(STATES), 1, 100).await;
+    let dump = Dump::begin(member).await;
     // The scan has passed these records, and one entry of the log names them all.
     let scanned: Vec<_> = dump.records.keys().take(20).map(Key::to_string).collect();
-    store(&member, scanned.clone(), 2, 100).await;
-    expected.extend(store(&member, scanned, 3, 500_000).await);
-    let dump = dump.finish(&member).await.unwrap();
+    store(member, scanned.clone(), 2, 100).await;
+    expected.extend(store(member, scanned, 3, 500_000).await);
+    let dump = dump.finish(member).await.unwrap();
     assert!(dump.records == expected);
     assert!(dump.most_bytes < 5_000_000, "{}", dump.most_bytes);
 }

@@ -1,15 +1,21 @@
-//! Tests a filling etcd store, and a full one, which rejects writes but still serves reads and renews leases.
+//! Tests a filling store, and a full one, which rejects writes but still serves reads and renews leases.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use pogo::{ChildContext, ChildId, Health, Supervisor, entity::Cause, membership::Storage};
+use pogo::{
+    ChildContext, ChildId, Health, Supervisor,
+    entity::{Cause, EntityError},
+    membership::Storage,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     etcd::{EtcdCluster, EtcdServer, Settings},
     fenced_writers::{Table, writing},
     members::{TTL, WITHIN},
+    postgres::PostgresServer,
+    redis::RedisServer,
     supervisors::{
         KIND, Ledger, accepted, bare, health, member_at, owned_by, started, wait_for_members,
     },
@@ -82,20 +88,55 @@ impl Tally {
     }
 }
 
+/// Awaits `fill`, and checks that entities serve reads and name `cause` when they refuse a write or a creation.
+async fn refuses_only_writes(url: String, fill: impl Future, cause: &str) -> Supervisor {
+    let member = started(Supervisor::builder("shop").backend(url).kind(Tally::kind())).await;
+    let [tally, new, missing] =
+        ["a", "b", "c"].map(|it| Tally::named(&member, it).expect("valid name"));
+    tally.add().await.expect("the store has space");
+
+    fill.await;
+    let (write, creation) = tokio::join!(tally.add().within(WITHIN), new.add().within(WITHIN / 2));
+    let error = write.expect_err("the store is full");
+    assert_eq!(error.cause(), Some(Cause::StoreRefused), "{error}");
+    for error in [error, creation.expect_err("the store is full")] {
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    assert_eq!(tally.count().await, Ok(1));
+    assert_eq!(missing.count().await, Err(EntityError::Missing));
+    member
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entity_refuses_writes_and_serves_reads_on_a_full_store() {
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
     let server = EtcdServer::start_with(settings).await;
     let url = format!("etcd://{}/full?ttl=10s", server.endpoint());
-    let member = started(Supervisor::builder("shop").backend(url).kind(Tally::kind())).await;
-    let tally = Tally::named(&member, "a").expect("valid name");
-    tally.add().await.expect("the store has space");
+    Box::pin(refuses_only_writes(url, server.fill(), "NOSPACE")).await;
+}
 
-    server.fill().await;
-    let error = tally.add().within(Duration::from_secs(15)).await.expect_err("the store is full");
-    assert_eq!(error.cause(), Some(Cause::StoreRefused), "{error}");
-    assert!(error.to_string().contains("NOSPACE"), "{error}");
-    assert_eq!(tally.count().await, Ok(1));
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entity_refuses_writes_and_serves_reads_on_a_full_redis() {
+    let server = RedisServer::start().await;
+    let url = format!("redis://{}/full?ttl=10s", server.endpoint());
+    let fill = server.admin(&["config", "set", "maxmemory", "1"]);
+    Box::pin(refuses_only_writes(url, fill, "`maxmemory`")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn entity_refuses_writes_until_a_full_postgres_has_space() {
+    const FILL: &str = "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'; \
+        CREATE TRIGGER is_full BEFORE INSERT OR UPDATE ON pogo.records EXECUTE FUNCTION fail()";
+    let server = PostgresServer::start().await;
+    let member =
+        Box::pin(refuses_only_writes(server.url(""), server.sql(FILL), "disk is full")).await;
+    server.sql("DROP TRIGGER is_full ON pogo.records").await;
+    eventually("the member is healthy", WITHIN, || async {
+        let health = health(&member).await;
+        if health == Health::Healthy { Ok(()) } else { Err(health) }
+    })
+    .await;
+    Tally::named(&member, "a").expect("valid name").add().await.expect("the store has space");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

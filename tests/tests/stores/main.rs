@@ -1,4 +1,4 @@
-//! Tests Pogo against real etcd and Redis servers, with fault injection.
+//! Tests Pogo against real etcd, Redis and PostgreSQL servers, with fault injection.
 //!
 //! This is a separate test binary because it has extra prerequisites. See `scripts/test.sh --help`.
 #![cfg(target_os = "linux")]
@@ -73,6 +73,8 @@ mod members;
 mod outages;
 #[cfg(test)]
 mod partitions;
+#[cfg(test)]
+mod postgres;
 #[cfg(test)]
 mod power_cut;
 #[cfg(test)]

@@ -226,7 +226,8 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
     let template = Template::new(&backend)?;
     AllBackends::open(&backend)?;
     let meter = Meter::of(&backend)?;
-    if scenario == Scenario::Idle && meter.is_none() {
+    // PostgreSQL does not count its traffic, so only CPU and memory are measured there.
+    if scenario == Scenario::Idle && meter.is_none() && !backend.starts_with("postgres") {
         return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
     }
     let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();

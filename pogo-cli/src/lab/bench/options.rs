@@ -22,18 +22,18 @@ use crate::text::{backend, duration, parsed};
 ///
 /// - start: time until all children run, until every agent lists them, and to list them.
 /// - failover: kills one agent with SIGKILL. `detected` is the time to the first restart,
-///   `all_running` to the last, and `restarting` the time in between. With etcd or Redis, detection
+///   `all_running` to the last, and `restarting` the time in between. With a store, detection
 ///   waits for the lease to expire.
 /// - join: adds one agent. Compares the number of moved children with the minimum possible.
 /// - idle: CPU, memory and traffic in steady state. With gossip, the agents count traffic. etcd and
-///   Redis count the traffic of all their clients, so use a dedicated server.
+///   Redis count the traffic of all their clients, so use a dedicated server. PostgreSQL counts none.
 /// - acknowledged: kills an agent with SIGKILL as soon as it has acknowledged the starts.
 /// - heal: pauses one agent until its children fail over, then resumes it. `healed` is the time
 ///   until each child has one instance again. `duplicates` counts the extra instances that remain,
 ///   and any overlaps that the pause did not cause.
 /// - rolling: restarts every agent in turn, gracefully, while calling its children. These are
 ///   stateful counters. Reports `state_lost`, `calls_failed` and `moves_per_child`. With --max-load,
-///   a trial waits 30 s more, until the last agent is filled. With etcd or Redis, add
+///   a trial waits 30 s more, until the last agent is filled. With a store, add
 ///   `calls=127.0.0.1:0` to the URL.
 /// - entities: uses two clusters in turn. The first has hand-written on-demand children with state.
 ///   It measures wakes by 50 callers, checkpoints of 100 B by 50 writers beside the store's own write
@@ -43,7 +43,7 @@ use crate::text::{backend, duration, parsed};
 ///   50 callers measures their reads, writes, wakes and completed transfers, and checks the total of
 ///   their balances. The names of these results begin with `entity_`.
 ///
-/// With etcd or Redis, each trial appends a number to the cluster name and leaves its data behind,
+/// With a store, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
 /// trial leaves a subdirectory in DIR.
 ///

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::OptionFuture;
 use futures_util::future::try_join_all;
 use pogo::{
     Args, ChildId, ChildSpec, Kind, MemberName, SpecError,
@@ -94,10 +95,7 @@ impl Plan {
             Scenario::Start => trial.start().await,
             Scenario::Failover => trial.fail_over(number).await,
             Scenario::Join => trial.join().await,
-            Scenario::Idle => match &self.meter {
-                Some(meter) => trial.idle(self.looks, meter).await,
-                None => Err(BenchError::NoMeter { scheme: self.template.scheme().to_owned() }),
-            },
+            Scenario::Idle => trial.idle(self.looks, self.meter.as_ref()).await,
             Scenario::Acknowledged => trial.acknowledged(number).await,
             Scenario::Heal => trial.heal(number).await,
             Scenario::Rolling => trial.rolling().await,
@@ -238,26 +236,31 @@ impl Trial {
         })
     }
 
-    async fn idle(&mut self, looks: Duration, meter: &Meter) -> Result<Measurements, BenchError> {
+    async fn idle(
+        &mut self,
+        looks: Duration,
+        meter: Option<&Meter>,
+    ) -> Result<Measurements, BenchError> {
         self.start_cluster(self.names.len()).await?;
         self.settle().await;
         let members = self.fleet.members();
-        let earlier = meter.read(&members).await?;
+        let read = || OptionFuture::from(meter.map(|it| it.read(&members)));
+        let earlier = read().await.transpose()?;
         let used = self.used()?;
         let begun = Instant::now();
         sleep(looks).await;
         let now_used = self.used()?;
         let took = begun.elapsed().as_secs_f64();
-        let traffic = meter.read(&members).await?.since(earlier);
+        let traffic = read().await.transpose()?.zip(earlier).map(|(now, then)| now.since(then));
         let agents = f64::from(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
         let per_s = |count: f64| rounded(count / took / agents);
         let cpu = (now_used.cpu.saturating_sub(used.cpu)).as_secs_f64();
         Ok(Measurements {
             cpu_percent_per_node: Some(rounded(cpu / took / agents * 100.0)),
             rss_mb_per_node: Some(rounded(float(now_used.resident) / agents / 1e6)),
-            bytes_per_s_per_node: Some(per_s(traffic.sent)),
-            received_bytes_per_s_per_node: Some(per_s(traffic.received)),
-            messages_per_s_per_node: traffic.messages.map(per_s),
+            bytes_per_s_per_node: traffic.map(|it| per_s(it.sent)),
+            received_bytes_per_s_per_node: traffic.map(|it| per_s(it.received)),
+            messages_per_s_per_node: traffic.and_then(|it| it.messages).map(per_s),
             ..Measurements::default()
         })
     }

@@ -97,7 +97,7 @@ impl Template {
 
     /// Returns a template for a separate cluster that shares no data with earlier ones.
     ///
-    /// For etcd and Redis, appends `suffix` to the cluster name. For gossip and libp2p, uses it as
+    /// For a store, appends `suffix` to the cluster name. For gossip and libp2p, uses it as
     /// a subdirectory of the data directory.
     #[must_use]
     pub fn apart(&self, suffix: &str) -> Self {
@@ -111,14 +111,14 @@ impl Template {
         };
         let (scheme, place) = place.split_once("://").unwrap_or((place, ""));
         let (hosts, cluster) = place.split_once('/').unwrap_or((place, ""));
-        // With Redis the cluster may be a parameter, and the path a database.
+        // With Redis and PostgreSQL, the cluster may be a parameter, and the path a database.
         if let Some((before, after)) = query.split_once("cluster=") {
             let (cluster, rest) = after.split_at(after.find('&').unwrap_or(after.len()));
             let url = format!("{scheme}://{place}{before}cluster={cluster}-{suffix}{rest}");
             return Self { url, peers: None };
         }
         let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
-        if is_redis && cluster.parse::<u16>().is_ok() {
+        if scheme.starts_with("postgres") || (is_redis && cluster.parse::<u16>().is_ok()) {
             let start = if query.is_empty() { "?" } else { "&" };
             let url = format!("{scheme}://{place}{query}{start}cluster=pogo-{suffix}");
             return Self { url, peers: None };
@@ -201,7 +201,8 @@ impl Ports {
 
 /// Adds a listener for calls to a store's URL, unless it has one.
 pub(crate) fn with_calls(url: &str) -> String {
-    let is_store = ["etcd", "redis", "valkey"].iter().any(|scheme| url.starts_with(scheme));
+    let is_store =
+        ["etcd", "postgres", "redis", "valkey"].iter().any(|scheme| url.starts_with(scheme));
     if !is_store || url.split(['?', '&']).any(|it| it.starts_with("calls=")) {
         return url.to_owned();
     }
@@ -281,6 +282,7 @@ mod tests {
             ("etcd://a?ca=/b", "etcd://a/pogo-7?ca=/b"),
             ("redis://a?cluster=shop&ttl=5s", "redis://a?cluster=shop-7&ttl=5s"),
             ("redis://a/2?ttl=5s", "redis://a/2?ttl=5s&cluster=pogo-7"),
+            ("postgres://u@a/shop", "postgres://u@a/shop?cluster=pogo-7"),
             ("redis+cluster://a/shop", "redis+cluster://a/shop-7"),
             ("gossip://127.0.0.1:0?key=k.key", "gossip://127.0.0.1:0?key=k.key"),
         ] {

@@ -2,7 +2,7 @@
 
 use std::{net::Ipv4Addr, process::Command};
 
-use pogo_test_support::namespace::kill_with_parent;
+use pogo_test_support::{by_tier, namespace::kill_with_parent};
 
 use super::{Role, Settings};
 use crate::control::now;
@@ -13,11 +13,12 @@ pub(crate) enum Backend {
     Libp2p,
     Etcd,
     Redis,
+    Postgres,
 }
 
 impl Backend {
     pub(crate) const fn is_store(self) -> bool {
-        matches!(self, Self::Etcd | Self::Redis)
+        matches!(self, Self::Etcd | Self::Redis | Self::Postgres)
     }
 
     /// Returns the production URL of docs/backends/choosing.md, without the store's TLS and login.
@@ -29,6 +30,13 @@ impl Backend {
             Self::Libp2p => format!("libp2p://0.0.0.0:7947?bootstrap={seeds}&psk=pogo.key"),
             Self::Etcd => format!("etcd://{server}/shop?{calls}"),
             Self::Redis => format!("redis://{server}/shop?{calls}&accept_best_effort_claims=yes"),
+            Self::Postgres => {
+                // Most faults last for one lease, so the default tier uses that of the other stores.
+                let ttl = by_tier("&ttl=5s", "");
+                format!(
+                    "postgres://postgres@{server},{server}:5433/postgres?{calls}&lossless=yes{ttl}"
+                )
+            }
         }];
         parts.extend(settings.quorum.filter(|_| !self.is_store()).map(|it| format!("quorum={it}")));
         match settings.role {
@@ -40,10 +48,10 @@ impl Backend {
         parts.join("&")
     }
 
-    /// Returns the command that runs the store at `address`, and its port.
+    /// Returns the command that runs a store with one server at `address`, and its port.
     pub(super) fn server(self, address: Ipv4Addr) -> Option<(Command, u16)> {
         match self {
-            Self::Gossip | Self::Libp2p => None,
+            Self::Gossip | Self::Libp2p | Self::Postgres => None,
             Self::Etcd => {
                 let url = format!("http://{address}:2379");
                 let mut etcd = kill_with_parent("etcd");

@@ -3,6 +3,7 @@
 mod backend;
 mod cli;
 mod member;
+mod postgres;
 
 use std::{
     env,
@@ -68,6 +69,7 @@ pub(crate) struct Cluster {
     /// The program for the next start of any member.
     pub(crate) program: PathBuf,
     server: Option<Child>,
+    postgres: postgres::Servers,
     sender: Sender<Response<Value>>,
     responses: Receiver<Response<Value>>,
     /// The working directory of all processes. It has their logs, and is kept if the test fails.
@@ -94,6 +96,7 @@ impl Cluster {
             backend,
             program,
             server: None,
+            postgres: postgres::Servers::default(),
             sender,
             responses,
             directory: working_directory(),
@@ -168,6 +171,9 @@ impl Cluster {
     }
 
     fn start_server(&mut self) {
+        if self.backend == Backend::Postgres {
+            return self.start_postgres();
+        }
         let address = Lan::address(self.server_machine);
         let Some((mut command, port)) = self.backend.server(address) else { return };
         command.current_dir(self.directory()).stdout(self.log("server")).stderr(self.log("server"));

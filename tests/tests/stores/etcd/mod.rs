@@ -47,6 +47,7 @@ pub(crate) static ETCD: Engine = Engine {
     command: &["etcd", "--config-file"],
     trailing_args: &[],
     settings: "etcd.json",
+    refuses_root: false,
     ports: Ports { client: 2379, metrics: 2381, peer: 2380 },
 };
 /// Timeout for a server to become healthy.

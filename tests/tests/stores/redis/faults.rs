@@ -31,8 +31,8 @@ pub(super) async fn members<const N: usize>(server: &RedisServer, name: &str) ->
 }
 
 /// Acquires a claim with retries and returns its fencing token.
-pub(super) async fn claim(member: &Member, key: &str) -> u64 {
-    let claims = member.claims.as_ref().expect("Redis has claims");
+pub(crate) async fn claim(member: &Member, key: &str) -> u64 {
+    let claims = member.claims.as_ref().expect("the store has claims");
     eventually("a claim is held", WITHIN, || async {
         match claims.acquire(&[Key::new(key)]).await {
             Ok(outcomes) => match outcomes.first() {

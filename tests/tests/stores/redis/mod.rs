@@ -25,6 +25,7 @@ use std::{
 
 use pogo_membership_redis::{RedisConfig, RedisMembership, Servers};
 
+pub(crate) use self::faults::claim;
 use crate::{
     etcd::Identity,
     members::TTL,
@@ -41,6 +42,7 @@ static REDIS: Engine = Engine {
     command: COMMAND,
     trailing_args: &[],
     settings: "redis.conf",
+    refuses_root: false,
     ports: Ports { client: 6379, metrics: 6380, peer: 6381 },
 };
 const READY_WITHIN: Duration = Duration::from_secs(30);

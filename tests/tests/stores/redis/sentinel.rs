@@ -19,6 +19,7 @@ static SENTINEL: Engine = Engine {
     command: COMMAND,
     trailing_args: &["--sentinel"],
     settings: "sentinel.conf",
+    refuses_root: false,
     ports: Ports { client: 26379, metrics: 26380, peer: 26381 },
 };
 /// The name under which Sentinel monitors the primary.

@@ -2,6 +2,7 @@
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
+    os::unix::fs::chown,
     path::{Path, PathBuf},
     process,
     sync::{
@@ -39,6 +40,8 @@ const DIR: &str = "/pogo";
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum number of retries for pausing a container.
 const TRIES: u32 = 20;
+/// The id of the user `nobody`.
+const NOBODY: u32 = 65_534;
 
 /// Unique ID of this test run.
 static RUN: LazyLock<String> = LazyLock::new(|| format!("{}-{}", seconds(), process::id()));
@@ -88,6 +91,15 @@ impl Container {
                     binding.host_ip = Some(Ipv4Addr::LOCALHOST.to_string());
                 }
             });
+        if self.engine.refuses_root {
+            let user = if getuid().is_root() { NOBODY } else { getuid().as_raw() };
+            chown(self.dir.path(), Some(user), None).expect("failed to change the owner");
+            self.write("passwd", format!("server:x:{user}:{user}::{DIR}:/bin/sh\n").as_bytes());
+            let passwd = self.dir.path().join("passwd").display().to_string();
+            request = request
+                .with_user(user.to_string())
+                .with_mount(Mount::bind_mount(passwd, "/etc/passwd"));
+        }
         if let Some(network) = &self.network {
             request = request.with_network(&network.name);
         }

@@ -25,6 +25,8 @@ pub(crate) struct Engine {
     pub(crate) trailing_args: &'static [&'static str],
     /// Name of the configuration file.
     pub(crate) settings: &'static str,
+    /// Whether the server needs an unprivileged user with a name.
+    pub(crate) refuses_root: bool,
     /// Ports used inside a container.
     pub(crate) ports: Ports,
 }
@@ -149,6 +151,11 @@ impl Subnet {
             Box::new(Container::new(engine, self.0.clone()).await)
         }
     }
+}
+
+/// Prepares a local process, for a program that has no image.
+pub(crate) fn local_process(engine: &'static Engine) -> Box<dyn Machine> {
+    Box::new(LocalProcess::new(engine))
 }
 
 /// A server's current addresses for proxies, updated on each restart.

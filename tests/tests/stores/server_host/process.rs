@@ -11,6 +11,7 @@ use std::{
 
 use async_trait::async_trait;
 use pogo_conformance::free_address;
+use pogo_test_support::postgres::unprivileged;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -66,7 +67,11 @@ impl Machine for LocalProcess {
         }
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log"));
         let log = log.expect("failed to open log");
-        let args = self.engine.command(self.path(self.engine.settings));
+        let mut args = Vec::new();
+        if self.engine.refuses_root {
+            args = unprivileged(self.dir.path());
+        }
+        args.extend(self.engine.command(self.path(self.engine.settings)));
         let child = Command::new(&args[0])
             .args(&args[1..])
             .stdin(Stdio::null())

@@ -1,0 +1,231 @@
+//! Finds the primary, checks that it is suitable, and holds a session's lanes to it.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_core::{
+    membership::{Durability, MembershipError},
+    store::log_store::{Caller, StoreError, session_id},
+};
+use tokio::time::timeout;
+
+use crate::{
+    NAME,
+    config::{Address, PostgresConfig},
+    error::{READ_ONLY, STANDBY, unusable},
+    lane::Lane,
+    store::Store,
+    values::{Argument, Reply, bigint, millis},
+};
+
+/// The oldest supported major version.
+const MIN_VERSION: i32 = 14;
+/// How long an attempt runs alone before the next host is tried in parallel.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// The sockets of a session, apart from that of its feed.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    /// For joins, renewals and notifications, which must not queue behind records.
+    pub(crate) control: Lane,
+    pub(crate) writes: Lane,
+    pub(crate) reads: Lane,
+    /// Identifies the running server. Every request carries it, because a pooler can hide a failover.
+    pub(crate) server: String,
+    /// The id of the scope on that server.
+    scope: Option<i32>,
+    /// The channel on which writers announce urgent entries.
+    pub(crate) channel: String,
+    pub(crate) durability: Durability,
+    /// The position of the host in the URL.
+    pub(crate) index: usize,
+}
+
+impl Connection {
+    /// Tries the hosts, starting at the index `first`, until one has confirmed a write.
+    pub(crate) async fn open(store: &Store, first: usize) -> Result<Self, MembershipError> {
+        let addresses = &store.config.addresses;
+        let mut waiting = addresses.iter().enumerate().cycle().skip(first).take(addresses.len());
+        let mut attempts = FuturesUnordered::new();
+        let mut errors = Vec::new();
+        loop {
+            if let Some((index, address)) = waiting.next() {
+                attempts.push(async move {
+                    Self::attach(store, index, address).await.map_err(|it| it.at(address))
+                });
+            }
+            match timeout(HEAD_START, attempts.next()).await {
+                Ok(Some(Ok(connection))) => return Ok(connection),
+                Ok(Some(Err(error))) => errors.push(error),
+                Ok(None) => return Err(combined(errors)),
+                Err(_slow) => {}
+            }
+        }
+    }
+
+    async fn attach(store: &Store, index: usize, address: &Address) -> Result<Self, StoreError> {
+        let config = &store.config;
+        let control = Lane::new(Arc::clone(config), address.clone());
+        let server = Server::read(&control, config).await?;
+        server.check(config)?;
+        if !server.has_schema {
+            create_schema(&control, config).await?;
+        }
+        let name = store.scope.as_ref().map(pogo_core::id::Scope::as_str);
+        let reply = control
+            .call("attach_v1", &[&store.cluster.as_str(), &name, &millis(config.ttl)])
+            .await?;
+        let scope: Option<i32> = reply.get("out_scope")?;
+        Ok(Self {
+            writes: control.another(),
+            reads: control.another(),
+            control,
+            server: reply.get("out_server")?,
+            scope,
+            channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
+            durability: server.durability,
+            index,
+        })
+    }
+
+    /// Calls a procedure whose first arguments are the server and the scope.
+    pub(crate) async fn call(
+        &self,
+        lane: &Lane,
+        procedure: &str,
+        arguments: &[&dyn Argument],
+    ) -> Result<Reply, StoreError> {
+        let leading: &[&dyn Argument] = &[&self.server, &self.scope];
+        lane.call(procedure, &[leading, arguments].concat()).await
+    }
+
+    /// Like [`call`](Self::call), for a procedure whose next arguments identify the session.
+    pub(crate) async fn call_as(
+        &self,
+        lane: &Lane,
+        caller: &Caller<'_>,
+        procedure: &str,
+        arguments: &[&dyn Argument],
+    ) -> Result<Reply, StoreError> {
+        let leading: &[&dyn Argument] =
+            &[&caller.generation, &session_id(caller.member), &bigint(caller.link.number)];
+        self.call(lane, procedure, &[leading, arguments].concat()).await
+    }
+
+    /// Sends a notification. A failure only delays the listeners until their next poll.
+    pub(crate) async fn notify(&self, channel: &str) {
+        drop(self.call(&self.control, "notify_v1", &[&channel]).await);
+    }
+}
+
+/// Returns a denial or a configuration error if there is one, and otherwise the reason of each host.
+fn combined(errors: Vec<MembershipError>) -> MembershipError {
+    let mut reasons = Vec::new();
+    for error in errors {
+        let MembershipError::Unavailable { reason, .. } = error else { return error };
+        reasons.push(reason);
+    }
+    reasons.sort();
+    MembershipError::Unavailable { backend: NAME, reason: reasons.join("; ") }
+}
+
+async fn create_schema(lane: &Lane, config: &PostgresConfig) -> Result<(), StoreError> {
+    let schema = &config.schema;
+    let remedy = format!(
+        "have the database's owner run the SQL that `pogo schema --schema {schema}` prints"
+    );
+    if !config.is_new_store {
+        let reason = format!(
+            "the database lacks Pogo's schema `{schema}`: add `new=yes` to the URL for the first start, or {remedy}"
+        );
+        return Err(StoreError::misconfigured(NAME, reason));
+    }
+    lane.run_script(&schema.creation()).await.map_err(|failure| {
+        if !matches!(failure.error, MembershipError::Denied { .. }) {
+            return failure;
+        }
+        let user = config.user();
+        StoreError::denied(NAME, format!("user {user:?} may not create Pogo's schema: {remedy}"))
+    })
+}
+
+/// The properties of a server.
+#[derive(Debug)]
+struct Server {
+    version: i32,
+    encoding: String,
+    is_standby: bool,
+    is_read_only: bool,
+    durability: Durability,
+    has_schema: bool,
+}
+
+impl Server {
+    async fn read(lane: &Lane, config: &PostgresConfig) -> Result<Self, StoreError> {
+        let query = format!(
+            "SELECT current_setting('server_version_num')::integer / 10000 AS version, \
+                 current_setting('server_encoding') AS encoding, pg_is_in_recovery() AS is_standby, \
+                 current_setting('transaction_read_only')::boolean AS is_read_only, \
+                 current_setting('fsync')::boolean AS syncs, {} AS has_schema",
+            config.schema.exists()
+        );
+        let reply = lane.query(&query).await?;
+        Ok(Self {
+            version: reply.get("version")?,
+            encoding: reply.get("encoding")?,
+            is_standby: reply.get("is_standby")?,
+            is_read_only: reply.get("is_read_only")?,
+            durability: if reply.get("syncs")? { Durability::Disk } else { Durability::Server },
+            has_schema: reply.get("has_schema")?,
+        })
+    }
+
+    fn check(&self, config: &PostgresConfig) -> Result<(), StoreError> {
+        let Self { version, encoding, .. } = self;
+        let reason = if *version < MIN_VERSION {
+            format!(
+                "the server is version {version}, which is too old: run PostgreSQL {MIN_VERSION} or later"
+            )
+        } else if self.is_standby {
+            return Err(unusable(STANDBY));
+        } else if self.is_read_only {
+            return Err(unusable(READ_ONLY));
+        } else if !matches!(encoding.as_str(), "UTF8" | "SQL_ASCII") {
+            format!(
+                "the database's encoding {encoding} cannot store every name: use a database with UTF8"
+            )
+        } else if config.is_lossless && self.durability != Durability::Disk {
+            "`lossless=yes` needs `fsync = on` on the server: change one of them".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(StoreError::misconfigured(NAME, reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsuitable_server_is_rejected_with_a_remedy() {
+        let (config, _) = PostgresConfig::from_url("postgres://u@a?lossless=yes").unwrap();
+        let suitable = || Server {
+            version: 14,
+            encoding: "UTF8".to_owned(),
+            is_standby: false,
+            is_read_only: false,
+            durability: Durability::Disk,
+            has_schema: true,
+        };
+        suitable().check(&config).unwrap();
+        for (server, remedy) in [
+            (Server { version: 13, ..suitable() }, "run PostgreSQL 14 or later"),
+            (Server { encoding: "LATIN1".to_owned(), ..suitable() }, "with UTF8"),
+            (Server { durability: Durability::Server, ..suitable() }, "`fsync = on`"),
+        ] {
+            let error = server.check(&config).unwrap_err().error;
+            assert!(!error.is_retryable() && error.to_string().contains(remedy), "{error}");
+        }
+    }
+}

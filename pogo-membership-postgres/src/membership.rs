@@ -1,0 +1,85 @@
+//! The PostgreSQL implementation of [`Membership`].
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use pogo_core::{
+    membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
+    store::{
+        JoinProgress, capabilities, lock,
+        log_store::{self, RetainedStates},
+    },
+};
+use pogo_net::calls::Calls;
+
+use crate::{LOG, NAME, config::PostgresConfig, connection::Connection, store::Store};
+
+/// A margin for expiring a lease on a busy machine, and for the next poll of the log.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
+
+/// The PostgreSQL membership backend. See [`PostgresConfig`] for an example.
+#[derive(Debug)]
+pub struct PostgresMembership {
+    config: Arc<PostgresConfig>,
+    retained: RetainedStates,
+    /// The durability of the server at the last join.
+    durability: Mutex<Durability>,
+    calls: Calls,
+    progress: Arc<JoinProgress>,
+}
+
+impl PostgresMembership {
+    /// Creates the backend. It does not connect until the first join.
+    pub fn new(config: PostgresConfig) -> Self {
+        Self {
+            config: Arc::new(config),
+            retained: RetainedStates::new(),
+            durability: Mutex::new(Durability::Disk),
+            calls: Calls::new(NAME),
+            progress: Arc::default(),
+        }
+    }
+}
+
+#[async_trait]
+impl Membership for PostgresMembership {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    /// Pogo cannot see how a service fails over, so the guarantees are best effort unless the URL has `lossless=yes`.
+    fn capabilities(&self) -> Capabilities {
+        let guarantee =
+            if self.config.is_lossless { Guarantee::Linearizable } else { Guarantee::BestEffort };
+        let mut capabilities =
+            capabilities(self.config.ttl, EXPIRY_MARGIN, guarantee, *lock(&self.durability));
+        capabilities.dumps = true;
+        capabilities
+    }
+
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.config.accepts_best_effort_claims
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.progress.is_progressing()
+    }
+
+    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+        let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
+        tracing::debug!(target: LOG, name = %join.name.wished(), ?servers, "joining");
+        let endpoint = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
+        let store = Store {
+            scope: Some(join.scope.clone()),
+            progress: Arc::clone(&self.progress),
+            ..Store::new(Arc::clone(&self.config), join.cluster.clone())
+        };
+        let connection = Connection::open(&store, 0).await?;
+        *lock(&self.durability) = connection.durability;
+        let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
+        endpoint.attach(Box::pin(joining).await?).await
+    }
+}

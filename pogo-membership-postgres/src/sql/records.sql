@@ -1,0 +1,91 @@
+
+-- Writes each record whose condition holds. The keys are distinct. The condition is the stamp in `in_expected`.
+-- If that is null, it is the revision in `in_revisions`, where 0 means absent.
+-- For a refused record, the results have its stored revision and value. For a written one, both are null.
+CREATE PROCEDURE pogo.put_v1(
+    in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
+    in_keys bytea[], in_expected bytea[], in_revisions bigint[], in_stamps bytea[], in_summaries bytea[], in_values bytea[],
+    in_kinds text[], in_offsets bigint[], in_lengths bigint[],
+    INOUT written bigint DEFAULT 0, INOUT out_revisions bigint[] DEFAULT NULL, INOUT out_values bytea[] DEFAULT NULL
+) LANGUAGE plpgsql AS $$
+DECLARE
+    member text;
+    next_revision bigint;
+    stored record;
+    fields bytea[] := '{}';
+    payloads bytea[] := '{}';
+BEGIN
+    CALL pogo.begin_v1(in_server);
+    out_revisions := array_fill(NULL::bigint, ARRAY[cardinality(in_keys)]);
+    out_values := array_fill(NULL::bytea, ARRAY[cardinality(in_keys)]);
+    member := pogo.lock_session_v1(in_scope, in_generation, in_session, in_connection);
+    next_revision := pogo.newest_v1(in_scope) + 1;
+    FOR i IN 1 .. cardinality(in_keys) LOOP
+        IF in_expected[i] IS NULL AND in_revisions[i] = 0 THEN
+            INSERT INTO pogo.records (scope, key, revision, stamp, summary, value, kind, json_offset, json_length)
+            VALUES (in_scope, in_keys[i], next_revision, in_stamps[i], in_summaries[i], in_values[i],
+                in_kinds[i], in_offsets[i], in_lengths[i])
+            ON CONFLICT DO NOTHING;
+        ELSE
+            UPDATE pogo.records
+            SET revision = next_revision, stamp = in_stamps[i], summary = in_summaries[i], value = in_values[i],
+                kind = in_kinds[i], json_offset = in_offsets[i], json_length = in_lengths[i]
+            WHERE scope = in_scope AND key = in_keys[i] AND coalesce(stamp = in_expected[i], revision = in_revisions[i]);
+        END IF;
+        IF FOUND THEN
+            fields := array_append(fields, CASE WHEN in_summaries[i] IS NULL THEN '/'::bytea ELSE '~' END || in_keys[i]);
+            payloads := array_append(payloads, coalesce(in_summaries[i], in_values[i]));
+        ELSE
+            SELECT revision, value INTO stored FROM pogo.records WHERE scope = in_scope AND key = in_keys[i];
+            out_revisions[i] := coalesce(stored.revision, 0);
+            out_values[i] := stored.value;
+        END IF;
+    END LOOP;
+    IF cardinality(fields) > 0 THEN written := pogo.append_v1(in_scope, member, fields, payloads); END IF;
+    CALL pogo.confirm_v1();
+END $$;
+
+-- Returns the revision and the value of each record, or only its stamp. Both are null if it is absent.
+CREATE PROCEDURE pogo.get_v1(
+    in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
+    in_keys bytea[], in_only_stamps boolean, INOUT out_revisions bigint[] DEFAULT NULL, INOUT out_values bytea[] DEFAULT NULL
+) LANGUAGE plpgsql AS $$
+BEGIN
+    CALL pogo.begin_v1(in_server);
+    SELECT array_agg(r.revision ORDER BY position), array_agg(CASE WHEN in_only_stamps THEN r.stamp ELSE r.value END ORDER BY position)
+    INTO out_revisions, out_values
+    FROM unnest(in_keys) WITH ORDINALITY AS wanted (key, position)
+    -- The limit keeps the planner from choosing a join that reads the whole scope.
+    LEFT JOIN LATERAL (SELECT * FROM pogo.records WHERE scope = in_scope AND key = wanted.key LIMIT 1) r ON true;
+    PERFORM pogo.check_session_v1(in_scope, in_generation, in_session, in_connection);
+    CALL pogo.confirm_v1();
+END $$;
+
+-- Deletes each record that still has the given revision.
+CREATE PROCEDURE pogo.delete_v1(
+    in_server text, in_scope integer, in_generation bytea, in_session text, in_connection bigint,
+    in_keys bytea[], in_revisions bigint[], INOUT written bigint DEFAULT NULL
+) LANGUAGE plpgsql AS $$
+DECLARE
+    member text;
+    deleted bytea[] := '{}';
+BEGIN
+    CALL pogo.begin_v1(in_server);
+    member := pogo.lock_session_v1(in_scope, in_generation, in_session, in_connection);
+    FOR i IN 1 .. cardinality(in_keys) LOOP
+        DELETE FROM pogo.records WHERE scope = in_scope AND key = in_keys[i] AND revision = in_revisions[i];
+        IF FOUND THEN deleted := array_append(deleted, '!'::bytea || in_keys[i]); END IF;
+    END LOOP;
+    written := pogo.append_keys_v1(in_scope, member, deleted);
+    UPDATE pogo.counters SET value = written WHERE scope = in_scope AND name = 'collected' AND written > 0;
+    CALL pogo.confirm_v1();
+END $$;
+
+-- Fails if the table of records cannot take 64 KiB. It changes nothing.
+CREATE PROCEDURE pogo.probe_space_v1(in_server text, in_scope integer) LANGUAGE plpgsql AS $$
+BEGIN
+    CALL pogo.begin_v1(in_server);
+    INSERT INTO pogo.records (scope, key, revision, stamp, value)
+    SELECT -in_scope, '', 0, '', string_agg(sha256(int4send(n)), '') FROM generate_series(1, 2048) n;
+    ROLLBACK;
+END $$;

@@ -1,0 +1,197 @@
+//! The requests that need no session: generations, names and leases.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use pogo_core::{
+    id::{ClusterName, Incarnation, MemberName, Scope},
+    membership::MembershipError,
+    store::{
+        JoinProgress, KnownState, lock,
+        log_store::{
+            Caller, ErrorKind, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction,
+            NameState, StoreError, session_id,
+        },
+        renewal_interval,
+    },
+};
+use tokio::sync::Notify;
+use tracing::Level;
+
+use crate::{
+    LOG, NAME,
+    config::PostgresConfig,
+    connection::Connection,
+    error::{FULL, unusable},
+    maintenance::maintain_once,
+    reader::Reader,
+    server_clock::ServerClock,
+    values::{Argument, millis},
+    writes::WriteQueue,
+};
+
+/// One scope in PostgreSQL.
+#[derive(Debug)]
+pub(crate) struct Store {
+    pub(crate) config: Arc<PostgresConfig>,
+    pub(crate) cluster: ClusterName,
+    /// `None` for a tool that does not join.
+    pub(crate) scope: Option<Scope>,
+    pub(crate) progress: Arc<JoinProgress>,
+    pub(crate) clock: Mutex<ServerClock>,
+    /// The last server on which this member has found its writes intact.
+    pub(crate) checked_server: Mutex<String>,
+    /// Notified after a log entry for which other members may be waiting.
+    pub(crate) changed: Notify,
+    pub(crate) writes: WriteQueue,
+}
+
+impl Store {
+    pub(crate) fn new(config: Arc<PostgresConfig>, cluster: ClusterName) -> Self {
+        Self {
+            clock: Mutex::new(ServerClock::new(renewal_interval(config.ttl) * 2)),
+            config,
+            cluster,
+            scope: None,
+            progress: Arc::default(),
+            checked_server: Mutex::default(),
+            changed: Notify::new(),
+            writes: WriteQueue::default(),
+        }
+    }
+}
+
+#[async_trait]
+impl LogStore for Store {
+    type Connection = Connection;
+    type Reader = Reader;
+
+    const NAME: &'static str = NAME;
+    const FULL: &'static str = FULL;
+
+    fn log(line: LogLine<'_>) {
+        let LogLine { level, member, message, reason } = line;
+        let reason = reason.map(tracing::field::display);
+        match level {
+            Level::WARN => tracing::warn!(target: LOG, %member, reason, "{message}"),
+            Level::INFO => tracing::info!(target: LOG, %member, reason, "{message}"),
+            _ => tracing::debug!(target: LOG, %member, reason, "{message}"),
+        }
+    }
+
+    fn ttl(&self) -> Duration {
+        self.config.ttl
+    }
+
+    fn is_new(&self) -> bool {
+        self.config.is_new_store
+    }
+
+    /// Prefers the last host, because a former primary may have returned without being demoted.
+    async fn connect(
+        &self,
+        failed: Option<&Connection>,
+        _tries: u32,
+    ) -> Result<Connection, MembershipError> {
+        Connection::open(self, failed.map_or(0, |it| it.index)).await
+    }
+
+    async fn open_reader(&self, beside: &Arc<Connection>) -> Result<Reader, StoreError> {
+        Ok(Reader::new(Arc::clone(beside), self.cluster.clone()))
+    }
+
+    async fn read_generation(
+        &self,
+        connection: &Connection,
+        known: &KnownState,
+    ) -> Result<Evidence, StoreError> {
+        let (author, written) = known.witnesses.own.clone().unzip();
+        let (key, revision) = known.witnesses.seen.clone().unzip();
+        let cluster = self.cluster.as_str();
+        let arguments: &[&dyn Argument] =
+            &[&cluster, &known.revision, &author.as_deref(), &written, &key.as_deref(), &revision];
+        let reply = connection.call(&connection.control, "generation_v1", arguments).await?;
+        Ok(Evidence {
+            generation: reply.get("out_generation")?,
+            newest: reply.get("newest")?,
+            label: reply.get("label")?,
+            lacks_witness: reply.get("lacks_witness")?,
+        })
+    }
+
+    async fn set_generation(
+        &self,
+        connection: &Connection,
+        expected: Vec<u8>,
+        next: Vec<u8>,
+        pause: Duration,
+    ) -> Result<(), StoreError> {
+        let arguments: &[&dyn Argument] =
+            &[&self.cluster.as_str(), &expected, &next, &millis(pause)];
+        let reply = connection.call(&connection.control, "set_generation_v1", arguments).await?;
+        if reply.get("is_set")? {
+            return Ok(());
+        }
+        Err(StoreError::new(NAME, ErrorKind::Conflict, "another client has changed the generation"))
+    }
+
+    async fn look_up(
+        &self,
+        connection: &Connection,
+        name: &MemberName,
+        action: NameAction<'_>,
+    ) -> Result<NameState, StoreError> {
+        let is_wanted = matches!(action, NameAction::Wait);
+        if is_wanted {
+            // No member may be left to expire the holder's lease, and that takes longer than a join's timeout.
+            maintain_once(self, connection).await?;
+            self.progress.note();
+        }
+        let evicted =
+            if let NameAction::Evict(member) = action { Some(session_id(member)) } else { None };
+        let arguments: &[&dyn Argument] = &[&name.as_str(), &is_wanted, &evicted.as_deref()];
+        let reply = connection.call(&connection.control, "look_up_v1", arguments).await?;
+        let registration: Option<&[u8]> = reply.get("out_registration")?;
+        let renewals = reply.get::<Option<i64>>("out_renewals")?.unwrap_or_default();
+        let last: Option<&str> = reply.get("last_session")?;
+        // A session id begins with its incarnation.
+        let last = last.and_then(|it| u64::from_str_radix(it.split_once('-')?.0, 16).ok());
+        Ok(NameState {
+            holder: registration.and_then(|it| Holder::new(it, renewals.to_string())),
+            last: last.map(Incarnation::new),
+        })
+    }
+
+    async fn register(
+        &self,
+        connection: &Connection,
+        caller: &Caller<'_>,
+        registration: Vec<u8>,
+    ) -> Result<i64, StoreError> {
+        let arguments: &[&dyn Argument] =
+            &[&caller.member.name.as_str(), &millis(self.config.ttl), &registration];
+        let reply =
+            connection.call_as(&connection.control, caller, "register_v1", arguments).await?;
+        lock(&self.checked_server).clone_from(&connection.server);
+        self.changed.notify_one();
+        reply.get("written")
+    }
+
+    async fn renew(
+        &self,
+        connection: &Connection,
+        caller: &Caller<'_>,
+        read_up_to: Option<i64>,
+    ) -> Result<Heartbeat, StoreError> {
+        // A lease vouches for the member's claims, which another server may have lost.
+        if *lock(&self.checked_server) != connection.server {
+            return Err(unusable("the server has changed"));
+        }
+        let reply =
+            connection.call_as(&connection.control, caller, "renew_v1", &[&read_up_to]).await?;
+        Ok(Heartbeat { newest: reply.get("newest")?, repeat_after: None })
+    }
+}

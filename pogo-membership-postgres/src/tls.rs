@@ -1,0 +1,148 @@
+//! TLS with the parameters of libpq.
+
+use std::{env, sync::Once};
+
+use pogo_core::{
+    backend::{BackendError, BackendUrl, Reloading, Tls, TlsFiles, TlsParameters},
+    store::log_store::StoreError,
+};
+use pogo_net::tls::client::{Verification, client_config};
+#[cfg(feature = "aws-lc-rs")]
+use rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(all(feature = "ring", not(feature = "aws-lc-rs")))]
+use rustls::crypto::ring::default_provider;
+use tokio::task::spawn_blocking;
+use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::{LOG, NAME, config::Address, error::unusable};
+
+const NAMES: TlsParameters = TlsParameters { ca: "sslrootcert", cert: "sslcert", key: "sslkey" };
+const MODES: &[(&str, Mode)] = &[
+    ("disable", Mode::Disable),
+    ("allow", Mode::Prefer),
+    ("prefer", Mode::Prefer),
+    ("require", Mode::Require),
+    ("verify-ca", Mode::VerifyCa),
+    ("verify-full", Mode::VerifyFull),
+];
+const BINDINGS: &[(&str, ChannelBinding)] = &[
+    ("disable", ChannelBinding::Disable),
+    ("prefer", ChannelBinding::Prefer),
+    ("require", ChannelBinding::Require),
+];
+const NEGOTIATIONS: &[(&str, SslNegotiation)] =
+    &[("postgres", SslNegotiation::Postgres), ("direct", SslNegotiation::Direct)];
+
+/// The value of `sslmode`, from the weakest to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Mode {
+    Disable,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+/// The TLS parameters of a URL, whose files have not been read yet.
+#[derive(Debug)]
+pub(crate) struct TlsUrl {
+    files: TlsFiles,
+    verification: Verification,
+}
+
+impl TlsUrl {
+    /// Extracts the TLS parameters, and sets those that the client library implements.
+    pub(crate) fn take(
+        url: &mut BackendUrl,
+        client: &mut tokio_postgres::Config,
+    ) -> Result<Self, BackendError> {
+        let alias = url.choice("ssl", &[("true", Mode::Require)])?;
+        let mode = url.choice("sslmode", MODES)?.or(alias);
+        let (mode, ca) = trust(mode, url.take(NAMES.ca))?;
+        let binding = url.choice("channel_binding", BINDINGS)?.unwrap_or(ChannelBinding::Prefer);
+        if let Some(negotiation) = url.choice("sslnegotiation", NEGOTIATIONS)? {
+            client.ssl_negotiation(negotiation);
+        }
+        client.channel_binding(binding).ssl_mode(match mode {
+            Mode::Disable => SslMode::Disable,
+            Mode::Prefer => SslMode::Prefer,
+            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
+        });
+        let verification = if mode == Mode::VerifyFull {
+            Verification::Full
+        } else if ca.is_some() {
+            Verification::Issuer
+        } else if binding == ChannelBinding::Require {
+            Verification::Key
+        } else {
+            Verification::None
+        };
+        Ok(Self { files: TlsFiles::take_as(url, NAMES, ca), verification })
+    }
+
+    pub(crate) fn read(self) -> Result<TlsSettings, BackendError> {
+        let files = self.files.reloading(self.files.clone().read_or_trust(NAME)?);
+        Ok(TlsSettings { files, verification: self.verification })
+    }
+}
+
+/// Returns the effective mode, and the file of the trusted certificates.
+fn trust(mode: Option<Mode>, root: Option<String>) -> Result<(Mode, Option<String>), BackendError> {
+    if root.as_deref() == Some("system") {
+        // Anyone can get a certificate from a public authority, so the name must be checked too.
+        if mode.is_some_and(|it| it != Mode::VerifyFull) {
+            return Err(BackendError::setting(
+                NAME,
+                "`sslrootcert=system` needs `sslmode=verify-full`",
+            ));
+        }
+        return Ok((Mode::VerifyFull, None));
+    }
+    let mode = mode.unwrap_or(Mode::Prefer);
+    let default_root = || {
+        let file = env::home_dir()?.join(".postgresql/root.crt");
+        (mode >= Mode::Require && file.is_file()).then(|| file.display().to_string())
+    };
+    let root = root.or_else(default_root).filter(|_| mode != Mode::Disable);
+    if mode == Mode::VerifyCa && root.is_none() {
+        return Err(BackendError::setting(NAME, "`sslmode=verify-ca` needs `sslrootcert=FILE`"));
+    }
+    Ok((mode, root))
+}
+
+/// The certificates, and what to check about the server's.
+#[derive(Debug, Clone)]
+pub(crate) struct TlsSettings {
+    files: Reloading<Tls>,
+    pub(crate) verification: Verification,
+}
+
+impl TlsSettings {
+    /// Returns a connector with the current content of the files.
+    pub(crate) async fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
+        let tls = self.files.reload().await;
+        let verification = self.verification;
+        let build = move || client_config(&tls, NAMES, verification, default_provider);
+        let built = spawn_blocking(build).await.map_err(|error| unusable(error.to_string()))?;
+        // The error is retryable, because files can be inconsistent during a rotation.
+        let mut config = built.map_err(unusable)?;
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(MakeRustlsConnect::new(config))
+    }
+
+    /// Logs one warning per process if a server on another machine can be impersonated.
+    pub(crate) fn warn_if_unverified(&self, mode: SslMode, address: &Address) {
+        static WARNED: Once = Once::new();
+        let host = address.host.as_str();
+        let is_local = host.starts_with('/') || ["localhost", "127.0.0.1", "::1"].contains(&host);
+        if !is_local && (mode != SslMode::Require || self.verification == Verification::None) {
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    target: LOG,
+                    "the server's certificate is not verified, so it can be impersonated: set `sslmode=verify-full`"
+                );
+            });
+        }
+    }
+}

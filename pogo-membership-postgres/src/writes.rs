@@ -1,0 +1,164 @@
+//! Writes shared records with group commit.
+//!
+//! A session has one socket for writes, and each call waits for the disk. The batches that arrive meanwhile share the next call.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Range,
+    sync::Mutex,
+};
+
+use pogo_core::{
+    id::Kind,
+    membership::MembershipError,
+    node::StateSummary,
+    record::Key,
+    store::{StoredRecord, Table, Write, encode, lock, log_store::Intent},
+};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::{
+    NAME,
+    requests::{Shared, request, stored_records},
+    values::{Argument, Reply, bigint},
+};
+
+/// For each record, `None` if it was written, or else the stored one.
+type Outcome = Result<Vec<Option<StoredRecord>>, MembershipError>;
+
+/// The batches that wait for the socket.
+#[derive(Debug, Default)]
+pub(crate) struct WriteQueue {
+    waiting: Mutex<VecDeque<Batch>>,
+    /// Held by the writer that sends the next call.
+    sender: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct Batch {
+    rows: Vec<Row>,
+    reply: oneshot::Sender<Outcome>,
+}
+
+/// The columns and the condition of one write.
+#[derive(Debug)]
+struct Row {
+    key: Key,
+    expected_stamp: Option<Vec<u8>>,
+    expected_revision: i64,
+    stamp: Vec<u8>,
+    summary: Option<Vec<u8>>,
+    value: Vec<u8>,
+    entity: Option<Entity>,
+}
+
+/// What the view `entities` needs to know about a record.
+#[derive(Debug)]
+struct Entity {
+    kind: Kind,
+    /// The position of the checkpoint in the encoded record.
+    json: Range<usize>,
+}
+
+impl WriteQueue {
+    pub(crate) async fn write(&self, shared: &Shared, writes: &[&mut Write<'_>]) -> Outcome {
+        let (reply, mut outcome) = oneshot::channel();
+        let rows = writes.iter().map(|it| Row::of(it)).collect();
+        lock(&self.waiting).push_back(Batch { rows, reply });
+        let _sender = self.sender.lock().await;
+        loop {
+            match outcome.try_recv() {
+                Ok(outcome) => return outcome,
+                Err(TryRecvError::Empty) => self.send_next(shared).await,
+                Err(TryRecvError::Closed) => {
+                    let reason = "the write shared a request that was cancelled".to_owned();
+                    return Err(MembershipError::Ambiguous { backend: NAME, reason });
+                }
+            }
+        }
+    }
+
+    async fn send_next(&self, shared: &Shared) {
+        let batches = self.take_next(shared);
+        let rows: Vec<_> = batches.iter().flat_map(|it| &it.rows).collect();
+        let mut results = put(shared, &rows).await.map(Vec::into_iter);
+        for Batch { rows, reply } in batches {
+            let outcome = match &mut results {
+                Ok(results) => Ok(results.take(rows.len()).collect()),
+                Err(error) => Err(error.clone()),
+            };
+            // The writer may have stopped waiting.
+            drop(reply.send(outcome));
+        }
+    }
+
+    /// Takes the oldest batches that fit into one call. A key occurs once, so that a revision identifies one value.
+    fn take_next(&self, shared: &Shared) -> Vec<Batch> {
+        let mut waiting = lock(&self.waiting);
+        waiting.retain(|it| !it.reply.is_closed());
+        let limit =
+            shared.fitting(&mut waiting.iter().flat_map(|it| &it.rows).map(|it| it.value.len()));
+        let mut keys = BTreeSet::new();
+        let count = waiting
+            .iter()
+            .take_while(|batch| {
+                batch.rows.iter().all(|it| keys.insert(&it.key)) && keys.len() <= limit
+            })
+            .count();
+        (0..count.max(1)).filter_map(|_| waiting.pop_front()).collect()
+    }
+}
+
+async fn put(shared: &Shared, rows: &[&Row]) -> Outcome {
+    fn column<'a, T>(rows: &[&'a Row], field: impl Fn(&'a Row) -> T) -> Vec<T> {
+        rows.iter().copied().map(field).collect()
+    }
+    let keys = column(rows, |it| it.key.as_str().as_bytes());
+    let arguments: &[&dyn Argument] = &[
+        &keys,
+        &column(rows, |it| it.expected_stamp.as_deref()),
+        &column(rows, |it| it.expected_revision),
+        &column(rows, |it| it.stamp.as_slice()),
+        &column(rows, |it| it.summary.as_deref()),
+        &column(rows, |it| it.value.as_slice()),
+        &column(rows, |it| Some(it.entity.as_ref()?.kind.as_str())),
+        &column(rows, |it| Some(bigint(it.entity.as_ref()?.json.start))),
+        &column(rows, |it| Some(bigint(it.entity.as_ref()?.json.len()))),
+    ];
+    let parse = |reply: &Reply| {
+        shared.note_written(reply.get("written")?);
+        stored_records(reply, &keys)
+    };
+    let outcome = request(shared, Intent::Write, "put_v1", arguments, parse).await;
+    // No member waits for another's checkpoint.
+    if rows.iter().any(|it| it.summary.is_none()) {
+        shared.store.changed.notify_one();
+    }
+    outcome
+}
+
+impl Row {
+    fn of(write: &Write<'_>) -> Self {
+        let summary = StateSummary::of(write.key(), write.record());
+        Self {
+            key: write.key().clone(),
+            expected_stamp: write.expected_prefix(),
+            expected_revision: write.revision(),
+            stamp: encode(&write.record().stamp),
+            summary: summary.as_ref().map(encode),
+            value: write.value.clone(),
+            entity: summary.and_then(|it| Entity::of(&it, &write.value)),
+        }
+    }
+}
+
+impl Entity {
+    /// Returns `None` unless the record is the checkpoint of an entity that has not been deleted.
+    fn of(summary: &StateSummary, value: &[u8]) -> Option<Self> {
+        let json = summary.state_range(value.len())?;
+        let fields = value.get(json.clone())?.strip_prefix(br#"{"entity_format":"#)?;
+        let after_format = fields.splitn(2, |it| *it == b',').nth(1)?;
+        let kind = summary.kind()?;
+        after_format.starts_with(br#""state":"#).then_some(Self { kind, json })
+    }
+}

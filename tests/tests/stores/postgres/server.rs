@@ -1,0 +1,263 @@
+//! A real PostgreSQL server, with administration and fault injection.
+
+use std::{sync::Arc, time::Duration};
+
+use pogo_test_support::postgres::FIND_PROGRAMS;
+use tokio::sync::OnceCell;
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
+
+use crate::{
+    etcd::Identity,
+    proxy::{Proxy, Route},
+    server_host::{Engine, Machine, Ports, Subnet, Targets, Traffic},
+    wait::eventually_every,
+};
+
+static POSTGRES: Engine = Engine {
+    name: "postgres",
+    command: &["sh"],
+    trailing_args: &[],
+    settings: "start.sh",
+    refuses_root: true,
+    ports: Ports { client: 5432, metrics: 5433, peer: 5434 },
+};
+const READY_WITHIN: Duration = Duration::from_secs(90);
+/// Each attempt starts a server process.
+const POLL: Duration = Duration::from_millis(100);
+/// The password of the role `guarded`, which is otherwise like `shop`.
+pub(super) const PASSWORD: &str = "sesame";
+const ACCESS: &str =
+    "host all guarded all scram-sha-256\nhost all all all trust\nhost replication all all trust\n";
+/// The defaults of the role `shop` would break any request that relied on them.
+const ROLES: &str = "CREATE ROLE shop LOGIN; CREATE ROLE guarded LOGIN PASSWORD 'sesame' IN ROLE shop; \
+    ALTER ROLE shop SET default_transaction_isolation = serializable; ALTER ROLE shop SET synchronous_commit = off; \
+    ALTER ROLE shop SET client_min_messages = error; ALTER ROLE shop SET search_path = ''; \
+    ALTER ROLE postgres SET synchronous_commit = local";
+/// Replaces the data with the archive `next.tar` if there is one, and starts the server.
+const START: &str = r#"
+set -e
+cd "${0%/*}"
+umask 077
+if [ -f next.tar ]; then rm -rf data; mkdir data; tar -xf next.tar -C data; rm next.tar; fi
+[ -d data ] || initdb -D data -U postgres -A trust -E UTF8 --no-locale --no-sync --wal-segsize=1
+cp postgresql.conf pg_hba.conf data
+for file in server.crt server.key standby.signal; do
+    if [ -f $file ]; then cat $file >data/$file; rm $file; fi
+done
+rm -f data/postmaster.pid
+exec postgres -D data
+"#;
+
+/// A server with the database `shop`. Its client address stays stable across restarts.
+#[derive(Debug)]
+pub(crate) struct PostgresServer {
+    machine: Box<dyn Machine>,
+    targets: Targets,
+    front: Proxy,
+    /// Extra lines for `postgresql.conf`.
+    settings: String,
+}
+
+impl PostgresServer {
+    pub(crate) async fn start() -> Arc<Self> {
+        Self::new(&Subnet::default(), "").await.start_from(template().await).await
+    }
+
+    pub(super) async fn start_with_tls(identity: &Identity) -> Arc<Self> {
+        let server = Self::new(&Subnet::default(), "ssl = on").await;
+        server.machine.write("server.crt", identity.cert.as_bytes());
+        server.machine.write("server.key", identity.key.as_bytes());
+        server.start_from(template().await).await
+    }
+
+    /// Starts a primary with `settings`, and a standby that streams from it.
+    pub(super) async fn start_with_standby(settings: &str) -> [Arc<Self>; 2] {
+        let subnet = Subnet::private(&POSTGRES, Traffic::All).await;
+        let primary = Self::new(&subnet, settings).await.start_from(template().await).await;
+        let peer = primary.machine.binds().peer_outside;
+        let host = peer.split(':').next().expect("a host");
+        let source =
+            format!("primary_conninfo = 'host={host} port={} user=postgres'", primary.port());
+        let standby = Self::new(&subnet, &source).await;
+        standby.machine.write("standby.signal", b"");
+        let standby = standby.start_from(&primary.back_up().await).await;
+        primary.shows("SELECT state FROM pg_stat_replication", "streaming").await;
+        [primary, standby]
+    }
+
+    async fn new(subnet: &Subnet, settings: &str) -> Self {
+        let targets = Targets::default();
+        Self {
+            machine: subnet.add_machine(&POSTGRES).await,
+            front: Proxy::before(&targets.client).await,
+            targets,
+            settings: settings.to_owned(),
+        }
+    }
+
+    async fn start_from(self, archive: &[u8]) -> Arc<Self> {
+        self.machine.write("next.tar", archive);
+        self.start_again().await;
+        Arc::new(self)
+    }
+
+    pub(crate) fn endpoint(&self) -> String {
+        self.front.address().to_string()
+    }
+
+    /// Returns the URL of a new store on this server, with further parameters.
+    pub(crate) fn url(&self, query: &str) -> String {
+        super::url(&self.endpoint(), query)
+    }
+
+    /// Creates a private route to the server for one member.
+    pub(super) async fn route(&self) -> Route {
+        Route::to([&self.targets.client]).await
+    }
+
+    fn port(&self) -> String {
+        self.machine.binds().client.rsplit(':').next().expect("a port").to_owned()
+    }
+
+    /// Starts the server with its existing data, and waits until it responds.
+    pub(super) async fn start_again(&self) {
+        let address = self.machine.binds().client;
+        let (host, port) = address.split_once(':').expect("a port");
+        let settings = format!(
+            "listen_addresses = '{host}'\nport = {port}\nunix_socket_directories = ''\nmax_connections = 400\n\
+             shared_buffers = 32MB\ndynamic_shared_memory_type = sysv\nwal_keep_size = 16MB\nmax_wal_size = 128MB\n{}\n",
+            self.settings
+        );
+        self.machine.write("postgresql.conf", settings.as_bytes());
+        self.machine.write("pg_hba.conf", ACCESS.as_bytes());
+        self.machine.write(POSTGRES.settings, [FIND_PROGRAMS, START].concat().as_bytes());
+        self.targets.set_closed(self.machine.start(&[]).await);
+        eventually_every(POLL, "PostgreSQL is ready", READY_WITHIN, || async {
+            match self.connect("postgres").await {
+                Ok(_) => Ok(()),
+                Err(error) => Err(format!("{error}; {}", self.machine.log().await)),
+            }
+        })
+        .await;
+        self.targets.open();
+    }
+
+    /// Kills all processes of the server.
+    pub(super) async fn kill(&self) {
+        self.machine.kill().await;
+        self.targets.clear();
+        self.front.break_connections();
+    }
+
+    /// Restarts the server with an empty database.
+    pub(super) async fn wipe(&self) {
+        self.restart_from(template().await).await;
+    }
+
+    /// Takes a physical backup, which replaces any earlier one.
+    pub(super) async fn back_up(&self) -> Vec<u8> {
+        self.run("pg_basebackup --pgdata=- --format=tar --wal-method=fetch --checkpoint=fast >backup.tar").await;
+        self.machine.read("backup.tar")
+    }
+
+    /// Restarts the server from its physical backup.
+    pub(super) async fn restore(&self) {
+        self.restart_from(&self.machine.read("backup.tar")).await;
+    }
+
+    async fn restart_from(&self, archive: &[u8]) {
+        self.kill().await;
+        self.machine.write("next.tar", archive);
+        self.start_again().await;
+    }
+
+    /// Takes a logical backup.
+    pub(crate) async fn dump(&self) -> Vec<u8> {
+        self.run("pg_dump shop >dump.sql").await;
+        self.machine.read("dump.sql")
+    }
+
+    /// Replaces Pogo's schema with a logical backup, while the server runs.
+    pub(crate) async fn load_dump(&self, dump: &[u8]) {
+        self.machine.write("load.sql", dump);
+        self.run("psql -X -1 -v ON_ERROR_STOP=1 -c 'DROP SCHEMA pogo CASCADE' -f load.sql shop")
+            .await;
+    }
+
+    /// Deletes all of the log except for the newest entry of each scope.
+    pub(crate) async fn trim_log(&self) {
+        self.sql("DELETE FROM pogo.log WHERE revision < pogo.newest_v1(scope)").await;
+    }
+
+    async fn run(&self, command: &str) {
+        let script = format!(
+            "{FIND_PROGRAMS}; cd {} && PGHOST=127.0.0.1 PGPORT={} PGUSER=postgres {command}",
+            self.machine.path(""),
+            self.port()
+        );
+        let result = self.machine.run(&["sh".to_owned(), "-c".to_owned(), script]).await;
+        result.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    async fn connect(&self, database: &str) -> Result<Client, tokio_postgres::Error> {
+        let address = self.targets.operators.address().expect("the server should be running");
+        let url = format!("postgres://postgres@{address}/{database}");
+        let (client, connection) = Box::pin(tokio_postgres::connect(&url, NoTls)).await?;
+        tokio::spawn(connection);
+        Ok(client)
+    }
+
+    /// Connects as the superuser.
+    pub(super) async fn admin(&self) -> Client {
+        self.connect("shop").await.expect("the server should accept connections")
+    }
+
+    /// Runs statements as the superuser, and returns their rows as `psql -At` would.
+    pub(crate) async fn sql(&self, statements: &str) -> String {
+        self.try_sql(statements).await.unwrap_or_else(|error| panic!("{statements}: {error}"))
+    }
+
+    pub(super) async fn try_sql(&self, statements: &str) -> Result<String, String> {
+        let messages = self.admin().await.simple_query(statements).await;
+        let mut rows = Vec::new();
+        for message in messages.map_err(|error| format!("{error:?}"))? {
+            if let SimpleQueryMessage::Row(row) = message {
+                let values: Vec<_> =
+                    (0..row.len()).map(|at| row.get(at).unwrap_or_default()).collect();
+                rows.push(values.join("|"));
+            }
+        }
+        Ok(rows.join("\n"))
+    }
+
+    /// Waits until `query` returns `expected`.
+    pub(super) async fn shows(&self, query: &str, expected: &str) {
+        eventually_every(POLL, query, READY_WITHIN / 3, || async {
+            let rows = self.try_sql(query).await?;
+            if rows == expected { Ok(()) } else { Err(rows) }
+        })
+        .await;
+    }
+
+    /// Changes a setting of the running server.
+    pub(super) async fn set(&self, setting: &str, value: &str) {
+        self.sql(&format!("ALTER SYSTEM SET {setting} = '{value}'")).await;
+        self.sql("SELECT pg_reload_conf()").await;
+        self.shows(&format!("SHOW {setting}"), value).await;
+    }
+}
+
+/// Returns the archive of a new server. Unpacking it is much faster than `initdb`.
+async fn template() -> &'static [u8] {
+    static TEMPLATE: OnceCell<Vec<u8>> = OnceCell::const_new();
+    let create = || async {
+        let server = PostgresServer::new(&Subnet::default(), "").await;
+        server.start_again().await;
+        let admin = server.connect("postgres").await.expect("the server is ready");
+        for statements in [ROLES, "CREATE DATABASE shop OWNER shop"] {
+            admin.batch_execute(statements).await.expect("the setup failed");
+        }
+        server.back_up().await
+    };
+    Box::pin(TEMPLATE.get_or_init(create)).await
+}
