@@ -36,6 +36,7 @@ pub mod shared_records;
 #[doc(hidden)]
 pub mod swim;
 pub mod timing;
+mod voter_list;
 
 #[cfg(feature = "runtime")]
 pub use pogo_core::backend::key;

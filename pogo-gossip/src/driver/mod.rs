@@ -27,6 +27,7 @@ mod transport_registry;
 use std::{
     fmt::Debug,
     io,
+    num::NonZeroU32,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -74,6 +75,11 @@ pub trait Network: Debug + Sized + 'static {
 
     /// Returns the data directory and the disk stall timeout, if persistence is enabled.
     fn data(config: &Self::Config) -> Option<(&Path, Duration)>;
+
+    /// Returns the configured quorum size, which enables the list of voters.
+    fn quorum(_config: &Self::Config) -> Option<NonZeroU32> {
+        None
+    }
 
     /// Returns the transport for calls between members, or `None` if calls are unsupported.
     fn ways(_gauges: &Self::Gauges) -> Option<&dyn CallTransport<Self::Address>> {

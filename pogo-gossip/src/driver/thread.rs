@@ -32,10 +32,10 @@ use super::{
 };
 use crate::{
     LOG,
-    engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
+    engine::{CallId, DiskId, Effect, Engine, Input, Output, SessionId, Target},
     message::{Message, Signal},
     peer::PeerId,
-    persistence::{DataDirError, PersistOutcome, Persister, Restored},
+    persistence::{DataDirError, PersistOutcome, Persister, Restored, disk_id},
 };
 
 /// Maximum number of inputs to process before yielding to the I/O tasks.
@@ -225,11 +225,20 @@ impl<N: Network> Driver<N> {
         let me = PeerId::from_random(u128::from_le_bytes(random().map_err(randomness)?));
         let seed = u64::from_le_bytes(random().map_err(randomness)?);
         let has_fixed_port = N::listens_on(&settings.config).is_some();
+        let disk = identify_disk::<N>(
+            &settings.config,
+            u64::from_le_bytes(random().map_err(randomness)?),
+        )?;
+        let quorum = N::quorum(&settings.config);
         let Opened { network, engine, gauges } = N::open(settings, me).await?;
         let mut engine = Engine::new(engine, seed, clock.now());
+        if let Some(size) = quorum {
+            engine.use_voter_list(size, disk);
+        }
         let (persister, peers) = kept.map_or_else(Default::default, |(persister, restored)| {
             engine.bring_back(restored.records);
             engine.note_changes(true);
+            engine.complete_flush(0);
             (Some(persister), restored.peers)
         });
         engine.look_for_former_peers(peers.clone(), has_fixed_port);
@@ -506,6 +515,20 @@ impl<N: Network> Driver<N> {
             }
         }
     }
+}
+
+/// Returns the id of the locked data directory, or that of this process's memory. A new id has `number`.
+fn identify_disk<N: Network>(config: &N::Config, number: u64) -> Result<DiskId, MembershipError> {
+    let new = DiskId { number, is_inherited: false };
+    let Some((directory, _)) = N::data(config) else { return Ok(new) };
+    let loaded = if N::quorum(config).is_some() {
+        disk_id::load(directory, number)
+    } else {
+        disk_id::waive(directory).map(|()| new)
+    };
+    loaded.map_err(|source| {
+        misconfigured::<N>(DataDirError::System { path: directory.to_owned(), source }.to_string())
+    })
 }
 
 /// Loads the stored records and starts the persister, if a data directory is configured.

@@ -43,6 +43,8 @@ pub(super) struct Skew<A> {
     waiting: Vec<(SessionId, CallId, MembershipRequest)>,
     /// Time and local offset of the last sampling. `None` once the local clock has been validated.
     last_sample: Option<(Timestamp, i128)>,
+    /// Whether the last check after a jump has failed.
+    is_ahead: bool,
 }
 
 impl<A: Address> Skew<A> {
@@ -54,6 +56,7 @@ impl<A: Address> Skew<A> {
             dialled: BTreeSet::new(),
             waiting: Vec::new(),
             last_sample: None,
+            is_ahead: false,
         }
     }
 
@@ -83,8 +86,9 @@ impl<A: Address> Skew<A> {
     /// jump, any difference is attributed to the peers being behind.
     pub(super) fn check_jump(&mut self, now: Now) -> Result<(), MembershipError> {
         let mine = offset(now.mono, now.wall);
+        self.is_ahead = false;
         if self.has_jumped(now) {
-            self.check(now)?;
+            self.check(now).inspect_err(|_| self.is_ahead = true)?;
             self.mine = mine;
         }
         // Track the minimum, so that a step back followed by a step forward counts as a jump.
@@ -96,6 +100,11 @@ impl<A: Address> Skew<A> {
     /// Returns whether peer clocks must be sampled before accepting a write.
     pub(super) fn needs_sample(&self, now: Now) -> bool {
         self.is_sampling() || (self.has_jumped(now) && !self.has_fresh_sample(now))
+    }
+
+    /// Returns whether [`check_jump`](Self::check_jump) has failed the last time.
+    pub(super) const fn is_ahead(&self) -> bool {
+        self.is_ahead
     }
 
     pub(super) fn is_sampling(&self) -> bool {

@@ -107,6 +107,12 @@ pub(super) struct Dumps {
 }
 
 impl Dumps {
+    /// Returns a number that no dump will have.
+    pub(super) const fn reserve_number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
     pub(super) fn add(&mut self, dump: Dump) -> u64 {
         self.last += 1;
         self.open.insert(self.last, dump);

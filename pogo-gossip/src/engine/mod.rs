@@ -35,6 +35,7 @@ mod timers;
 mod topology;
 mod trust;
 mod view;
+mod voters;
 mod writes;
 
 use std::net::SocketAddr;
@@ -50,11 +51,13 @@ pub use io::{CallId, Config, DialError, Form, Input, LinkId, Output, SessionId, 
 pub(crate) use outputs::Effect;
 pub use trust::Trust;
 
+pub use crate::voter_list::DiskId;
+
 use self::{
     bootstrap::Bootstrap, clock_skew::Skew, cluster_merge_warning::MergeWarning, dialling::Dialler,
     dumps::Dumps, env::Env, holds::Holds, links::Links, quorum_probes::QuorumProbes, reads::Reads,
     refused_dials::Refusals, sessions::Sessions, suspicion_times::SuspicionTimes, timers::Timer,
-    topology::Topology, view::View, writes::Writes,
+    topology::Topology, view::View, voters::Voters, writes::Writes,
 };
 use crate::{
     owned_records::OwnedStore,
@@ -85,6 +88,7 @@ pub struct Engine<A = SocketAddr> {
     dumps: Dumps,
     holds: Holds,
     quorum_probes: QuorumProbes,
+    voters: Voters,
     skew: Skew<A>,
     merge_warning: MergeWarning<A>,
     suspicion_times: SuspicionTimes,
@@ -116,6 +120,7 @@ impl<A: Address> Engine<A> {
             dumps: Dumps::default(),
             holds: Holds::new(timing.detection),
             quorum_probes: QuorumProbes::default(),
+            voters: Voters::default(),
             skew: Skew::new(now),
             merge_warning: MergeWarning::new(),
             suspicion_times: SuspicionTimes::default(),
@@ -143,6 +148,7 @@ impl<A: Address> Engine<A> {
             }
             Input::Join { session, scope, name, boot, metadata, within } => {
                 self.sessions.open(session, scope, name, boot, metadata);
+                self.add_seeker(session, within);
                 self.begin_bootstrap(within);
             }
             Input::Request { session, call, request } => self.on_request(session, call, request),
@@ -237,6 +243,7 @@ impl<A: Address> Engine<A> {
                 let is_active = !self.bootstrap.is_idle() && !self.has_left();
                 self.dialler.rediscover(is_active, &self.swim, &mut self.env);
             }
+            Timer::Voters => self.on_voters_due(),
             Timer::Clocks => self.finish_clock_sample(),
             Timer::Keepalive => self.check_idle_links(),
         }
@@ -248,7 +255,7 @@ impl<A: Address> Engine<A> {
             while let Some(output) = self.swim.poll_output() {
                 self.on_swim(output);
             }
-            if self.recheck_writes() {
+            if self.review_voters() || self.recheck_writes() {
                 continue;
             }
             self.advance_bootstrap();

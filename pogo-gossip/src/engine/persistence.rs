@@ -25,6 +25,23 @@ impl<A: Address> Engine<A> {
     #[cfg(any(test, feature = "runtime"))]
     pub(crate) const fn set_disk_failing(&mut self, is_failing: bool) {
         self.writes.set_disk_failing(is_failing);
+        self.voters.needs_review = true;
+    }
+
+    /// Returns the number of a candidate's request to make all changes so far durable, if one is open (R42).
+    #[cfg(any(test, feature = "runtime"))]
+    pub(crate) fn requested_flush(&self) -> Option<u64> {
+        let flushes = &self.voters.flushes;
+        (flushes.completed? < flushes.requested).then_some(flushes.requested)
+    }
+
+    /// Completes the requests up to `number`. Until the first call, every change counts as durable at once.
+    #[cfg(any(test, feature = "runtime"))]
+    pub(crate) fn complete_flush(&mut self, number: u64) {
+        self.voters.flushes.completed = Some(number);
+        if number > 0 {
+            self.env.timers.arm(super::Timer::Voters, self.env.now.mono);
+        }
     }
 
     /// Returns the changes since the last call. They cover every write acknowledged by outputs so

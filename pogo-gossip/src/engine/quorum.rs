@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, num::NonZeroU32};
 
 use pogo_core::id::Scope;
 
-use super::{topology::Topology, view::View};
+use super::{
+    topology::Topology,
+    view::{Announced, View},
+};
 use crate::peer::{Address, PeerId};
 
 /// A number of voters of one scope.
@@ -28,6 +31,14 @@ impl Quorum {
             size = size.min(topology.view.voter_hosts(scope).filter(responds).count());
         }
         Self { scope: scope.clone(), size }
+    }
+
+    /// Returns whether a read that begins now may count the response of `peer`. A candidate could respond before it has
+    /// copied the records, and be a voter when the read ends (R42).
+    pub(super) fn may_read_from(&self, peer: PeerId, view: &View) -> bool {
+        let Some(list) = view.voter_list(&self.scope) else { return true };
+        let hosted = view.members(&self.scope).filter(|it| it.peer == peer);
+        hosted.filter_map(Announced::applicant).any(|it| it.votes(Some(list)))
     }
 
     /// Returns whether the peers that `counts` selects host this quorum.

@@ -55,7 +55,9 @@ impl QuorumProbes {
         let is_probed = |it: &PeerId| links.to(*it).is_some() && view.has_peer(*it);
         self.probed = swim.live_peers().filter(is_probed).collect();
         env.arm_after(Timer::QuorumProbes, window / 4);
-        let voters = swim.live_peers().filter(|peer| !view.is_non_voter(*peer));
+        let voters = swim
+            .live_peers()
+            .filter(|peer| !view.is_non_voter(*peer) || view.hosts_applicant(*peer));
         Some((self.last, voters.filter_map(|peer| links.to(peer)).collect()))
     }
 

@@ -105,6 +105,7 @@ impl Reads {
         let is_local = quorum.is_some() && has_quorum(quorum.as_ref(), &BTreeSet::new(), view);
         let mut missing = if is_local { BTreeSet::new() } else { topology.expected_responders() };
         missing.retain(|peer| view.is_awaited(*peer, quorum.is_some()));
+        missing.retain(|peer| quorum.as_ref().is_none_or(|it| it.may_read_from(*peer, view)));
         let timeout =
             if quorum.is_some() { self.detection.min(WAIT_FOR_ALL) } else { self.detection };
         let responded = BTreeSet::new();

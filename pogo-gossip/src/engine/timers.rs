@@ -42,6 +42,8 @@ pub(super) enum Timer<A> {
     Dump(u64),
     /// Stop delaying acknowledgements for dumps.
     Hold,
+    /// Review the list of voters.
+    Voters,
 }
 
 /// The engine's deadlines.

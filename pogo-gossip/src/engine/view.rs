@@ -12,9 +12,11 @@ use pogo_core::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::voters::Standing;
 use crate::{
     owned_records::OwnedStore,
     peer::{PeerId, Update},
+    voter_list::{Applicant, VoterList},
 };
 
 /// The membership record that a peer publishes for each member. A missing record means it left.
@@ -30,6 +32,10 @@ impl MemberRecord {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes).ok()
     }
+
+    pub(super) fn decode_trailer(bytes: &[u8]) -> Option<Standing> {
+        postcard::from_bytes::<(Self, Standing)>(bytes).ok().map(|(_, standing)| standing)
+    }
 }
 
 /// A member that has been announced to the sessions in its scope.
@@ -37,9 +43,18 @@ impl MemberRecord {
 pub(super) struct Announced {
     pub(super) peer: PeerId,
     pub(super) info: MemberInfo,
+    /// `None` if the member runs 0.5.0 or earlier.
+    pub(super) standing: Option<Standing>,
 }
 
 impl Announced {
+    /// Returns the member as the list of voters knows it, if it wants to vote.
+    pub(super) fn applicant(&self) -> Option<Applicant> {
+        let candidacy = self.standing.and_then(|it| it.candidacy);
+        (candidacy.is_some() || self.info.metadata.role() == Role::Voter)
+            .then(|| Applicant { name: self.info.id.name.clone(), candidacy })
+    }
+
     /// Returns the local copy of the records that the member has published.
     pub(super) fn published(&self, scope: &Scope, owned: &OwnedStore) -> Vec<OwnedUpdate> {
         let boot = self.info.id.boot;
@@ -66,6 +81,8 @@ pub(super) struct View {
     /// For each peer seen alive: its SWIM incarnation number, and the owned-record version that
     /// must be replicated before it enters the view.
     required: BTreeMap<PeerId, (u64, u64)>,
+    /// The lists of the scopes that have had a local session (R42).
+    voter_lists: BTreeMap<Scope, VoterList>,
 }
 
 impl View {
@@ -79,6 +96,7 @@ impl View {
             hosted: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             required: BTreeMap::new(),
+            voter_lists: BTreeMap::new(),
         }
     }
 
@@ -153,7 +171,28 @@ impl View {
         let votes = |it: &MemberInfo| {
             it.status != MemberStatus::Joining && it.metadata.role() == Role::Voter
         };
-        members.filter(move |(_, it)| votes(&it.info)).map(|(_, it)| it.peer)
+        // A voter may not know yet that it has been replaced.
+        let list = self.voter_list(scope);
+        let is_listed = move |it: &Announced| it.applicant().is_some_and(|it| it.votes(list));
+        members.filter(move |(_, it)| votes(&it.info) && is_listed(it)).map(|(_, it)| it.peer)
+    }
+
+    /// Returns whether `peer` hosts a member that votes, or wants to.
+    pub(super) fn hosts_applicant(&self, peer: PeerId) -> bool {
+        self.members.values().any(|it| it.peer == peer && it.applicant().is_some())
+    }
+
+    pub(super) fn voter_list(&self, scope: &Scope) -> Option<&VoterList> {
+        self.voter_lists.get(scope)
+    }
+
+    pub(super) fn listed_scopes(&self) -> impl Iterator<Item = &Scope> {
+        self.voter_lists.keys()
+    }
+
+    /// Replaces the list of `scope`, and returns whether it has changed.
+    pub(super) fn set_voter_list(&mut self, scope: &Scope, list: VoterList) -> bool {
+        self.voter_lists.insert(scope.clone(), list).as_ref() != self.voter_list(scope)
     }
 
     /// Returns the peers that host voters, if the cluster also has non-voters and fewer than `limit` such peers.

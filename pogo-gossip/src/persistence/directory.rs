@@ -10,6 +10,7 @@ use std::{
 use pogo_core::id::ClusterName;
 
 use super::{
+    disk_id,
     frames::{Extent, decode, encode, first, frame, frame_length, read},
     peers_file,
     writer::Disk,
@@ -85,6 +86,7 @@ impl DataDir {
         }
         let file = path.join("records");
         if !file.try_exists().map_err(system)? {
+            disk_id::invalidate(path).map_err(system)?;
             let log = begin(path, cluster).and_then(|next| finish(path, &next).map(|()| next));
             let log = log.map_err(system)?;
             let dir = Self::of(path, cluster, log, lock);
@@ -109,6 +111,9 @@ impl DataDir {
             dir.repair(Extent { end, damaged, ..it }, &records)
         });
         repaired.map_err(system)?;
+        // A killed process may have left records or a rename in the page cache. This process acknowledges such records
+        // without writing them again.
+        dir.log.sync_all().and_then(|()| sync_dir(path)).map_err(system)?;
         Ok((dir, records))
     }
 
@@ -128,6 +133,9 @@ impl DataDir {
             // On some systems, `fs::copy` keeps the modification time, from which the backup's age counts.
             let mut backup = open(&aside, OpenOptions::new().write(true))?;
             io::copy(&mut File::open(self.path.join("records"))?, &mut backup)?;
+            backup.sync_all()?;
+            // This also syncs the backup's entry in the directory.
+            disk_id::invalidate(&self.path)?;
             tracing::error!(
                 target: LOG,
                 %path,
@@ -271,7 +279,7 @@ fn create_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Opens a file, creating it with owner-only permissions if needed.
-fn open(file: &Path, options: &mut OpenOptions) -> io::Result<File> {
+pub(super) fn open(file: &Path, options: &mut OpenOptions) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
     options.create(true).open(file)
@@ -301,7 +309,7 @@ fn finish(path: &Path, next: &File) -> io::Result<()> {
 }
 
 /// Fsyncs a directory to make its entries durable.
-fn sync_dir(path: &Path) -> io::Result<()> {
+pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 

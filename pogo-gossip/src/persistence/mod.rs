@@ -8,6 +8,7 @@
 //! records that have been replaced or deleted (`erasure`).
 
 mod directory;
+pub(crate) mod disk_id;
 mod erasure;
 mod frames;
 mod peers_file;

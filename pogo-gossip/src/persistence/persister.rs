@@ -94,6 +94,8 @@ pub(crate) struct Persister<A = SocketAddr> {
     writes: BTreeMap<CallId, u64>,
     copying: Option<Compaction>,
     copies: u64,
+    /// The engine's open request for a flush, and the batch that completes it.
+    flush: Option<(u64, u64)>,
     failure: Option<DiskFailure>,
     erasure: Erasure,
 }
@@ -139,6 +141,7 @@ impl<A: Address> Persister<A> {
             writes: BTreeMap::new(),
             copying: None,
             copies: 0,
+            flush: None,
             failure: None,
             erasure: Erasure::new(log_bytes),
         }
@@ -206,7 +209,17 @@ impl<A: Address> Persister<A> {
         if !self.is_stalled && self.erasure.take_backup_check(now) {
             drop(self.jobs.send(Job::DeleteExpiredBackups));
         }
+        self.report_flush(engine);
         turn
+    }
+
+    fn report_flush(&mut self, engine: &mut Engine<A>) {
+        let Some(requested) = engine.requested_flush() else { return };
+        self.flush.take_if(|(number, _)| *number != requested);
+        let (_, batch) = *self.flush.get_or_insert((requested, self.sent));
+        if batch <= self.durable && self.failure.is_none() {
+            engine.complete_flush(requested);
+        }
     }
 
     /// Returns when to rewrite the log without its obsolete records. The retries of a failed disk do that anyway.

@@ -13,6 +13,7 @@ mod persisted_changes;
 mod store;
 mod sync;
 mod tombstone_gc;
+mod voter_lists;
 
 #[cfg(test)]
 mod tests;

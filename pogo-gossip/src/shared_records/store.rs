@@ -21,6 +21,7 @@ use super::{
     deletion_markers::{DeletionMarkers, marked_version},
     merkle_tree::{KeyHash, Row, Tree},
     tombstone_gc::Watermarks,
+    voter_lists,
 };
 use crate::peer::PeerId;
 
@@ -85,13 +86,26 @@ pub struct SharedStore {
     pub(super) changes: Option<Vec<Change>>,
     /// Whether a record has been replaced or removed since the last `take_obsolete`.
     pub(super) has_obsolete: bool,
+    /// Whether a list of voters has changed since the last `take_voter_list_change`.
+    pub(super) has_new_voter_list: bool,
     /// The state records that merges have replaced, each with its replacement, or `None` if tracking is disabled.
     replaced_states: Option<VecDeque<(ScopedKey, Record, Record)>>,
 }
 
 impl SharedStore {
-    /// Stores `record` if it is newer than the current one (last writer wins, R2).
+    /// Stores `record` if it is newer than the current one (last writer wins, R2). A list of voters is combined with the
+    /// current one instead.
     pub fn merge(&mut self, key: ScopedKey, record: Record) -> Merged {
+        if !key.is_voter_list() {
+            return self.store_if_newer(key, record);
+        }
+        let combined = self.get(&key).and_then(|stored| voter_lists::combine(stored, &record));
+        let merged = self.store_if_newer(key, combined.unwrap_or(record));
+        self.has_new_voter_list |= merged == Merged::Applied;
+        merged
+    }
+
+    fn store_if_newer(&mut self, key: ScopedKey, record: Record) -> Merged {
         let place = KeyHash::of(&key);
         let Some(entry) = self.find(place, &key).and_then(|at| self.entries.get_mut(at)) else {
             return self.insert(place, key, record);

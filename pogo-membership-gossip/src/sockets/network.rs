@@ -116,6 +116,10 @@ impl Network for Sockets {
         (config.bind.port() != 0).then(|| config.bind.to_string())
     }
 
+    fn quorum(config: &GossipConfig) -> Option<std::num::NonZeroU32> {
+        config.quorum
+    }
+
     fn data(config: &GossipConfig) -> Option<(&Path, Duration)> {
         Some((config.data.as_deref()?, config.timing.detection))
     }

@@ -198,6 +198,10 @@ impl Network for Node {
         (!fixed.is_empty()).then(|| fixed.join(","))
     }
 
+    fn quorum(config: &Libp2pConfig) -> Option<std::num::NonZeroU32> {
+        config.quorum
+    }
+
     fn data(config: &Libp2pConfig) -> Option<(&Path, Duration)> {
         Some((config.data.as_deref()?, config.timing.detection))
     }

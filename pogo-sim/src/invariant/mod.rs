@@ -237,7 +237,10 @@ impl Laws {
             Box::new(mass_eviction(options, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
             Box::new(child_isolation(options, with_retries)),
-            Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
+            Box::new(
+                s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)
+                    .with_durable_voters(options.quorum.is_some() && options.disks),
+            ),
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(s24_harmless_moves::HarmlessMoves::default()),
             Box::new(s25_safe_stops::SafeStops::new(options.clone())),

@@ -2,6 +2,7 @@
 //!
 //! * A new instance inherits nothing older than an acknowledged checkpoint.
 //! * An instance of a strict or quorum child cannot overwrite its successor's checkpoint.
+//! * With a list of voters and their disks, neither a partition nor a lost disk excuses a quorum child (R42).
 //! * On a store, no instance overwrites a checkpoint that it has not inherited, unless the child
 //!   is start-first.
 //! * Even after the backend has lost data, a strict or quorum child does not start empty on a process that has had
@@ -61,6 +62,8 @@ struct Ack {
     write: AckedWrite,
     /// The reasons why the backend may no longer have it.
     losses: Allowances,
+    /// Whether a quorum of listed voters has it on disk, and every instance has read from such a quorum.
+    is_on_quorum: bool,
 }
 
 impl Writer {
@@ -97,6 +100,10 @@ struct History {
 }
 
 impl History {
+    fn is_exclusive(&self) -> bool {
+        self.writers.iter().all(|it| it.is_exclusive)
+    }
+
     fn excuse_checkpoints(&mut self, allowance: Allowance) {
         for ack in self.writers.iter_mut().flat_map(|it| &mut it.acked) {
             ack.losses.insert(allowance);
@@ -148,12 +155,23 @@ pub(super) struct Checkpoints {
     ledger: Ledger,
     knowledge: Knowledge,
     backend: BackendKind,
+    has_durable_voters: bool,
     histories: BTreeMap<ChildId, History>,
 }
 
 impl Checkpoints {
     pub(super) fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
-        Self { ledger: Ledger::default(), knowledge, backend, histories: BTreeMap::new() }
+        Self {
+            ledger: Ledger::default(),
+            knowledge,
+            backend,
+            has_durable_voters: false,
+            histories: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn with_durable_voters(self, has_durable_voters: bool) -> Self {
+        Self { has_durable_voters, ..self }
     }
 
     /// Returns the reasons why `reader` may not find a checkpoint if it looks `at` that time.
@@ -171,6 +189,7 @@ impl Checkpoints {
         };
         // A store has one copy, which a partition can make unavailable but not stale.
         let is_visible = self.backend == BackendKind::Store
+            || ack.is_on_quorum
             || self.knowledge.must_have(reader, write, picture)
             || is_replicated();
         ack.losses
@@ -322,6 +341,7 @@ impl Checkpoints {
     fn record_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint, picture: &Picture) {
         let Checkpoint { child, boot, run, state } = checkpoint;
         let Some(history) = self.histories.get_mut(child) else { return };
+        let is_on_quorum = self.has_durable_voters && history.is_exclusive();
         let Some(writer) =
             history.writers.iter_mut().rfind(|it| (it.boot, it.run) == (*boot, *run))
         else {
@@ -341,6 +361,7 @@ impl Checkpoints {
             state: *state,
             write: AckedWrite::new(*boot, now, picture),
             losses,
+            is_on_quorum,
         });
         if losses.is_empty() {
             history.witnesses.insert(*boot);
@@ -385,6 +406,15 @@ impl Law for Checkpoints {
         self.knowledge.record(now, fact, picture);
         match fact {
             Fact::Started(started) => {
+                if started.exclusivity == Exclusivity::Available
+                    && let Some(history) = self.histories.get_mut(&started.child)
+                {
+                    history
+                        .writers
+                        .iter_mut()
+                        .flat_map(|it| &mut it.acked)
+                        .for_each(|it| it.is_on_quorum = false);
+                }
                 self.check_start(now, started, picture)?;
                 let history = self.histories.entry(started.child.clone()).or_default();
                 history.writers.push(Writer {
@@ -457,6 +487,9 @@ impl Law for Checkpoints {
                 for (_, history) in
                     self.histories.iter_mut().filter(|(id, _)| !intact.contains(*id))
                 {
+                    if self.has_durable_voters && history.is_exclusive() {
+                        continue;
+                    }
                     history.last_loss = now;
                     history.excuse_checkpoints(Allowance::DataLoss);
                 }

@@ -57,14 +57,15 @@ impl Course<'_> {
         } else {
             is_exclusive && !model.overwrites
         };
-        let first_loss = self.data_losses().map(|(began, _)| began).min();
+        let is_protected = is_exclusive && self.has_lost_only_one_disk();
+        let first_loss = self.data_losses().map(|(began, _)| began).min().filter(|_| !is_protected);
         let until =
             first_loss.map_or(Duration::MAX, |it| it.saturating_sub(Duration::from_nanos(1)));
         Conditions {
             has_faults: self.has_faults,
             may_diverge: self.has_faults && is_replicated && !is_exclusive,
             linearizable_until: is_linearizable.then_some(until),
-            last_data_loss: self.last_data_loss(),
+            last_data_loss: self.last_data_loss().filter(|_| !is_protected),
             last_exit: self.last(|it| matches!(it, Fact::Crashed { .. } | Fact::Stopped { .. })),
             end: self.end,
         }
@@ -72,6 +73,17 @@ impl Course<'_> {
 
     pub(super) fn last_data_loss(&self) -> Option<Duration> {
         self.data_losses().map(|(_, ended)| ended).max()
+    }
+
+    /// Returns whether the only loss of data is one that the list of voters makes up for (R42).
+    pub(super) fn has_lost_only_one_disk(&self) -> bool {
+        self.faults.options.quorum.is_some()
+            && self.data_losses().count() == 1
+            && self
+                .faults
+                .ops
+                .iter()
+                .any(|(_, op)| matches!(op, Op::ReplaceDisk { is_empty: true, .. }))
     }
 
     /// Returns the time of the last matching event.

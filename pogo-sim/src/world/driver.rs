@@ -84,6 +84,7 @@ impl World {
             uplink_free_at: self.now,
         });
         let process = host.process(name);
+        self.backend.configure_quorum(self.options.quorum);
         self.backend.boot(self.now, &process, clock);
         self.record(Fact::Booted { host: name.clone(), boot });
         self.join_soon(name);
@@ -183,6 +184,7 @@ impl World {
             Event::Reset { .. } => self.record(Fact::SnapshotBegan { host }),
             Event::Synced => self.record(Fact::Synced { host }),
             Event::MemberUp(member) => {
+                self.record_role_change(&host, member);
                 let boot = member.id.boot;
                 let incarnation = member.id.incarnation;
                 let status = Some(member.status);
@@ -200,6 +202,25 @@ impl World {
             Event::Summaries(summaries) => self.observe_states(&host, summaries),
             Event::Evicted => self.record(Fact::Evicted { host }),
             _ => {}
+        }
+    }
+
+    /// Records that a member leaves the view of `host` if its role changes. Placement treats it like a new member (R42).
+    fn record_role_change(
+        &mut self,
+        host: &MemberName,
+        member: &pogo_core::membership::MemberInfo,
+    ) {
+        if self.options.quorum.is_none() {
+            return;
+        }
+        let Some(up) = self.up(host) else { return };
+        let known = up.node.inspect().members();
+        if known.iter().any(|it| it.id == member.id && it.role != member.metadata.role()) {
+            let mut members = up.node.inspect().view().members;
+            members.retain(|it| *it != member.id.boot);
+            up.view = None;
+            self.record(Fact::Views { host: host.clone(), members });
         }
     }
 

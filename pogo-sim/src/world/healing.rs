@@ -132,6 +132,10 @@ impl World {
 
 /// Returns the number of members needed to meet the minimum size and every quorum (R12, R17).
 pub(super) fn needed(plan: &Plan) -> usize {
+    if plan.options.quorum.is_some() {
+        // A candidate may have to wait for any listed voter (R42).
+        return usize::MAX;
+    }
     let plans = plan.ops.iter().filter_map(|(_, op)| op.specs()?.1.exclusivity);
     let sizes = plans.chain([plan.options.mode]).map(|exclusivity| match exclusivity {
         Exclusivity::Quorum { size } => size.get(),

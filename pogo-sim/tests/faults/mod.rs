@@ -10,6 +10,7 @@ mod links;
 mod processes;
 mod stores;
 mod unfit_members;
+mod voters;
 
 use std::time::Duration;
 

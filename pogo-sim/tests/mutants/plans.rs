@@ -124,3 +124,24 @@ pub(super) const START_FIRST_DRAIN: &str = "\
 8000 drain m0 20000ms
 40000 heal
 ";
+
+/// A voter returns with an empty disk, and reaches only a voter that has missed checkpoints.
+pub(super) const LOST_DISK: &str = "\
+set backend=gossip
+set detection=1000ms
+set mode=quorum:2
+set quorum=2
+set disks=true
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0 start=20ms stop=5ms
+3000 checkpoint c0 500ms
+5000 crash m2 noticed
+15000 crash m0 noticed
+15000 crash m1 noticed
+15000 empty-disk m1
+16000 boot m1
+16000 boot m2
+35000 boot m0
+";

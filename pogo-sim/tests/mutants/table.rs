@@ -73,6 +73,12 @@ const fn of(name: &'static str, breaks: &'static str, over: Over, within: u64) -
 
 pub(super) const MUTANTS: &[Mutant] = &[
     of(
+        "voters need no seat",
+        "a voter with an empty disk counts at once (R42)",
+        Over::Plan(plans::LOST_DISK),
+        3,
+    ),
+    of(
         "start without waiting for the holder",
         "the owner starts a child that another member still runs (R7)",
         hub("join"),

@@ -135,9 +135,9 @@ impl Bootstrap {
 }
 
 /// Returns whether `message` belongs to a transfer of existing records.
-const fn is_transfer<A>(message: &Message<A>) -> bool {
+fn is_transfer<A>(message: &Message<A>) -> bool {
     message.is_partial_frame()
         || matches!(message, Message::Owned(delta) if delta.more)
         || matches!(message, Message::Sync(SyncMessage::Page { .. }))
-        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if !records.is_empty())
+        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if records.iter().any(|(key, _)| !key.is_voter_list()))
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::{BootId, MemberName, Scope},
     invisible::Escaped,
-    membership::{DownReason, Event, MemberInfo, OwnedUpdate, Role},
+    membership::{DownReason, Event, MemberInfo, MemberStatus, OwnedUpdate, Role},
 };
 
 use crate::{
@@ -133,7 +133,8 @@ impl<A: Address> Engine<A> {
             }
             Some(MemberRecord::Here(info)) if info.id.boot == boot => {
                 self.view.add_hosted(peer, scope, info.clone());
-                self.announce_member(scope, Announced { peer, info });
+                let standing = value.and_then(MemberRecord::decode_trailer);
+                self.announce_member(scope, Announced { peer, info, standing });
             }
             Some(MemberRecord::Here(_)) => tracing::debug!(
                 target: LOG,
@@ -173,13 +174,24 @@ impl<A: Address> Engine<A> {
             }
         }
         self.writes.recheck_acked_by(announced.peer);
+        let known = self.view.member(scope, info.id.boot);
+        let is_only_standing =
+            known.is_some_and(|it| it.info == info && it.standing != announced.standing);
+        self.voters.needs_review = true;
+        self.voters.needs_probes |= announced.standing.is_some_and(|it| it.candidacy.is_some());
         self.view.insert(scope, announced);
-        self.sessions.notify(scope, None, Event::MemberUp(info.clone()), &mut self.env);
+        if !is_only_standing {
+            self.sessions.notify(scope, None, Event::MemberUp(info.clone()), &mut self.env);
+        }
         self.forget_predecessors(scope, &info.id.name);
     }
 
     fn retract(&mut self, scope: &Scope, boot: BootId, reason: DownReason) {
         if let Some(gone) = self.view.remove(scope, boot) {
+            self.voters.needs_review = true;
+            if reason == DownReason::Left && gone.info.status != MemberStatus::Joining {
+                self.vacate_seat(scope, &gone);
+            }
             if reason != DownReason::Left && gone.info.metadata.role() != Role::Client {
                 self.sessions.buffer_failure(scope, &gone, &self.owned);
             }

@@ -21,6 +21,19 @@ impl<A: Address> Engine<A> {
         write: MembershipRequest,
     ) {
         self.skew.defer(session, call, write);
+        self.begin_clock_sample();
+    }
+
+    /// Notices a jump of the local clock, or its correction, without waiting for a write.
+    pub(super) fn check_own_clock(&mut self) {
+        if self.skew.needs_sample(self.env.now) {
+            return self.begin_clock_sample();
+        }
+        let was_ahead = self.skew.is_ahead();
+        self.voters.needs_review |= self.skew.check_jump(self.env.now).is_err() != was_ahead;
+    }
+
+    fn begin_clock_sample(&mut self) {
         if self.skew.is_sampling() {
             return;
         }
@@ -61,7 +74,9 @@ impl<A: Address> Engine<A> {
 
     /// Retries the deferred writes against the available readings.
     pub(in crate::engine) fn finish_clock_sample(&mut self) {
-        for (session, call, write) in self.skew.finish_sample(&mut self.env) {
+        let deferred = self.skew.finish_sample(&mut self.env);
+        self.check_own_clock();
+        for (session, call, write) in deferred {
             self.on_request(session, call, write);
         }
     }

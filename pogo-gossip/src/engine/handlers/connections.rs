@@ -30,6 +30,7 @@ impl<A: Address> Engine<A> {
         let addr = self.config.addr.clone();
         let hello = Hello { peer: self.config.me, addr, wall: self.env.now.wall, peers };
         self.links.send(id, Message::Hello(hello), &mut self.env);
+        self.send_voter_lists(vec![id]);
     }
 
     pub(super) fn on_hello(&mut self, id: LinkId, hello: &Hello<A>) {

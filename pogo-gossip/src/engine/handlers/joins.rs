@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::{
     id::{MemberName, Scope},
-    membership::MembershipError,
+    membership::{Event, MembershipError},
 };
 
 use crate::{
@@ -138,13 +138,16 @@ impl<A: Address> Engine<A> {
     /// Completes a join once peers have acknowledged the published name.
     pub(super) fn complete_join(&mut self, id: SessionId, suffix: u64) {
         if self.sessions.complete_join(id, suffix, &self.view, &mut self.env) {
-            let is_incomplete = self.may_have_unknown_members();
+            let mut notices =
+                Vec::from_iter(self.may_have_unknown_members().then_some(Event::StrangerLost));
+            notices.extend(self.quorum_event(id));
+            self.voters.needs_review = true;
             self.sessions.send_snapshot(
                 id,
                 &self.view,
                 &self.shared,
                 &self.owned,
-                is_incomplete,
+                notices,
                 &mut self.env,
             );
         }

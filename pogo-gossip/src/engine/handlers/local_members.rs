@@ -47,19 +47,21 @@ impl<A: Address> Engine<A> {
         self.sessions.evict_former(&scope, info.id.boot, &mut self.env);
         let reports = self.keys_of(&scope, info.id.boot).filter(|it| it.key.is_some());
         let removals = reports.map(|key| (key, None)).collect();
-        self.publish_member(&scope, info, removals, waiter);
+        self.publish_member(id, &scope, info, removals, waiter);
     }
 
     /// Publishes the membership record of a local member, together with `updates`.
     pub(super) fn publish_member(
         &mut self,
+        id: SessionId,
         scope: &Scope,
-        info: MemberInfo,
+        mut info: MemberInfo,
         mut updates: Vec<(OwnedKey, Option<Bytes>)>,
         waiter: Waiter,
     ) {
         let key = OwnedKey { scope: scope.clone(), boot: info.id.boot, key: None };
-        match postcard::to_allocvec(&MemberRecord::Here(info)) {
+        let standing = self.apply_standing(id, &mut info).unwrap_or_default();
+        match postcard::to_allocvec(&(MemberRecord::Here(info), standing)) {
             Ok(value) => {
                 updates.push((key, Some(Bytes::from(value))));
                 self.publish(updates, waiter);
@@ -70,6 +72,13 @@ impl<A: Address> Engine<A> {
                 "failed to encode a membership record"
             ),
         }
+    }
+
+    /// Makes peers remove a local member until its next membership record. Its other records stay.
+    pub(super) fn publish_interruption(&mut self, scope: &Scope, boot: BootId) {
+        let key = OwnedKey { scope: scope.clone(), boot, key: None };
+        let value = postcard::to_allocvec(&MemberRecord::Failed).ok().map(Bytes::from);
+        self.publish(vec![(key, value)], Waiter::Nobody);
     }
 
     /// Withdraws the membership record of a failed join. Keeps the record if another session with

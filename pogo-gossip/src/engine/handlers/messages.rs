@@ -3,7 +3,10 @@
 use pogo_core::record::Record;
 
 use crate::{
-    engine::{Engine, LinkId, dumps::Request, holds::Acknowledgement, links::Purpose, reads},
+    engine::{
+        Engine, LinkId, dumps::Request, holds::Acknowledgement, links::Purpose, reads,
+        voters::Reply,
+    },
     message::{CREDIT, END_OF_ROUND, IN_MEMORY, Message, Signal},
     peer::{Address, PeerId},
     shared_records::{LEAF_HASHES, ScopedKey, SyncMessage},
@@ -55,7 +58,10 @@ impl<A: Address> Engine<A> {
                     self.holds.send(acknowledgement, &mut self.links, &mut self.env);
                 }
             }
-            Message::PutAck(batch) => self.on_ack(peer, batch),
+            Message::PutAck(batch) => {
+                self.voters.on_reply(Reply::ListStored, |it| it.write == Some(batch));
+                self.on_ack(peer, batch);
+            }
             Message::Sync(SyncMessage::Children { depth: LEAF_HASHES, nodes }) => {
                 self.on_leaf_hashes(peer, link, &nodes);
             }
@@ -74,6 +80,7 @@ impl<A: Address> Engine<A> {
             }
             Message::Answered(id) => {
                 if let Some((request, is_success)) = Request::parse(id) {
+                    self.on_copy_response(link, request, is_success);
                     return self.on_dump_response(peer, request, is_success);
                 }
                 self.reads.on_response(id, peer, &self.view, &self.shared, &mut self.env);

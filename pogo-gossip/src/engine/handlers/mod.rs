@@ -12,5 +12,6 @@ mod local_members;
 mod messages;
 mod replication;
 mod requests;
+mod voters;
 
 pub(super) use self::replication::COLLECT_INTERVAL;

@@ -15,6 +15,7 @@ use crate::{
         links::{Purpose, parts},
         timers::Timer,
         topology::Topology,
+        voters::Reply,
         writes::is_outranked,
     },
     message::{END_OF_ROUND, Message},
@@ -150,6 +151,9 @@ impl<A: Address> Engine<A> {
         if !self.bootstrap.is_done() && matches!(message, SyncMessage::Root { .. }) {
             // Otherwise every peer would also send the records that bootstrap is downloading.
             return self.links.defer_root(link, message);
+        }
+        if matches!(message, SyncMessage::Page { more: false, .. }) {
+            self.voters.on_reply(Reply::RecordsSent, |it| it.link == link && it.dump.is_some());
         }
         let is_listing = matches!(message, SyncMessage::Leaves { .. });
         let Step { replies, applied, gone, finished } = self.shared.sync(peer, message);

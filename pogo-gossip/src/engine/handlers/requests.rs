@@ -75,7 +75,7 @@ impl<A: Address> Engine<A> {
         match request {
             MembershipRequest::SetStatus(status) => {
                 if let Some(info) = self.sessions.set_status(id, status) {
-                    self.publish_member(&scope, info, Vec::new(), Waiter::Call(call));
+                    self.publish_member(id, &scope, info, Vec::new(), Waiter::Call(call));
                 }
             }
             MembershipRequest::Publish(batch) => {

@@ -94,14 +94,14 @@ impl Sessions {
         }
     }
 
-    /// Sends the full cluster state to a session that has just joined.
+    /// Sends the full cluster state to a session that has just joined. `notices` end the snapshot.
     pub(in crate::engine) fn send_snapshot<A: Address>(
         &mut self,
         id: SessionId,
         view: &View,
         shared: &SharedStore,
         owned: &OwnedStore,
-        may_have_unknown_members: bool,
+        notices: Vec<Event>,
         env: &mut Env<A>,
     ) {
         let Some(session) = self.all.get_mut(&id) else { return };
@@ -120,7 +120,7 @@ impl Sessions {
         let is_gone = |(member, _): &(MemberId, _)| view.member(scope, member.boot).is_none();
         let missed = mem::take(&mut session.missed).into_iter().filter(is_gone);
         events.extend(missed.map(|(member, updates)| Event::Lost(member, updates)));
-        events.extend(may_have_unknown_members.then_some(Event::StrangerLost));
+        events.extend(notices);
         events.push(Event::Synced);
         for event in events {
             env.emit(Output::Event { session: id, event });

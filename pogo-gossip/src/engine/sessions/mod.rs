@@ -57,6 +57,14 @@ impl Session {
         matches!(self.state, State::Live(_))
     }
 
+    pub(super) const fn member(&self) -> Option<&MemberInfo> {
+        if let State::Live(info) = &self.state { Some(info) } else { None }
+    }
+
+    pub(super) fn wants_to_vote(&self) -> bool {
+        self.metadata.role() == Role::Voter
+    }
+
     /// Returns the member that this session becomes if it acquires `name` at `wall`.
     pub(super) fn member_named(&self, name: MemberName, view: &View, wall: WallTime) -> MemberInfo {
         let incarnation = view.incarnation(&self.scope, &name).at_start(wall);

@@ -16,6 +16,7 @@ mod quorum_probes;
 mod refused_dials;
 mod roles;
 mod slow_links;
+mod voters;
 mod writing;
 
 use std::time::Duration;

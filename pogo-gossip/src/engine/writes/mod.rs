@@ -121,6 +121,12 @@ impl Writes {
         self.is_disk_failing = is_failing;
     }
 
+    /// Returns an id for a write that another part tracks.
+    pub(super) const fn reserve_id(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
     /// Registers a write that has been applied locally.
     pub(super) fn begin<A: Address>(
         &mut self,

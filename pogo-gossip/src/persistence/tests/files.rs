@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use crate::{
     persistence::{
         directory::{DataDir, DataDirError},
+        disk_id,
         frames::encode,
         writer::Disk,
     },
@@ -254,4 +255,29 @@ fn only_backups_are_deleted_after_a_week() {
     }
     dir.delete_expired_backups().unwrap();
     assert_eq!(files.map(|(name, _)| base.path().join(name).exists()), [false, true, true]);
+}
+
+#[test]
+fn disk_id_changes_if_the_log_is_damaged_or_missing() {
+    let base = TempDir::new().unwrap();
+    let path = base.path();
+    let reopen = |number| {
+        let _locked = open(path).unwrap();
+        let id = disk_id::load(path, number).unwrap();
+        (id.number, id.is_inherited)
+    };
+    let ends = write(path, 0..3);
+    disk_id::waive(path).unwrap();
+    assert_eq!(reopen(1), (1, true));
+    disk_id::waive(path).unwrap();
+    assert_eq!(reopen(2), (1, true));
+
+    let mut bytes = fs::read(path.join("records")).unwrap();
+    bytes[usize::try_from(ends[0]).unwrap() - 1] ^= 1;
+    fs::write(path.join("records"), bytes).unwrap();
+    // This process crashes between the repair and the new id.
+    drop(open(path).unwrap());
+    assert_eq!(reopen(3), (3, false));
+    fs::remove_file(path.join("records")).unwrap();
+    assert_eq!(reopen(4), (4, false));
 }

@@ -62,6 +62,10 @@ impl Cluster {
         }
         self.builder.plan.options.thaw_lag =
             Duration::from_millis(self.builder.pick(&[0, 5, 50]).unwrap_or_default());
+        self.builder.switch_random_stream("lost disk");
+        if self.shape.backend == BackendKind::Gossip && self.builder.chance(300) {
+            self.spread(1, 1, super::voters::lose_disk);
+        }
         self.builder.plan.ops.retain_mut(|(at, op)| {
             if let Op::Step { millis, .. } = op {
                 *millis %= MAX_STEP_MILLIS;

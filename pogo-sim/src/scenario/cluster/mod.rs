@@ -15,6 +15,7 @@ mod non_voters;
 mod options;
 mod races;
 mod store;
+mod voters;
 mod workload;
 
 use pogo_core::{
@@ -87,6 +88,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     if !options.groups && options.max_load.is_none() {
         cluster.add_non_voters(from, 600, true);
     }
+    cluster.add_voter_list(from);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);

@@ -86,6 +86,13 @@ impl Backend {
         }
     }
 
+    /// Sets `quorum=N` for the gossip processes that start from now on.
+    pub(super) const fn configure_quorum(&mut self, size: Option<std::num::NonZeroU32>) {
+        if let Self::Gossip(net) = self {
+            net.quorum = size;
+        }
+    }
+
     /// Registers a process that has started but not yet joined.
     pub(super) fn boot(&mut self, now: Timestamp, process: &Process, clock: HostClock) {
         if let Self::Gossip(net) = self {

@@ -65,6 +65,7 @@ impl<E: Endpoint> Net<E> {
         let machine = self.index(member).and_then(|it| self.machines.get_mut(it));
         if let Some(machine) = machine.filter(|it| it.running.is_none()) {
             machine.disk.truncate(if is_empty { 0 } else { machine.disk.len() / 2 });
+            machine.disk_id.take_if(|_| is_empty);
         }
     }
 

@@ -3,6 +3,7 @@
 use std::{
     fmt::Debug,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    num::NonZeroU32,
     time::Duration,
 };
 
@@ -11,7 +12,7 @@ use pogo_core::{
     time::{Now, Timestamp},
 };
 use pogo_gossip::{
-    engine::{Config, Engine, Input, Output},
+    engine::{Config, DiskId, Engine, Input, Output},
     shared_records::{Change, SharedStore},
 };
 
@@ -30,6 +31,7 @@ pub(in crate::world) trait Endpoint: Debug {
     /// Loads the records of a disk, and begins to log changes.
     fn open_disk(&mut self, _log: &[Change]) {}
     fn append_changes(&mut self, _log: &mut Vec<Change>) {}
+    fn use_voter_list(&mut self, _size: NonZeroU32, _disk: DiskId) {}
 }
 
 impl Endpoint for Engine {
@@ -54,6 +56,9 @@ impl Endpoint for Engine {
     fn append_changes(&mut self, log: &mut Vec<Change>) {
         log.append(&mut self.take_changes());
     }
+    fn use_voter_list(&mut self, size: NonZeroU32, disk: DiskId) {
+        self.use_voter_list(size, disk);
+    }
 }
 
 /// A simulated machine that hosts one member's processes.
@@ -71,6 +76,8 @@ pub(super) struct Machine<E> {
     pub(super) reboots: u64,
     /// The log of the data directory, without the changes of the running process.
     pub(super) disk: Vec<Change>,
+    /// The id of the data directory, once a process with a configured quorum has used it.
+    pub(super) disk_id: Option<DiskId>,
     pub(super) running: Option<Running<E>>,
 }
 
@@ -174,6 +181,7 @@ impl<E: Endpoint> Machine<E> {
             is_gone: false,
             reboots: 0,
             disk: Vec::new(),
+            disk_id: None,
             running: None,
         }
     }

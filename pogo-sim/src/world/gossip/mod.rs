@@ -29,7 +29,8 @@ use pogo_core::{
 };
 use pogo_gossip::{
     engine::{
-        CallId, Config, DialError, Engine, Form, Input, LinkId, Output, SessionId, Target, Trust,
+        CallId, Config, DialError, DiskId, Engine, Form, Input, LinkId, Output, SessionId, Target,
+        Trust,
     },
     message::Message,
     peer::{Life, PeerId, Update},
@@ -101,6 +102,8 @@ pub(super) struct Net<E> {
     join_within: Duration,
     is_encoded: bool,
     has_disks: bool,
+    /// The configured quorum of the processes that start from now on.
+    pub(super) quorum: Option<NonZeroU32>,
     now: Timestamp,
     steps: Queue<Step>,
     machines: Vec<Machine<E>>,
@@ -171,6 +174,7 @@ impl<E: Endpoint> Net<E> {
             join_within: options.join_within,
             is_encoded: options.encoded,
             has_disks: options.disks,
+            quorum: options.quorum,
             now: Timestamp::ZERO,
             steps: Queue::default(),
             machines,
@@ -201,6 +205,13 @@ impl<E: Endpoint> Net<E> {
         let mut engine = E::new(config, seed, clock.read(now));
         if self.has_disks {
             engine.open_disk(&machine.disk);
+        }
+        if let Some(size) = self.quorum {
+            let new = DiskId { number: seed, is_inherited: !machine.disk.is_empty() };
+            engine.use_voter_list(
+                size,
+                if self.has_disks { *machine.disk_id.get_or_insert(new) } else { new },
+            );
         }
         machine.is_gone = false;
         machine.running = Some(Running {
