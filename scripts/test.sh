@@ -64,8 +64,8 @@ tests:
   agent       the pogo program and the examples, as real processes
   network     agents under partitions and packet loss, in network namespaces
   wan         every member is replaced and the key is rotated, across three simulated regions
-  stores      the etcd and Redis backends against real servers that fail
-  faults      entities stay linearizable on all four backends under kills, freezes, partitions and restarts
+  stores      the etcd, Redis and PostgreSQL backends against real servers that fail
+  faults      entities stay linearizable on all backends under kills, freezes, partitions and restarts
   containers  the container image, the Compose files and the Debian package
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document
@@ -78,7 +78,7 @@ tests:
 
 soak tier only:
   demo        the README's first command builds, and both demos lose nothing
-  versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases
+  versions    the Redis and PostgreSQL tests, including the conformance suite, on current releases
   upgrade     a cluster of the last release is upgraded and rolled back, on every backend
   mutants     the simulator and the backend tests detect every mutant
   msrv        every target compiles with the minimum supported Rust version

@@ -29,7 +29,7 @@ jobs:
           # The stages `semver` and `upgrade` read the last release from the history.
           fetch-depth: 0
           persist-credentials: false
-      - name: Allow the network tests to create namespaces
+      - name: Allow the network and PostgreSQL tests to create namespaces
         if: matrix.stages == 'tests'
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: scripts/test.sh --yes ${{ inputs.soak && '--soak' || '' }} ${{ matrix.stages }}

@@ -177,7 +177,7 @@ stage_wan() {
     return "$status"
 }
 
-# Exports the names of the etcd and Redis images, so that each test does not have to look for them.
+# Exports the names of the servers' images, so that each test does not have to look for them.
 export_store_images() {
     local images image
     if stores_are_processes; then return; fi
@@ -222,7 +222,7 @@ stage_faults() {
 # Checks that the pogo command $@ knows the parameters of every optional backend. It opens no connection.
 has_all_backends() {
     local scheme output
-    for scheme in etcds rediss libp2p; do
+    for scheme in etcds rediss postgres libp2p; do
         output=$("$@" epoch --backend "$scheme://127.0.0.1:1?unknown=1" 2>&1) || true
         echo "$output"
         [[ $output == *'has no parameter "unknown"'* ]] || return 1
@@ -235,7 +235,10 @@ stage_versions() {
         "$(server_directory "$server")/bin/redis-server" --version
         PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process run_store_tests redis:: | count_passed
     done
-    echo "summary: the Redis tests pass on ${CURRENT_SERVERS[*]}"
+    current_postgres_works
+    PATH=$(server_directory "$CURRENT_POSTGRES")/bin:$PATH POGO_POSTGRES=process \
+        run_store_tests postgres:: --skip ten_minutes | count_passed
+    echo "summary: the tests pass on ${CURRENT_SERVERS[*]} $CURRENT_POSTGRES"
 }
 
 stage_mutants() {

@@ -14,6 +14,7 @@ const NET: &[&str] = &["pogo-net"];
 const BACKENDS: &[&str] = &[
     "pogo-membership-gossip",
     "pogo-membership-etcd",
+    "pogo-membership-postgres",
     "pogo-membership-redis",
     "pogo-membership-libp2p",
 ];
@@ -33,6 +34,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-conformance", &[CORE]),
     ("pogo-membership-gossip", &[GOSSIP, NET, CORE]),
     ("pogo-membership-etcd", &[NET, CORE]),
+    ("pogo-membership-postgres", &[NET, CORE]),
     ("pogo-membership-redis", &[NET, CORE]),
     ("pogo-membership-libp2p", &[GOSSIP, CORE]),
     ("pogo-gossip", &[CORE]),
@@ -143,7 +145,9 @@ fn core_without_runtime_depends_on_no_runtime_clock_or_randomness() {
 #[test]
 fn demo_compiles_only_what_it_runs() {
     let reached = dependencies_without_default_features("pogo-cli");
-    for name in ["etcd-client", "libp2p", "pogo-sim", "ratatui", "redis", "serde-saphyr"] {
+    for name in
+        ["etcd-client", "libp2p", "pogo-sim", "ratatui", "redis", "serde-saphyr", "tokio-postgres"]
+    {
         assert!(!reached.contains(name), "the README's first command compiles {name}");
     }
 }
@@ -153,6 +157,8 @@ fn each_store_feature_enables_only_its_own_crypto_provider() {
     for (features, expected) in [
         ("etcd", "aws_lc_rs"),
         ("redis", "aws_lc_rs"),
+        ("postgres", "aws_lc_rs"),
+        ("postgres-ring", "ring"),
         ("etcd-ring", "ring"),
         ("redis-ring", "ring"),
     ] {

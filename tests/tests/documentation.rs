@@ -307,6 +307,7 @@ const LOGS: &[&str] = &[
     "pogo-membership-etcd/src",
     "pogo-membership-gossip/src",
     "pogo-membership-libp2p/src",
+    "pogo-membership-postgres/src",
     "pogo-membership-redis/src",
     "pogo-schedule/src",
 ];
@@ -314,8 +315,14 @@ const LOGS: &[&str] = &[
 #[test]
 fn every_log_statement_uses_a_documented_target() {
     let manual = page("docs/production/metrics.md");
-    for target in ["pogo::supervisor", "pogo::gossip", "pogo::libp2p", "pogo::etcd", "pogo::redis"]
-    {
+    for target in [
+        "pogo::supervisor",
+        "pogo::gossip",
+        "pogo::libp2p",
+        "pogo::etcd",
+        "pogo::postgres",
+        "pogo::redis",
+    ] {
         assert!(manual.contains(&format!("| `{target}` |")), "{target} is not explained");
     }
     for directory in LOGS {

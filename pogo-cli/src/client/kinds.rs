@@ -24,7 +24,7 @@ use crate::text::{printable, printable_name};
 /// only its top eight of both for every 5 s, so the figures of an entity that does not stand out can be too low.
 ///
 /// A member keeps its figures in memory until it exits. The command names a member whose figures are missing. That
-/// happens if it does not respond within 2 s or serves no HTTP API. On etcd and Redis, members need `calls` in their
+/// happens if it does not respond within 2 s or serves no HTTP API. On a store, members need `calls` in their
 /// URLs to reach each other.
 #[derive(Debug, Args)]
 pub(crate) struct KindsArgs {

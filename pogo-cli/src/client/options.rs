@@ -96,7 +96,7 @@ pub struct SpecArgs {
     /// Never run two instances at once, in the mode that the backend supports (gossip and libp2p need `quorum=N`)
     #[arg(long, conflicts_with_all = ["strict", "quorum"])]
     pub singleton: bool,
-    /// Never run two instances at once, using a lock with a fencing token (needs etcd or Redis)
+    /// Never run two instances at once, using a lock with a fencing token (needs etcd, PostgreSQL or Redis)
     #[arg(long, conflicts_with = "quorum")]
     pub strict: bool,
     /// Run only while at least N members can reach each other; choose a majority of the cluster

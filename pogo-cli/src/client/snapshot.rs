@@ -52,7 +52,7 @@ pub(crate) enum SnapshotCommand {
     /// fencing epoch rises while it runs, or if a child ends and its retention expires. Save again in that case.
     ///
     /// The command verifies a private temporary copy in the directory of FILE, or in `TMPDIR` (by default `/tmp`) for
-    /// a pipe. The member holds the specs and up to 16 MiB of states in memory. On etcd and Redis, it keeps further
+    /// a pipe. The member holds the specs and up to 16 MiB of states in memory. On a store, it keeps further
     /// states in its own `TMPDIR`.
     ///
     /// A transfer times out only if it makes no progress: after 30 s if a client stops reading, and otherwise after

@@ -454,7 +454,7 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Sets how many bytes of state this member keeps for its idle and paused children on etcd or Redis. Defaults to 64 MB.
+    /// Sets how many bytes of state this member keeps for its idle and paused children on a store. Defaults to 64 MB.
     ///
     /// The member writes these copies back if the store loses data. Beyond the budget it discards the oldest, and only a
     /// snapshot can then restore those children after such a loss. States below 256 bytes are always kept.

@@ -35,7 +35,7 @@ use crate::{
 ///
 /// # Children that do not exist
 ///
-/// `NotFound` means that the child does not exist. On etcd and Redis, the member confirms that with one read of the
+/// `NotFound` means that the child does not exist. On a store, the member confirms that with one read of the
 /// store. On gossip and libp2p, it reads from a quorum if children use one, and otherwise waits 200 ms for a start
 /// through another member. A member that cannot know returns `Waiting` instead: it has lost its store, is joining, or
 /// lacks a quorum that children use. Without quorum children, each side of a gossip partition answers for itself.

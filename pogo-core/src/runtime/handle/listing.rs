@@ -224,7 +224,7 @@ impl<B> Supervisor<B> {
     /// Returns why a child for which [`lookup`](Self::lookup) returns `None` may exist nevertheless. For example, this
     /// member has lost its store, or the child's declared list waits for other members.
     ///
-    /// Returns `None` if the child does not exist, or is listed by now. On etcd and Redis this reads the store, and waits
+    /// Returns `None` if the child does not exist, or is listed by now. On a store this reads the store, and waits
     /// up to 2 s.
     ///
     /// `lookup`, `spec` and the listings show only this member's view. `wait_running`, `wait_gone`, `child_state` and

@@ -109,7 +109,7 @@ impl<B> Supervisor<B> {
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
     ///
     /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
-    /// On etcd and Redis, all members then rejoin, which restarts strict and quorum children.
+    /// On a store, all members then rejoin, which restarts strict and quorum children.
     ///
     /// # What is restored
     ///

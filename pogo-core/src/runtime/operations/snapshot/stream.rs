@@ -50,7 +50,7 @@ impl<B> Supervisor<B> {
     /// grows with the number of children, but not with the size of their states.
     ///
     /// An exact snapshot is read completely before this method returns, so the caller may take any time to fetch its chunks.
-    /// On etcd and Redis, states beyond 16 MiB wait in a private file in the temporary directory.
+    /// On a store, states beyond 16 MiB wait in a private file in the temporary directory.
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
