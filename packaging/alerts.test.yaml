@@ -74,6 +74,27 @@ tests:
         exp_samples:
           - {labels: '{alertname="PogoStoreFilling"}', value: 1}
 
+  - name: one voter is unusable, and later two are
+    interval: 1m
+    input_series:
+      - *member
+      - series: 'pogo_voters{job="pogo", instance="a", count="usable"}'
+        values: 2x5 3 1x2
+      - series: 'pogo_voters{job="pogo", instance="a", count="listed"}'
+        values: 3x9
+      - series: 'pogo_voters{job="pogo", instance="a", count="needed"}'
+        values: 2x9
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="PogoVoterUnusable"}', value: 1}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="PogoQuorumLost"}', value: 1}
+
   - name: a member fails and rejoins
     interval: 1m
     input_series:

@@ -22,6 +22,22 @@ groups:
             Their children fail over to other members. Find the failed members with `pogo members` and restart them.
             A member that does not rejoin stops counting as missing after one hour.
 
+      - alert: PogoQuorumLost
+        expr: max by (job) (pogo_voters{count="usable"}) < max by (job) (pogo_voters{count="needed"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has too few usable voters for a quorum"
+          description: Entities cannot store writes. `pogo status` names each unusable voter and the cause.
+
+      - alert: PogoVoterUnusable
+        expr: max by (job) (pogo_voters{count="usable"}) < max by (job) (pogo_voters{count="listed"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A voter of {{ $labels.job }} is unusable"
+          description: Do not stop another voter. `pogo status` names the voter and the cause.
+
       - alert: PogoMemberBlocked
         # The other members report it, because a blocked member often cannot be scraped.
         expr: max by (job) (pogo_members_blocked) > 0

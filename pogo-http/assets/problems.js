@@ -10,6 +10,7 @@ import { count, make, number, setText, stateElement, STATES } from "./words.js";
 /** @import { Model } from "./model.js" */
 /** @typedef {{ child: string | null, member: string, status: string, reason: string }} Problem */
 /** @typedef {{ name: string, id?: string, status: string, where: string, reason: string }} Entry */
+/** @typedef {{ needed: number, usable: number, unusable: Record<string, string> }} Quorum */
 
 const PAGE_SIZE = 10;
 // The stream has no event for a failed member that is forgotten.
@@ -32,6 +33,8 @@ export class Problems {
     this.failures = "";
     /** The number of failed children that the member does not list. */
     this.omitted = 0;
+    /** The state of the voters as JSON, if it needs attention. */
+    this.voters = "";
     this.model = model;
     this.root = root;
     this.limit = PAGE_SIZE;
@@ -58,6 +61,7 @@ export class Problems {
     const { left = new Map(), members = new Map(), trouble } = this.model;
     const states = [
       trouble,
+      ...(this.voters ? [this.voters] : []),
       ...[...left].filter(([, { reason }]) => reason === "failed").map(([name]) => `failed ${name}`),
       ...[...members].filter(([, { probation }]) => probation).map(([name]) => `probation ${name}`),
     ].join("\n");
@@ -84,15 +88,26 @@ export class Problems {
     if (this.isLoading || this.model.at === null || document.body.classList.contains("stale")) return;
     this.isLoading = true;
     // After an error, the previous list stays until the next attempt.
-    /** @type {{ problems: Problem[], omitted: number } | null} */
+    /** @type {{ problems: Problem[], omitted: number, quorum?: Quorum } | null} */
     const response = await read("/v1/failures").catch(() => null);
     this.isLoading = false;
     if (!response || JSON.stringify(response) === this.failures) return;
     this.failures = JSON.stringify(response);
     this.omitted = response.omitted;
     this.model.failed = new Map(response.problems.map((problem) => [problem.child, problem]));
-    this.draw();
+    this.showVoters(response.quorum);
+    this.update();
     this.onFailures();
+  }
+
+  /** @param {Quorum} [quorum] */
+  showVoters(quorum) {
+    const { needed = 0, usable = 0, unusable = {} } = quorum ?? {};
+    const listed = usable + Object.keys(unusable).length;
+    this.voters = usable < Math.max(listed, needed) ? JSON.stringify(quorum) : "";
+    const line = /** @type {HTMLElement} */ (document.getElementById("voters"));
+    line.hidden = !quorum;
+    setText(line, `Voters: ${usable} of ${listed} usable, ${needed} needed`);
   }
 
   async pollServices() {

@@ -33,6 +33,7 @@ mod interface;
 mod limits;
 mod member_stream;
 mod output;
+mod quorum_status;
 mod routes;
 mod server;
 

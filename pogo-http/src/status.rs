@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, num::NonZeroU32};
 use axum::{Extension, Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
-    membership::{Health, MemberStatus, Storage},
+    membership::{Health, MemberStatus, QuorumHealth, Storage},
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
     runtime::{
         ModeChange,
@@ -45,6 +45,9 @@ pub struct ClusterStatus {
     /// The kinds of entities that have not completed a change of mode. Each also has a notice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mode_changes: Vec<ModeChange>,
+    /// The state of the voters, if the cluster has `quorum=N`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<QuorumHealth>,
 }
 
 /// A member or child that needs attention.
@@ -63,7 +66,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
+    pub(super) fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
         let member = Some(name.clone());
         let status = status.to_owned();
         Self { child: None, member, status, reason: reason.into() }
@@ -130,6 +133,7 @@ impl ClusterStatus {
             omitted,
             notices: Vec::new(),
             mode_changes: Vec::new(),
+            quorum: None,
         }
     }
 
@@ -349,6 +353,7 @@ pub(super) async fn show(
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage)
             .with_lost_quorum(&members, supervisor.quorum_out_of_reach().await?)
+            .with_quorum(&members, metrics.quorum)
             .with_blocked(&metrics.blocked_names);
     status.notices.extend(supervisor.crash_suspects().await?.map(|it| it.to_string()));
     status.notices.extend(supervisor.fork_notice().await?);
@@ -359,17 +364,20 @@ pub(super) async fn show(
     ))
 }
 
-/// The children that have ended with a failure. Unlike the full summary, this is cheap enough to poll.
+/// The children that have ended with a failure, and the state of the voters. Unlike the full summary, this is cheap enough to poll.
 #[derive(Debug, Serialize)]
 pub(super) struct Failures {
     problems: Vec<Problem>,
     omitted: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quorum: Option<QuorumHealth>,
 }
 
 pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failures>, ApiError> {
     let ended = api.supervisor()?.failed_children().await?;
     let problems = ended.iter().take(MAX_CHILDREN).map(Problem::of_ended).collect();
-    Ok(Json(Failures { problems, omitted: ended.len().saturating_sub(MAX_CHILDREN) }))
+    let quorum = api.supervisor()?.metrics().await?.quorum;
+    Ok(Json(Failures { problems, omitted: ended.len().saturating_sub(MAX_CHILDREN), quorum }))
 }
 
 #[cfg(test)]

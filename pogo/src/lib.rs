@@ -40,7 +40,9 @@ pub use pogo_core::{
         Scope, SetName,
     },
     membership,
-    membership::{DownReason, Health, MemberStatus, Membership, MembershipError, Role},
+    membership::{
+        DownReason, Health, MemberStatus, Membership, MembershipError, QuorumHealth, Role,
+    },
     node::{
         AllowListError, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
         FailedChild, Feature, LeavePlan, MemberView, MissingState, Only, PendingReason,

@@ -262,7 +262,8 @@ pub enum ClientCommand {
     /// quorum until `pogo uncordon` readmits it.
     ///
     /// If the unreachable members are enough for a quorum, first make sure that they are shut down.
-    /// Behind a network partition they would keep running their quorum children.
+    /// Behind a network partition they would keep running their quorum children. A write is lost if only
+    /// forgotten voters and lost disks have it.
     Forget {
         /// Member name
         member: String,

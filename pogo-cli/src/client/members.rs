@@ -2,12 +2,14 @@
 
 use hyper::Method;
 use pogo::{DownReason, LeavePlan, MemberView};
+use pogo_http::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 
 use super::{
     api::Client,
     display,
     outcome::{Answered, ClientError},
+    printing::note,
     table::{printable, table},
 };
 use crate::text::segment;
@@ -89,7 +91,22 @@ pub(super) async fn change(
     let path = format!("/v1/members/{}/{what}", segment(member));
     let done: Done = client.agent.request(Method::POST, &path, None).await?;
     client.show(&done, |done| format!("{} is {}\n", printable(&done.member), done.result))?;
+    if what == "forget" {
+        warn_of_loss(client).await;
+    }
     Ok(Answered::Done)
+}
+
+/// Warns that candidates no longer wait for the records of a forgotten voter.
+async fn warn_of_loss(client: &Client) {
+    let status: Result<ClusterStatus, _> =
+        client.agent.request(Method::GET, "/v1/status", None).await;
+    let quorum = status.ok().and_then(|it| it.quorum);
+    if quorum.is_some_and(|it| it.is_lost() || it.may_have_lost_writes) {
+        note(format_args!(
+            "warning: too few voters have kept their data, so acknowledged writes may be lost"
+        ));
+    }
 }
 
 pub(super) async fn plan(client: &Client, member: &str) -> Result<Answered, ClientError> {

@@ -32,7 +32,9 @@ fn to_text(status: &ClusterStatus) -> String {
     let children = counts(&status.children);
     let notices: Vec<_> =
         status.notices.iter().map(|it| format!("notice:   {}\n", printable(it))).collect();
-    let summary = format!("members:  {members}\nchildren: {children}\n{}\n", notices.concat());
+    let voters = status.quorum.as_ref().map(|it| format!("voters:   {it}\n")).unwrap_or_default();
+    let summary =
+        format!("members:  {members}\n{voters}children: {children}\n{}\n", notices.concat());
     let heading = match status.problems.len().saturating_add(status.omitted) {
         0 => return summary + "nothing needs attention\n",
         1 => "1 problem needs attention".to_owned(),

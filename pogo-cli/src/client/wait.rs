@@ -39,6 +39,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// The queried member must be able to use its backend, and no member may be joining, draining, failed or on
 /// probation. Each replica group must be ready on two members, unless all its replicas are ready and need not move.
+/// With `quorum=N`, every listed voter must be usable.
 /// On-demand children count only while they move or wait for a takeover. After the timeout, the command prints what
 /// it is waiting for.
 #[derive(Debug, Args)]

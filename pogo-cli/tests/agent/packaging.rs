@@ -78,9 +78,10 @@ fn exported(cluster: &str) -> String {
     let page = wait_for("the monitor has probed", || {
         Some(agent.get("/metrics").body).filter(|page| page.contains("pogo_service_latency"))
     });
-    // Only a store reports its size.
+    // Only a store reports its size, and only a cluster with a quorum its voters.
     let mut on_store = Metrics::default();
     on_store.storage = Some(Storage::new(1, 2));
+    on_store.quorum = Some(pogo::QuorumHealth::new(std::num::NonZeroU32::MIN));
     page + &on_store.to_string() + &entity_metrics(cluster)
 }
 

@@ -13,6 +13,9 @@ use crate::{
 /// How long a partition continues after the last burst, so that the isolated member can respond from its own state.
 const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
+/// Exceeds the takeover wait.
+const TAKEOVER_TIME: Duration = Duration::from_secs(14);
+
 /// The clients of a scenario.
 pub(crate) trait Workload {
     /// Sends requests and collects responses for a few milliseconds.
@@ -63,6 +66,10 @@ pub(crate) enum Fault {
     Isolate(usize, Until),
     /// Isolates and kills the member, which then starts alone from its data directory. Needs gossip or libp2p.
     RestartIsolated(usize),
+    /// Kills a voter, which restarts with an empty disk. Needs gossip or libp2p.
+    LoseDisk(usize),
+    /// Does the same to one of three voters while the next is outdated. The third is isolated until a takeover could have ended.
+    LoseDiskBesideOutdated(usize),
     /// Drops the packets from one machine to another.
     CutLink {
         from: usize,
@@ -112,6 +119,12 @@ impl Fault {
                 load.run_for(cluster, RESPONSE_TIME);
                 cluster.lan.heal();
             }
+            Self::LoseDisk(at) => {
+                stop(cluster, load, &[at], Signal::KILL);
+                cluster.erase_disk(at);
+                cluster.restart(at);
+            }
+            Self::LoseDiskBesideOutdated(at) => lose_disk_beside_outdated(cluster, load, at),
             Self::CutLink { from, to, duration } => {
                 let _loss = cluster.lan.machine(to).drop_packets_from(Lan::address(from), None);
                 load.run_for(cluster, duration);
@@ -160,6 +173,20 @@ fn fail_over_store(cluster: &mut Cluster, load: &mut impl Workload) {
     // The former primary commits these writes, and then loses them.
     load.run_for(cluster, RESPONSE_TIME);
     cluster.start_standby();
+}
+
+fn lose_disk_beside_outdated(cluster: &mut Cluster, load: &mut impl Workload, at: usize) {
+    let outdated = (at + 1) % 3;
+    stop(cluster, load, &[outdated], Signal::TERM);
+    load.advance(cluster, &cluster.all_except(outdated));
+    stop(cluster, load, &[at], Signal::KILL);
+    cluster.isolate((at + 2) % 3);
+    cluster.erase_disk(at);
+    cluster.restart(at);
+    cluster.restart(outdated);
+    load.run_until(cluster, "all members are ready", Cluster::is_ready);
+    load.run_for(cluster, TAKEOVER_TIME);
+    cluster.lan.heal();
 }
 
 /// Stops `members` together, starts them again, and waits until they are ready.

@@ -49,6 +49,9 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
     if backend == Backend::Postgres {
         faults.extend([Fault::CrashStore, Fault::FailOverStore]);
     }
+    if !backend.is_store() {
+        faults.push(Fault::LoseDiskBesideOutdated(rng.below(MEMBERS)));
+    }
     if by_tier(false, true) {
         let to = rng.below(MEMBERS);
         let from = if backend.is_store() { cluster.server_machine } else { (to + 1) % MEMBERS };
@@ -61,6 +64,7 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
         ]);
         if !backend.is_store() {
             faults.push(Fault::RestartIsolated(rng.below(MEMBERS)));
+            faults.push(Fault::LoseDisk(rng.below(MEMBERS)));
         }
     }
     faults.sort_by_cached_key(|_| rng.next_u64());

@@ -130,14 +130,15 @@ impl Template {
     /// Returns a template on which entities are linearizable if the cluster has `voters` agents.
     ///
     /// Gossip and libp2p get a majority as their quorum, and stores get a listener for calls. A
-    /// parameter that the URL already has is not changed.
+    /// parameter that the URL already has is not changed. Of an even number of agents, one does not vote, because a cluster
+    /// with a free seat is founded only after the join timeout.
     pub(super) fn for_entities(&self, voters: u16) -> Self {
         let mut template = Self { url: with_calls(&self.url), peers: self.peers.clone() };
         if let Some(Peers { query, .. }) = &mut template.peers
             && !query.split('&').any(|pair| pair.starts_with("quorum="))
         {
             let separator = if query.is_empty() { "" } else { "&" };
-            *query = format!("{query}{separator}quorum={}", voters / 2 + 1);
+            *query = format!("{query}{separator}quorum={}", voters.div_ceil(2));
         }
         template
     }
@@ -296,7 +297,7 @@ mod tests {
         for (url, voters, wanted) in [
             ("gossip://127.0.0.1:0", 1, "gossip://127.0.0.1:0?quorum=1"),
             ("gossip://127.0.0.1:0?data=d&key=k", 3, "gossip://127.0.0.1:0?key=k&quorum=2"),
-            ("libp2p://127.0.0.1:0", 4, "libp2p://127.0.0.1:0?quorum=3"),
+            ("libp2p://127.0.0.1:0", 4, "libp2p://127.0.0.1:0?quorum=2"),
             ("gossip://127.0.0.1:0?quorum=3", 3, "gossip://127.0.0.1:0?quorum=3"),
             ("etcd://a/b", 3, "etcd://a/b?calls=127.0.0.1:0"),
             ("redis://a?new=yes", 3, "redis://a?new=yes&calls=127.0.0.1:0"),

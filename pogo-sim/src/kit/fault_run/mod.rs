@@ -372,7 +372,7 @@ impl<'a> FaultRun<'a> {
     /// Waits until the user's invariants hold. Returns `false` if none applies to this run.
     fn check_invariants(&mut self) -> Result<bool, Violation> {
         let course = self.course();
-        let may_fork = course.last_data_loss().is_some()
+        let may_fork = (course.last_data_loss().is_some() && !course.has_lost_only_one_disk())
             || self.targets.iter().any(|it| course.conditions(&it.model).may_diverge);
         if may_fork || self.test.invariants.is_empty() {
             return Ok(false);

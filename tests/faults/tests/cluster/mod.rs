@@ -50,10 +50,13 @@ pub(crate) struct Settings {
     pub(crate) quorum: Option<u32>,
     /// The program's arguments after the URL.
     pub(crate) flags: &'static [&'static str],
+    /// Follows `m0`, `m1` and so on in the member's name.
+    pub(crate) name_suffix: &'static str,
 }
 
 impl Settings {
-    pub(crate) const VOTER: Self = Self { role: Role::Voter, quorum: Some(2), flags: &[] };
+    pub(crate) const VOTER: Self =
+        Self { role: Role::Voter, quorum: Some(2), flags: &[], name_suffix: "" };
 }
 
 pub(crate) struct Cluster {
@@ -183,8 +186,18 @@ impl Cluster {
         });
     }
 
+    /// Deletes the data directory of a voter that has exited.
+    pub(crate) fn erase_disk(&mut self, at: usize) {
+        self.record(format!("m{at} loses its disk"));
+        fs::remove_dir_all(self.directory().join(self.name(at))).unwrap();
+    }
+
+    fn name(&self, at: usize) -> String {
+        format!("m{at}{}", self.settings[at].name_suffix)
+    }
+
     fn spawn(&self, at: usize, suffix: &str) -> Member {
-        let name = format!("m{at}");
+        let name = self.name(at);
         let url = self.backend.url(&name, self.settings[at], Lan::address(self.server_machine));
         let mut command = kill_with_parent(&self.program);
         command.arg(url + suffix).args(self.settings[at].flags).current_dir(self.directory());

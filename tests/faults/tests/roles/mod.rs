@@ -4,6 +4,7 @@ mod client;
 mod lost_voter;
 mod mode_changes;
 mod non_voters;
+mod replacements;
 
 use std::{fmt::Debug, thread, time::Duration};
 
