@@ -5,6 +5,7 @@ use std::{fmt, time::Duration};
 use super::{healthy_holder, new_rejections, predates};
 use crate::{
     id::{ChildId, MemberName},
+    membership::Role,
     node::{Inspect, Node, StopDelay, child::Child},
 };
 
@@ -60,8 +61,16 @@ impl Inspect<'_> {
     pub(crate) fn is_on_trial(self) -> bool {
         let node = self.node();
         let Some(me) = node.members.get(node.boot) else { return true };
-        node.now.mono.since(node.rollout.synced_at) < TRIAL
-            && node.children.iter().any(|(_, child)| predates(child, me) && is_untried(node, child))
+        if node.now.mono.since(node.rollout.synced_at) >= TRIAL {
+            return false;
+        }
+        // A candidate with a seat owns its quorum children only once it votes (R42).
+        let is_candidate = node.config.metadata.role() == Role::Voter && me.role != Role::Voter;
+        let has_seat = self
+            .quorum_health()
+            .is_some_and(|it| it.is_admitting || it.unusable.contains_key(&me.info.id.name));
+        (is_candidate && has_seat)
+            || node.children.iter().any(|(_, child)| predates(child, me) && is_untried(node, child))
     }
 }
 
