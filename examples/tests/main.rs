@@ -3,6 +3,8 @@
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
 mod conformance;
+#[path = "../tenants/database.rs"]
+mod database;
 #[path = "../custom_backend/directory.rs"]
 mod directory;
 #[path = "../webhooks/endpoint.rs"]
@@ -12,6 +14,8 @@ mod feed;
 #[path = "../custom_backend/files.rs"]
 mod files;
 mod tutorial;
+#[path = "../tenants/worker.rs"]
+mod worker;
 
 use std::{
     env,

@@ -17,6 +17,7 @@ mod recipes;
 #[path = "../../scheduled_job/report.rs"]
 mod report;
 mod session;
+mod singletons;
 mod transfers;
 #[path = "../../wallet/wallet.rs"]
 mod wallet;

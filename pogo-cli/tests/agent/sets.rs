@@ -73,3 +73,13 @@ fn unknown_and_temporary_children_cannot_be_paused() {
         assert_eq!(agent.command(&[action, id]).status.code(), Some(1));
     }
 }
+
+#[test]
+fn singleton_from_the_command_line_equals_its_listed_spec() {
+    let agent = Agent::start(&["--backend", "gossip://127.0.0.1:0?quorum=1"]);
+    agent.done(&["start", "a", "--kind", "idle", "--singleton", "--wait", "30s"]);
+    let spec = agent.get("/v1/children/a/spec").json();
+    assert_eq!(spec["exclusivity"], "singleton");
+    let report = agent.ask("POST", "/v1/apply", Some(&json!({"specs": [spec]}))).json();
+    assert_eq!(report["unchanged"], json!(["a"]));
+}

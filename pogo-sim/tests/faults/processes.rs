@@ -159,7 +159,7 @@ fn strict_instance_is_aborted_on_resume_past_its_deadline() {
 /// `m1` requests the children of `m0`, and begins its own drain before their releases arrive.
 #[test]
 fn drain_of_a_recipient_neither_strands_nor_delays_children() {
-    let children: Vec<_> = (0..12).map(|it| format!("c{it}")).collect();
+    let children: Vec<_> = (0..30).map(|it| format!("c{it}")).collect();
     let children = children.join(",");
     for backend in ["gossip", "store"] {
         for second in [10_100, 10_200, 10_300] {

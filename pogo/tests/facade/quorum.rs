@@ -1,4 +1,4 @@
-//! What `quorum=N` in a URL means for entities.
+//! What `quorum=N` in a URL means for entities and singletons.
 
 use std::num::NonZeroU32;
 
@@ -97,4 +97,30 @@ async fn member_that_has_not_reached_its_seeds_reports_no_entity_as_missing() {
     let cell = Plain::named(&member, "a").unwrap();
     let error = cell.read(Plain::get, ()).within(Duration::from_secs(1)).await.unwrap_err();
     assert!(matches!(error, EntityError::NotApplied { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn singleton_default_applies_to_tasks_and_entities() {
+    let start = |builder: Builder| {
+        let task = |_: String, cx: ChildContext| async move {
+            cx.stopping().await;
+            Ok(())
+        };
+        builder.exclusivity(Exclusivity::Singleton).tasks("task", ["a"], task).start()
+    };
+    let error = start(gossip("singletons-refused", "")).await.unwrap_err();
+    assert!(error.to_string().contains("add `quorum=N`"), "{error}");
+
+    for (builder, mode) in [
+        (gossip("singletons", "&quorum=1"), Exclusivity::Quorum { size: NonZeroU32::MIN }),
+        (member("memory://singletons").kind(Plain::kind(())), Exclusivity::Strict),
+    ] {
+        let member = start(builder).await.unwrap();
+        member.wait_running(&"task/a".parse().unwrap(), WITHIN).await.unwrap();
+        assert_eq!(mode_of_new::<0>(&member).await, Some(Exclusivity::Singleton));
+        let specs = member.specs().await.unwrap();
+        let modes: Vec<_> = specs.iter().map(|it| it.resolved_exclusivity()).collect();
+        assert_eq!(modes, [Some(mode); 2]);
+        assert_eq!(member.mode_changes().await.unwrap(), []);
+    }
 }

@@ -18,6 +18,8 @@ mod linearizability;
 #[cfg(test)]
 mod roles;
 #[cfg(test)]
+mod tenants;
+#[cfg(test)]
 mod transfers;
 #[cfg(test)]
 mod upgrade;

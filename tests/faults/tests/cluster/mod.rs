@@ -87,6 +87,13 @@ impl Cluster {
 
     /// Does the same as [`Self::start`] for a program at any path.
     pub(crate) fn start_program(backend: Backend, program: PathBuf, settings: &[Settings]) -> Self {
+        let mut cluster = Self::launch(backend, program, settings);
+        eventually("all members are ready", WITHIN, || cluster.is_ready().then_some(()).ok_or(()));
+        cluster
+    }
+
+    /// Starts the members without waiting for them. The program need not implement the control protocol.
+    pub(crate) fn launch(backend: Backend, program: PathBuf, settings: &[Settings]) -> Self {
         let server_machine = settings.len() + SPARE_MACHINES;
         let (sender, responses) = mpsc::channel();
         let mut cluster = Self {
@@ -107,7 +114,6 @@ impl Cluster {
         cluster.start_server();
         let first_start = if backend.is_store() { "&new=yes" } else { "" };
         cluster.members = (0..settings.len()).map(|at| cluster.spawn(at, first_start)).collect();
-        eventually("all members are ready", WITHIN, || cluster.is_ready().then_some(()).ok_or(()));
         cluster
     }
 
