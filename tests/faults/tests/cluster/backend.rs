@@ -43,7 +43,7 @@ impl Backend {
             Role::Voter if self.is_store() => parts.push(format!("name={name}")),
             Role::Voter => parts.push(format!("name={name}&data={name}")),
             Role::NonVoter if self.is_store() => {
-                parts.push(format!("name={name}-{}", now().as_millis()))
+                parts.push(format!("name={name}-{}", now().as_millis()));
             }
             Role::NonVoter => parts.push(format!("name={name}-{}&voter=no", now().as_millis())),
             Role::Client => {}
