@@ -68,7 +68,7 @@ groups:
         annotations:
           summary: The backend of {{ $labels.instance }} is degraded
           description: >-
-            Run `pogo members` on this agent for the cause. With etcd or Redis, check that the store is reachable and
+            Run `pogo members` on this agent for the cause. With a store, check that it is reachable and
             accepts the agent's password and certificate: children of a member that is locked out can run twice.
             With gossip, check whether the disk of the data directory is full or failing.
 
@@ -81,7 +81,7 @@ groups:
           description: >-
             A full etcd rejects checkpoints, joins and new children. Enable compaction on the server or with
             `compact=10m` in the URL. If the server has another quota than 2 GiB, set `quota` in the URL.
-            A Redis Cluster may be unable to reshard records that exceed the quota.
+            On Redis, raise `maxmemory`. A Redis Cluster may be unable to reshard records that exceed the quota.
 
       - alert: PogoChildrenNotRunning
         # A quarantined child briefly runs at each retry, which must not reset `for`.

@@ -71,7 +71,7 @@ compare start all_running_ms
 for result in entity_writes_per_s entity_reads_per_s checkpoints_per_s; do compare entities "$result"; done
 
 "$program" bench --json --trials 1 --backend "${urls[postgres]}&schema=idle" --scenario idle --nodes "$IDLE_MEMBERS" \
-    --children 0 --for $((IDLE_SECONDS * 2))s >"$directory/idle" &
+    --children 0 --for $((IDLE_SECONDS * 6))s >"$directory/idle" &
 idle=$!
 wait_for "SELECT count(*) = $IDLE_MEMBERS FROM idle.leases WHERE renewals > 1" "$idle"
 position=$(sql 'SELECT pg_current_wal_lsn()')

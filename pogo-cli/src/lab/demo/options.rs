@@ -32,7 +32,7 @@ use crate::text::{backend, duration};
 /// until each wallet of the killed member has answered a read, which includes the takeover wait on gossip and libp2p.
 ///
 /// Wallets need at least three members for kills, and do not support `memory://`. On gossip and libp2p, their quorum
-/// is half of --nodes, rounded up. Each run uses a new cluster name in etcd or Redis, or a new subdirectory of `data=DIR`,
+/// is half of --nodes, rounded up. Each run uses a new cluster name in a store, or a new subdirectory of `data=DIR`,
 /// and leaves its data behind.
 ///
 /// With --wallets, the JSON events `ready`, `audit` and `summary` have `total_cents`, `expected_cents`, `calls` and
