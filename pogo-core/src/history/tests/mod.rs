@@ -199,3 +199,15 @@ fn restore_replaces_a_shorter_history_and_retains_the_loser() {
     );
     assert_eq!(merge(&long, &short, SECOND_LIFE), Restore::Unchanged);
 }
+
+#[test]
+fn only_a_single_skipped_write_to_a_quorum_counts_as_unacknowledged() {
+    let parent = run(None, 1, &[Step::Checkpoint]);
+    let successor = run(Some(&parent), 3, &[Step::Checkpoint; 3]).history;
+    for (writes, is_unacknowledged) in [(1, true), (2, false)] {
+        let mut loser = run(Some(&parent), 2, &vec![Step::Checkpoint; writes]).history;
+        assert!(!successor.has_skipped_write(&loser));
+        loser.origin = order::Origin::Quorum;
+        assert_eq!(successor.has_skipped_write(&loser), is_unacknowledged);
+    }
+}

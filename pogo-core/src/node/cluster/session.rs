@@ -23,6 +23,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) quorum: Option<Arc<QuorumHealth>>,
     /// The role that such a backend has given this member in place of the configured one.
     pub(in crate::node) granted_role: Option<Role>,
+    /// Whether the admissions of voters that were in progress at the first join have ended.
+    pub(in crate::node) have_admissions_ended: bool,
     /// When the backend last recovered from degradation (R22).
     pub(in crate::node) degraded_at: Option<Timestamp>,
     /// The number of members when the degradation began.
@@ -79,6 +81,7 @@ impl Default for Session {
             health: Health::Healthy,
             quorum: None,
             granted_role: None,
+            have_admissions_ended: false,
             degraded_at: None,
             members_when_degraded: 0,
             mass_loss: false,

@@ -46,9 +46,11 @@ impl<'a> Inspect<'a> {
     }
 
     /// Returns whether the first snapshot was read, `min_members` was reached, and views have
-    /// settled once.
+    /// settled once. A candidate that can get a seat when it joins must also have been admitted (R42).
     pub fn is_ready(&self) -> bool {
-        self.0.session.settled_once && self.0.context().member_blocker().is_none()
+        let session = &self.0.session;
+        let awaits_admission = session.granted_role.is_some() && !session.have_admissions_ended;
+        session.settled_once && !awaits_admission && self.0.context().member_blocker().is_none()
     }
 
     /// Returns the backend's health.
@@ -476,7 +478,11 @@ impl Node {
         }
         let Some(owner) = child.owner() else {
             // The members that could run it may be candidates (R42).
-            let is_lost = self.session.quorum.as_ref().is_some_and(|it| it.is_lost());
+            let is_lost = self
+                .session
+                .quorum
+                .as_deref()
+                .is_some_and(crate::membership::QuorumHealth::is_lost);
             let lacking = self.member_facts().state_quorum(spec).filter(|_| is_lost);
             return lacking.map_or_else(
                 || self.unplaceable_reason(spec),

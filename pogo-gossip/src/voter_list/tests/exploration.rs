@@ -261,8 +261,13 @@ fn candidates_race_for_the_seat_of_a_voter_that_has_returned() {
 
 #[test]
 fn founding_survives_a_lost_disk() {
-    let fragile = if further_faults() > 0 { vec![0, 1, 2] } else { vec![0] };
-    World { writer: 1, fragile, ..World::new(&Cluster::of(3, 2), 2) }.assert_safe();
+    World {
+        writer: 1,
+        fragile: vec![0],
+        claims: 1 + further_faults(),
+        ..World::new(&Cluster::of(3, 2), 2)
+    }
+    .assert_safe();
 }
 
 #[test]
