@@ -64,7 +64,7 @@ impl Client {
             began: self.instant(),
             within,
             ticket: None,
-            first_loss: None,
+            losses: Vec::new(),
         };
         if !self.has_tickets() {
             // A member that is still joining knows neither the features of its peers nor the time of a failover.
@@ -99,8 +99,8 @@ struct Attempts<'a> {
     began: Instant,
     within: Option<Duration>,
     ticket: Option<Ticket>,
-    /// The first process that has failed or become unreachable while it had the request, with any ticket.
-    first_loss: Option<BootId>,
+    /// The processes that have failed or become unreachable while they had the request, with any ticket.
+    losses: Vec<Option<BootId>>,
 }
 
 impl Attempts<'_> {
@@ -158,9 +158,13 @@ impl Attempts<'_> {
     }
 
     /// Counts an attempt that was lost on `process`. Returns whether the request may now have crashed two members.
-    fn is_second_loss(&mut self, process: BootId) -> bool {
+    fn is_second_loss(&mut self, process: Option<BootId>) -> bool {
+        // An unknown process may be another one each time.
+        if process.is_none() || !self.losses.contains(&process) {
+            self.losses.push(process);
+        }
         // The further attempts of any other kind run no handler.
-        self.client.settings.is_repeatable && *self.first_loss.get_or_insert(process) != process
+        self.client.settings.is_repeatable && self.losses.len() >= 2
     }
 
     fn give_up_after_crashes(&self) -> Response {

@@ -36,10 +36,11 @@ pub const fn with_metric_labels(
     settings
 }
 
-/// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request.
+/// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request, or to `None` if
+/// that process has not named itself.
 pub const fn noting_loss<'a, C: Callable>(
     call: Calling<'a, C>,
-    lost_on: &'a OnceLock<BootId>,
+    lost_on: &'a OnceLock<Option<BootId>>,
 ) -> Calling<'a, C> {
     call.noting_loss(lost_on)
 }

@@ -212,6 +212,17 @@ fn fatal_write_crashes_two_members_and_its_outcome_is_unknown() {
 }
 
 #[test]
+fn restarted_member_counts_again_even_if_the_caller_lists_its_previous_process() {
+    let mut cluster = Cluster::new(BackendKind::Store);
+    let mut others = vec!["m0", "m1", "m2", "m3"];
+    others.retain(|it| *it != cluster.holder());
+    cluster.cordon_only(&others);
+    cluster.sim.happen(Op::Store(StoreOp::Stale("m0".parse().unwrap(), SECOND * 60))).unwrap();
+    cluster.parse(Input::Fatal).unwrap_err();
+    assert_eq!(cluster.crashes(), 2);
+}
+
+#[test]
 fn each_call_with_a_fatal_key_crashes_two_members() {
     let mut cluster = Cluster::new(BackendKind::Hub);
     for crashes in [2, 4] {

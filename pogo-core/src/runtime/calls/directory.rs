@@ -51,8 +51,8 @@ pub(in crate::runtime) struct Target<'a> {
     pub(in crate::runtime) spec: Option<&'a Arc<ChildSpec>>,
     /// The mode of the child, if it is an entity (R38).
     pub(in crate::runtime) entity: Option<EntityMode>,
-    /// Receives the process that has failed or become unreachable while it had the request.
-    pub(in crate::runtime) lost_on: Option<&'a OnceLock<BootId>>,
+    /// Receives the process that has failed or become unreachable while it had the request, if that is known.
+    pub(in crate::runtime) lost_on: Option<&'a OnceLock<Option<BootId>>>,
 }
 
 impl<'a> From<&'a ChildId> for Target<'a> {

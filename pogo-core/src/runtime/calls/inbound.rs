@@ -139,8 +139,9 @@ impl Inbound {
                     }
                     RequestHeader::Cancel { number: HEARTBEAT } => {
                         let alive = ResponseHeader { number: HEARTBEAT, outcome: Outcome::Taken };
+                        let process = local_runs.process.get().map(|it| it.bits().to_le_bytes());
                         // If the stream has closed, the caller is no longer waiting.
-                        drop(self.out.send(&alive, &[], true));
+                        drop(self.out.send(&alive, process.as_slice().as_flattened(), true));
                     }
                     RequestHeader::Cancel { number } => {
                         if let Some(pending) = self.close(number) {

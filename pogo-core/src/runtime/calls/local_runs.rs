@@ -1,11 +1,14 @@
 //! The registry of local runs that can receive calls.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use rustc_hash::FxHashMap;
 
 use super::raw_streams::Acceptors;
-use crate::{id::ChildId, runtime::child::run::Run};
+use crate::{
+    id::{BootId, ChildId},
+    runtime::child::run::Run,
+};
 
 /// The destinations of a member's inbound calls and streams.
 #[derive(Debug, Default)]
@@ -13,6 +16,8 @@ pub(in crate::runtime) struct LocalRuns {
     /// If two runs of a child overlap, the newer one receives the calls.
     by_child: RwLock<FxHashMap<ChildId, Arc<Run>>>,
     pub(in crate::runtime) raw_streams: Acceptors,
+    /// The boot id of this process, once it has joined.
+    pub(super) process: OnceLock<BootId>,
     /// Becomes true just before the member leaves. Each receiver delays the leave.
     pub(in crate::runtime) leave_signal: tokio::sync::watch::Sender<bool>,
 }

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -24,11 +24,13 @@ use super::{
     wire::{self, RequestHeader, ResponseHeader},
 };
 use crate::{
+    id::BootId,
     membership::Stream,
     runtime::{messages::response::Outcome, primitives::fifo_watch},
 };
 
-/// Reserved request number for heartbeats. A response to it shows that the other member is alive.
+/// Reserved request number for heartbeats. A response to it shows that the other member is alive, and has its boot id
+/// as the body.
 pub(super) const HEARTBEAT: u64 = u64::MAX;
 /// Time between heartbeats, and the time allowed for a response.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
@@ -60,6 +62,7 @@ struct Shared {
     phase: fifo_watch::Sender<Phase>,
     /// Notified when the connection is closing and no request is pending.
     drained: Notify,
+    process: OnceLock<BootId>,
 }
 
 /// Life cycle of a connection. It only moves forward.
@@ -93,6 +96,7 @@ impl Outbound {
             waiting: Mutex::new(Some(Waiting::new())),
             phase: fifo_watch::Sender::new(Phase::Connecting),
             drained: Notify::new(),
+            process: OnceLock::new(),
         });
         let task_shared = Arc::clone(&shared);
         let task = runtime.spawn(async move {
@@ -106,6 +110,12 @@ impl Outbound {
             task_shared.close();
         });
         Self { shared, task: task.abort_handle() }
+    }
+
+    /// Returns the process at the other end of the connection. Release 0.5.0 does not name it, and neither does a member
+    /// before its first join.
+    pub(super) fn process(&self) -> Option<BootId> {
+        self.shared.process.get().copied()
     }
 
     /// Returns true if the connection takes no new requests.
@@ -171,6 +181,13 @@ impl Shared {
         self.phase.send_if_modified(|phase| std::mem::replace(phase, to.max(*phase)) < to);
     }
 
+    fn on_heartbeat(&self, body: &[u8]) {
+        if let Ok(bits) = body.try_into() {
+            self.process.get_or_init(|| BootId::from_random(u128::from_le_bytes(bits)));
+        }
+        self.advance(Phase::Established);
+    }
+
     /// Removes a pending request, and ends a closing connection if none remains.
     fn remove(&self, number: u64) -> Option<oneshot::Sender<(Outcome, Bytes)>> {
         let mut waiting = self.lock();
@@ -189,7 +206,7 @@ impl Shared {
             while let Some((answer, body)) = wire::take(&mut buffer).map_err(io::Error::other)? {
                 let ResponseHeader { number, outcome } = answer;
                 match number {
-                    HEARTBEAT => self.advance(Phase::Established),
+                    HEARTBEAT => self.on_heartbeat(&body),
                     GO_AWAY => self.advance(Phase::Closing),
                     _ => {}
                 }

@@ -39,7 +39,10 @@ impl<'a, C: Callable> Calling<'a, C> {
         Self { router, target, call: Call { kind, request }, within: DEFAULT_TIMEOUT }
     }
 
-    pub(in crate::runtime) const fn noting_loss(mut self, lost_on: &'a OnceLock<BootId>) -> Self {
+    pub(in crate::runtime) const fn noting_loss(
+        mut self,
+        lost_on: &'a OnceLock<Option<BootId>>,
+    ) -> Self {
         self.target.lost_on = Some(lost_on);
         self
     }

@@ -95,6 +95,9 @@ impl Router {
             if member.is_me && member.status == MemberStatus::Draining {
                 self.is_leaving.store(true, Ordering::Relaxed);
             }
+            if member.is_me {
+                self.local_runs.process.get_or_init(|| member.id.boot);
+            }
             self.processes().add(&member.id, member.role);
             (&member.id, false)
         } else if let Event::Health { health } = event {

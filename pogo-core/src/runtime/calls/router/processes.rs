@@ -1,4 +1,4 @@
-//! Tracks the processes of the members, so that a caller can tell which of them have failed during its call.
+//! Tracks the processes of the members, so that an entity or its caller can tell whether one has failed.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +24,10 @@ impl Processes {
     }
 
     pub(super) fn remove(&mut self, member: &MemberId, has_failed: bool) {
-        if self.of(&member.name) == Some(member.boot) {
+        if self.live.get(&member.name) == Some(&member.boot) {
             self.live.remove(&member.name);
             self.last_failure = has_failed.then(Instant::now).or(self.last_failure);
         }
-    }
-
-    pub(super) fn of(&self, member: &MemberName) -> Option<BootId> {
-        self.live.get(member).copied()
     }
 
     pub(in crate::runtime) fn contains(&self, process: BootId) -> bool {

@@ -65,8 +65,6 @@ impl Router {
             replies: E::REPLIES,
         };
         progress.set_may_be_delivered(true);
-        // By the time of a loss, another process may have the member's name.
-        let process = target.lost_on.and_then(|_| self.processes().of(&member));
         // A move alone is no reason to give up. News of the move can overtake the response, and only the
         // response says whether the old instance read the request.
         let failed_over = async {
@@ -81,8 +79,9 @@ impl Router {
         let answer = match answer {
             Ok(answer) => answer,
             Err(SendError::ClosedAfterSend) => {
-                if let Some((lost_on, process)) = target.lost_on.zip(process) {
-                    lost_on.get_or_init(|| process);
+                // The local view may still list the member's previous process.
+                if let Some(lost_on) = target.lost_on {
+                    lost_on.get_or_init(|| connection.process());
                 }
                 return Err(AttemptError::lost(id));
             }
