@@ -250,7 +250,10 @@ fn member_problem(member: &MemberView, backend: &Health) -> Option<Problem> {
     } else if member.is_me && member.status == MemberStatus::Joining {
         ("joining", "it is still joining, so this summary may be incomplete".to_owned())
     } else if member.probation {
-        ("probation", "it crashed repeatedly and receives no children for now".to_owned())
+        (
+            "probation",
+            "it crashed or stalled repeatedly and receives no children for now".to_owned(),
+        )
     } else {
         return None;
     };

@@ -97,10 +97,13 @@ fn longest_delay(outcome: &Outcome) -> Duration {
         while let Some((at, child, holder)) = waits.next_if(|(at, ..)| at < now) {
             waiting.entry(child).or_insert((*at, holder)).1 = holder;
         }
-        let oldest = waiting.values().map(|(since, _)| now.since(*since)).max();
-        longest = longest.max(oldest.unwrap_or_default());
+        if matches!(fact, Fact::Crashed { .. } | Fact::Phase(_)) {
+            let oldest = waiting.values().map(|(since, _)| now.since(*since)).max();
+            longest = longest.max(oldest.unwrap_or_default());
+        }
         if let Fact::Started(started) = fact {
-            waiting.remove(&started.child);
+            let delay = waiting.remove(&started.child).map(|(since, _)| now.since(since));
+            longest = longest.max(delay.unwrap_or_default());
         } else if let Fact::Crashed { host, .. } = fact {
             waiting.retain(|_, (_, holder)| *holder != host);
         }
@@ -111,7 +114,10 @@ fn longest_delay(outcome: &Outcome) -> Duration {
 #[test]
 fn random_kills_hold_no_child_back_for_long() {
     let runs = by_tier(10, 300);
-    let mut delays: Vec<_> = outcomes("random-kills", runs).map(|it| longest_delay(&it)).collect();
+    let mut delays: Vec<_> = outcomes("random-kills", runs)
+        .map(|it| longest_delay(&it))
+        .inspect(|it| println!("longest delay: {it:.1?}"))
+        .collect();
     let late = delays.iter().filter(|it| **it > Duration::from_secs(20)).count() as u64;
     for percent in [50, 90, 99, 100] {
         println!("percentile {percent}: {:.1?}", percentile(&mut delays, percent));
