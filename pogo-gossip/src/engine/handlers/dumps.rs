@@ -67,7 +67,6 @@ impl<A: Address> Engine<A> {
         if dump.step != request.step || !dump.missing.remove(&peer) {
             return;
         }
-        let is_success = is_success || pogo_core::mutant::is_mutated("older peer joins a dump");
         match (request.step, is_success) {
             (Step::Sync, true) => drop(dump.holders.insert(peer)),
             (Step::Sync, false) => dump.has_older_peer = true,
