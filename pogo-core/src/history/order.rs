@@ -124,7 +124,6 @@ impl History {
     }
 
     /// Returns whether an operator has chosen the state since `other` was current.
-    #[cfg(feature = "runtime")]
     pub(crate) const fn has_overruled(&self, other: &Self) -> bool {
         self.position.decisions > other.position.decisions
     }

@@ -105,3 +105,14 @@ fn random_plans_lose_a_disk_but_no_checkpoint() {
     }
     assert_eq!(failures, 0);
 }
+
+#[test]
+fn unacknowledged_checkpoints_of_an_isolated_voter_are_not_reported_as_forks() {
+    let plan = voters(true).replace("2000ms", "300ms") + "6000 cut m2\n15000 heal\n";
+    let has_fork = |plan: &str| {
+        let reports = times(&run(plan), |it| matches!(it, Fact::HandoverLost { .. }));
+        reports.last() > Some(&at(15_000))
+    };
+    assert!(!has_fork(&plan));
+    assert!(has_fork(&plan.replace("quorum=2", "quorum=none")));
+}

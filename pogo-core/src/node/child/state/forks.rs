@@ -86,8 +86,15 @@ impl Forks {
         session: &Session,
     ) -> impl Iterator<Item = Stamp> {
         self.unresolved(child)
-            .filter(|(_, it)| !is_unacknowledged(child, it, session))
+            .filter(|(_, it)| self.is_loss(child, it, session))
             .map(|(stamp, _)| stamp)
+    }
+
+    fn is_loss(&self, child: &Child, fork: &History, session: &Session) -> bool {
+        // The disk of a member that has missed a replacement has an ancestor of the state that the operator has retained (R41).
+        let is_replaced = child.state_head().is_some_and(|it| it.history.has_overruled(fork))
+            && self.retained().any(|(_, it)| it.branch != fork.branch && it.descends_from(fork));
+        !is_replaced && !is_unacknowledged(child, fork, session)
     }
 
     /// Applies a record unless a newer one is known.
@@ -171,7 +178,7 @@ pub(super) fn store_fork(view: &mut ChildView<'_>, loser: &Entry) -> bool {
 /// Retains an entry that lost, and reports the loss.
 pub(super) fn retain_fork(view: &mut ChildView<'_>, loser: &Entry) {
     if !store_fork(view, loser)
-        || is_unacknowledged(view.child, &loser.history, view.member.session)
+        || !view.forks.is_loss(view.child, &loser.history, view.member.session)
     {
         return;
     }
