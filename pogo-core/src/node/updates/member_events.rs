@@ -57,6 +57,7 @@ impl Node {
         }
         let change = self.members.upsert(info);
         if has_new_role {
+            self.balancer.eligibility_changed(boot);
             // The owners of quorum children change, so the voters must agree again (R42).
             self.begin_settling(Role::Voter);
             self.notify_takeover(takeover::Event::RoleChanged(boot));
