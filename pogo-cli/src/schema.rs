@@ -15,6 +15,7 @@ pub(crate) struct SchemaArgs {
     schema: String,
 }
 
+/// Returns the statements that create the schema.
 #[cfg(feature = "postgres")]
 pub(crate) fn sql(args: &SchemaArgs) -> Result<String, BackendError> {
     Ok(args.schema.parse::<pogo::postgres::Schema>()?.sql())

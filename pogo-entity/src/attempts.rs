@@ -129,7 +129,7 @@ impl Attempts<'_> {
                 self.close_ticket();
                 Step::Repeat
             } else if is_busy(&response) && !inquiry.is_in_doubt() && self.overlaps_failover() {
-                // The calls that have waited for the successor arrive at once, which is no lasting overload.
+                // The calls that have waited for the successor arrive at once, which is not a lasting overload.
                 Step::Restart
             } else {
                 inquiry.observe(observation(&response), self.client.settings.is_repeatable)

@@ -8,7 +8,7 @@ const POSSIBLE_LOSS: &str =
     "a quorum of voters had lost its data, so acknowledged writes may be lost";
 
 impl ClusterStatus {
-    /// Adds a lost quorum and the unusable voters, unless another problem already says the same.
+    /// Adds a lost quorum and the unusable voters, unless another problem already reports them.
     pub(super) fn with_quorum(
         mut self,
         members: &[MemberView],

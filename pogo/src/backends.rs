@@ -50,10 +50,9 @@ impl Backends for AllBackends {
             "redis" | "rediss" | "valkey" | "valkeys" => redis(url),
             _ => Err(BackendError::UnknownScheme {
                 scheme: scheme.to_owned(),
-                known:
-                    "etcd, etcds, gossip, libp2p, memory, postgres, redis, rediss, redis+sentinel, \
-                        redis+cluster, valkey, valkeys"
-                        .to_owned(),
+                known: "etcd, etcds, gossip, libp2p, memory, postgres, redis, rediss, \
+                        redis+sentinel, redis+cluster, valkey, valkeys"
+                    .to_owned(),
             }),
         }
     }

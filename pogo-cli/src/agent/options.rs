@@ -50,7 +50,7 @@ pub struct AgentArgs {
     /// name]
     #[arg(long, env = "POGO_NAME", value_name = "NAME", value_parser = option_name)]
     pub name: Option<String>,
-    /// URL of the membership backend (gossip, etcd, Redis or libp2p, depending on build features)
+    /// URL of the membership backend (gossip, etcd, PostgreSQL, Redis or libp2p, depending on build features)
     /// [default: `gossip://127.0.0.1:7946`]
     #[arg(long, env = "POGO_BACKEND", hide_env_values = true, value_name = "URL", value_parser = backend)]
     pub backend: Option<String>,

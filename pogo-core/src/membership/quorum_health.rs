@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::MemberName;
 
-/// The usable voters, against those that a quorum needs. Connected members have the same value.
+/// The number of usable voters, and the number that a quorum needs. Connected members have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QuorumHealth {

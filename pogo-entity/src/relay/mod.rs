@@ -47,7 +47,7 @@ pub(crate) struct Report {
     pub(crate) guard: Option<BusyGuard>,
     generation: Option<Generation>,
     is_parked: bool,
-    /// The position after the attempt's messages, if the receiver may have got them and has not responded.
+    /// The position after the attempt's messages, if the receiver may have received them and has not responded.
     lost_until: Option<u64>,
 }
 

@@ -6,7 +6,7 @@ use pogo_core::id::MemberName;
 
 use super::{Applicant, Candidacy, Holder, Origin, Seat, VoterList, capacity};
 
-/// What one member knows about its scope.
+/// One member's view of its scope.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
     pub(crate) list: Option<VoterList>,
@@ -58,17 +58,16 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// There is no list, and too few members to found one.
-    Founders {
-        size: NonZeroU32,
-        has_state: bool,
-    },
+    Founders { size: NonZeroU32, has_state: bool },
     /// There is no list, and the members have different sizes or too many voters.
     Agreement,
     /// A member with a lower name acts first.
     Turn,
+    /// All seats are taken.
     Seat,
     /// These members may have the only copy of a write.
     Sources(BTreeSet<MemberName>),
+    /// An operator has forgotten the member's name.
     Uncordon,
 }
 

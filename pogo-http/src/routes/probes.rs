@@ -1,4 +1,4 @@
-//! The probes. They need no token, so their responses contain no data of the cluster.
+//! The probes. They need no token, so their responses contain no cluster data.
 
 use std::sync::{
     Arc,

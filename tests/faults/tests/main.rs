@@ -1,4 +1,4 @@
-//! Tests entities in real processes under injected faults, on all four backends.
+//! Tests entities in real processes under injected faults, on every backend.
 //!
 //! A scenario consists of a member program in `programs` and a [`fault::Workload`]. The modules `cluster` and `fault` are
 //! independent of both. See `scripts/test.sh --help` for the prerequisites.

@@ -1,4 +1,4 @@
-//! Runs the `chat_service` example on all four backends. Only its environment differs.
+//! Runs the `chat_service` example on gossip, libp2p, etcd and Redis. Only its environment differs.
 
 use std::{future::ready, process::Command, time::Duration};
 

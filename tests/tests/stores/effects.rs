@@ -1,4 +1,4 @@
-//! A rolling restart under slow effects repeats none, on all four backends.
+//! A rolling restart under slow effects repeats none, on gossip, libp2p, etcd and Redis.
 
 use std::{
     collections::BTreeSet,

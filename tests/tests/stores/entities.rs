@@ -1,4 +1,4 @@
-//! Wallets under load go through a rolling restart and a kill of each member, on all four backends.
+//! Wallets under load go through a rolling restart and a kill of each member, on gossip, libp2p, etcd and Redis.
 
 #[path = "../../programs/wallet_member/wallet.rs"]
 mod wallet;

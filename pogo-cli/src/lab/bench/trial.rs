@@ -6,8 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures_util::future::OptionFuture;
-use futures_util::future::try_join_all;
+use futures_util::future::{OptionFuture, try_join_all};
 use pogo::{
     Args, ChildId, ChildSpec, Kind, MemberName, SpecError,
     placement::{Candidate, ChildKey, MaxLoad, owner},

@@ -18,7 +18,7 @@ const NAME_FROM: u32 = 3;
 const SEPARATE_FROM: u32 = 4;
 /// The number of successive crashes from which the last suspect is quarantined.
 const QUARANTINE_FROM: u32 = 6;
-/// A series of crashes is no coincidence if random crashes produce it at most once in so many cases.
+/// A series of crashes is not a coincidence if random crashes produce it at most once in this many cases.
 const ODDS: usize = 256;
 /// The maximum number of turns after one crash.
 const TURNS: usize = 4;
@@ -33,12 +33,12 @@ pub(in crate::node) struct Suspect {
     pub(in crate::node) age: Duration,
 }
 
-/// Returns the limit of a wait, after so many crashes beyond the one that first delays the child.
+/// Returns the limit of a wait, after `further_crashes` beyond the one that first delays the child.
 pub(super) const fn wait_limit(further_crashes: u32) -> Duration {
     Duration::from_secs(4).saturating_mul(4_u32.saturating_pow(further_crashes))
 }
 
-/// Returns how many successive crashes of random `members` one of so many `children` may have in common by chance.
+/// Returns how many successive crashes of random members may have a child in common by chance.
 pub(in crate::node) fn crashes_by_chance(children: usize, members: usize) -> u32 {
     // The probability of k such crashes is at most children / members^k.
     (children.max(1).saturating_mul(ODDS) - 1).ilog(members.max(2))

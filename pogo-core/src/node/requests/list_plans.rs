@@ -56,9 +56,9 @@ impl Inspect<'_> {
             return Verdict::Refuse;
         };
         let is_informed = self.is_view_complete() && self.isolation().is_none();
-        let doubter = (!is_informed).then(|| me.name.clone());
+        let uninformed_self = (!is_informed).then(|| me.name.clone());
         let informed_until = node.now.mono.earlier_by(backend.detection);
-        node.stored().verdict(&node.own_lists, set, list, informed_until, doubter)
+        node.stored().verdict(&node.own_lists, set, list, informed_until, uninformed_self)
     }
 
     pub(crate) fn list_conflicts(self) -> Vec<ListConflict> {

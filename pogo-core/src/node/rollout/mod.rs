@@ -1,4 +1,4 @@
-//! Tells the rejections of a broken release from those that are normal for a cluster (R31).
+//! Distinguishes the rejections of a broken release from those that are normal for a cluster (R31).
 //!
 //! The result only informs operators and probes. It never affects placement.
 

@@ -52,7 +52,7 @@ impl Node {
                 }
             }
             membership::Event::MemberUp(info) if info.id.boot == self.boot => {
-                self.on_own_role(info.metadata.role())
+                self.on_own_role(info.metadata.role());
             }
             membership::Event::MemberUp(info) => self.on_member_info(info),
             membership::Event::MemberDown(member, reason) => self.on_member_down(&member, reason),

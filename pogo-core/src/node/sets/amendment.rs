@@ -15,13 +15,14 @@ use crate::{
 /// A conflict lasts if no further member has proposed a list for this long. A rolling update has then stalled.
 const LASTING: Duration = Duration::from_secs(5 * 60);
 
-/// What becomes of a list that has conflicted with the stored list of its revision.
+/// The decision about a list that has conflicted with the stored list of its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The caller gets the conflict.
     Refuse,
     /// The list waits for these members, or for this member's own view if they include it.
     Wait(Vec<MemberName>),
+    /// The list may replace the stored one.
     Apply,
 }
 
@@ -80,14 +81,14 @@ impl Stored<'_> {
     }
 
     /// Judges this process's `list`. The records that members have published before `informed_until` have arrived.
-    /// `doubter` is this member's name if its view may be incomplete.
+    /// `uninformed_self` is this member's name if its view may be incomplete.
     pub(in crate::node) fn verdict(
         self,
         own: &OwnLists,
         set: &SetName,
         list: ListId,
         informed_until: Timestamp,
-        doubter: Option<MemberName>,
+        uninformed_self: Option<MemberName>,
     ) -> Verdict {
         let Some(latest) = own.latest.get(set).filter(|it| it.id == list) else {
             return Verdict::Refuse;
@@ -97,7 +98,7 @@ impl Stored<'_> {
         }
         let mut awaited = self.dissenters(set, list);
         if awaited.is_empty() {
-            awaited.extend(doubter);
+            awaited.extend(uninformed_self);
         }
         let has_restarted =
             own.at_start.as_ref().and_then(|it| it.get(set)) == Some(&list.revision);

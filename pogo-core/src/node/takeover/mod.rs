@@ -34,7 +34,7 @@
 //!           enough views lack H                       O starts the child
 //! ```
 //!
-//! On etcd and Redis, a renewal of H's lease replaces the probes. The store removes H from the views only after H's last
+//! On a store, a renewal of H's lease replaces the probes. The store removes H from the views only after H's last
 //! renewal, so the same wait suffices.
 //!
 //! The argument assumes that clocks run at nearly the same rate, and that H is not paused. With more than

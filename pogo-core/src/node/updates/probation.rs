@@ -141,7 +141,7 @@ impl Probation {
     }
 }
 
-/// Returns the length of the probation after so many crashes or stalls.
+/// Returns the length of the probation after this many crashes or stalls.
 fn length(failures: usize) -> Option<Duration> {
     let further = failures.checked_sub(LOOP_CRASHES)?;
     PROBATION_SECONDS.into_iter().take(further + 1).max().map(Duration::from_secs)

@@ -1,6 +1,6 @@
 //! Counts the stalls of this process for which its peers have declared it failed (R11).
 //!
-//! Neither side can count them alone. Peers cannot tell a stall from a partition. The process notices that its
+//! Neither side can count them alone. Peers cannot distinguish a stall from a partition. The process notices that its
 //! timers are late, but its backend may have kept sending heartbeats.
 
 use std::time::Duration;

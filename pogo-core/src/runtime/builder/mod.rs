@@ -350,7 +350,7 @@ impl<B: Backends> Builder<B> {
     /// Allows strict children on a backend whose claims (lease-backed locks) are exclusive only as
     /// long as the store loses no acknowledged write.
     ///
-    /// `accept_best_effort_claims=yes` in a Redis URL has the same effect.
+    /// `accept_best_effort_claims=yes` in a PostgreSQL or Redis URL has the same effect.
     pub const fn accept_best_effort_claims(mut self) -> Self {
         self.config.accept_best_effort_claims = true;
         self

@@ -207,7 +207,7 @@ impl<S> ChildContext<S> {
     ///
     /// | Backend and mode | If another instance has stored state or an alarm |
     /// |---|---|
-    /// | etcd, Redis, or quorum mode | The completion is refused like a checkpoint, and the child continues |
+    /// | A store, or quorum mode | The completion is refused like a checkpoint, and the child continues |
     /// | Available mode on gossip or libp2p | The child ends on this side of the partition. When the members reconnect, it continues with the other instance's state, unless that has finished too |
     ///
     /// If the isolated member has created the child again meanwhile, the two histories are a fork. The other state

@@ -63,7 +63,7 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    fn life(&self) -> Option<StoreGeneration> {
+    fn decode_generation(&self) -> Option<StoreGeneration> {
         if self.generation.is_empty() { None } else { decode(b"epoch", &self.generation) }
     }
 
@@ -84,7 +84,7 @@ pub(super) async fn is_intact<S: LogStore>(
     let memory = lock(&shared.memory).clone();
     let stored = shared.store.read_generation(connection, &memory.known).await?;
     let is_older = stored.is_older_than(&memory) && !is_mutated("replica is taken to know all");
-    Ok(stored.life() == Some(shared.entered.life) && !is_older)
+    Ok(stored.decode_generation() == Some(shared.entered.life) && !is_older)
 }
 
 /// Reads the store generation. Starts a new one if this process is the first to detect data loss.
@@ -99,15 +99,15 @@ pub(super) async fn enter<S: LogStore>(
     let mut rolled_back = false;
     loop {
         let stored = store.read_generation(connection, known).await.map_err(read_error)?;
-        let life = stored.life();
+        let generation = stored.decode_generation();
         let is_older = stored.is_older_than(memory);
-        rolled_back |= known.has_lost(life, is_older);
-        let Some(next) = known.next(life, is_older, first) else {
-            return Ok(JoinedGeneration::new(life, NO_CLUSTER_ID, rolled_back));
+        rolled_back |= known.has_lost(generation, is_older);
+        let Some(next) = known.next(generation, is_older, first) else {
+            return Ok(JoinedGeneration::new(generation, NO_CLUSTER_ID, rolled_back));
         };
-        let life = successor::<S>(known.life.map(|(known, _)| known), next.epoch)?;
-        if begin(store, connection, stored.generation, life, next.settles).await? {
-            return Ok(JoinedGeneration::new(Some(life), NO_CLUSTER_ID, rolled_back));
+        let generation = successor::<S>(known.life.map(|(known, _)| known), next.epoch)?;
+        if begin(store, connection, stored.generation, generation, next.settles).await? {
+            return Ok(JoinedGeneration::new(Some(generation), NO_CLUSTER_ID, rolled_back));
         }
     }
 }
@@ -139,11 +139,11 @@ async fn begin<S: LogStore>(
     store: &S,
     connection: &S::Connection,
     stored: Vec<u8>,
-    life: StoreGeneration,
+    generation: StoreGeneration,
     settles: bool,
 ) -> Result<bool, MembershipError> {
     let pause = if settles { store.ttl() } else { Duration::ZERO };
-    match store.set_generation(connection, stored, life.value(), pause).await {
+    match store.set_generation(connection, stored, generation.value(), pause).await {
         Ok(()) => Ok(true),
         Err(failure) if failure.kind == ErrorKind::Conflict => Ok(false),
         Err(failure) => Err(failure.into_error(Intent::Write)),
@@ -154,7 +154,7 @@ async fn begin<S: LogStore>(
 pub async fn read_epoch(store: &impl LogStore) -> Result<Option<u64>, MembershipError> {
     let connection = store.connect(None, 0).await?;
     let stored = store.read_generation(&connection, &KnownState::default()).await;
-    Ok(stored.map_err(read_error)?.life().and_then(|life| life.epoch))
+    Ok(stored.map_err(read_error)?.decode_generation().and_then(|generation| generation.epoch))
 }
 
 /// Sets the epoch to `to`, or increments it, and returns the new epoch.
@@ -162,10 +162,10 @@ pub async fn bump_epoch<S: LogStore>(store: &S, to: Option<u64>) -> Result<u64, 
     let connection = store.connect(None, 0).await?;
     let stored = store.read_generation(&connection, &KnownState::default()).await;
     let stored = stored.map_err(read_error)?;
-    let previous = stored.life();
-    let epoch = next_epoch(previous.and_then(|life| life.epoch), to)?;
-    let life = successor::<S>(previous, Some(epoch))?;
-    if !begin(store, &connection, stored.generation, life, true).await? {
+    let previous = stored.decode_generation();
+    let epoch = next_epoch(previous.and_then(|generation| generation.epoch), to)?;
+    let generation = successor::<S>(previous, Some(epoch))?;
+    if !begin(store, &connection, stored.generation, generation, true).await? {
         return Err(EpochError::Raced);
     }
     store.replicate(&connection).await.map_err(|it| it.after_write(S::NAME))?;
