@@ -16,7 +16,7 @@ use std::{
 use crate::lab::sim::{self, SimArgs};
 use crate::{
     agent::{self, AgentCommand, AgentError, Departure},
-    client::{self, Answered, ClientCommand, ClientError, Paging, WaitOptions},
+    client::{self, AddedOptions, Answered, ClientCommand, ClientError},
     completions::{self, CompletionsArgs},
     epoch::{self, EpochArgs},
     help,
@@ -106,7 +106,7 @@ pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
     }
-    let (command, waiting, paging) = match parse() {
+    let (command, added) = match parse() {
         Ok(parsed) => parsed,
         Err(error) => return report_parse_error(&error),
     };
@@ -128,9 +128,7 @@ pub fn main(build: Build) -> ExitCode {
         Command::Sim(args) => simulate(args, build),
         Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Kinds(args) => client_exit_code(run(client::kinds::run(args))),
-        Command::Client(command) => {
-            client_exit_code(run(client::run_with(command, waiting, paging)))
-        }
+        Command::Client(command) => client_exit_code(run(client::run_with(command, added))),
         Command::Wait(args) => client_exit_code(run(client::wait::run(args))),
         Command::State(args) => client_exit_code(run(client::state::run(args))),
         Command::Export(args) => client_exit_code(run(client::export::run(args))),
@@ -180,13 +178,13 @@ fn simulate(_args: SimArgs, _build: Build) -> ExitCode {
 
 /// Returns the complete definition of the command line.
 fn definition() -> clap::Command {
-    help::group_commands(Paging::augment(WaitOptions::augment(Pogo::command())))
+    help::group_commands(AddedOptions::augment(Pogo::command()))
 }
 
 /// Parses the command line and environment. Blank variables count as unset.
-fn parse() -> Result<(Command, WaitOptions, Paging), clap::Error> {
+fn parse() -> Result<(Command, AddedOptions), clap::Error> {
     let matches = ignore_blank_variables(definition()).try_get_matches()?;
-    Ok((Pogo::from_arg_matches(&matches)?.command, WaitOptions::of(&matches), Paging::of(&matches)))
+    Ok((Pogo::from_arg_matches(&matches)?.command, AddedOptions::of(&matches)))
 }
 
 fn ignore_blank_variables(command: clap::Command) -> clap::Command {

@@ -147,10 +147,16 @@ impl Outcome {
     }
 }
 
-pub(super) async fn start(client: &Client, start: &StartArgs) -> Result<Answered, ClientError> {
+pub(super) async fn start(
+    client: &Client,
+    start: &StartArgs,
+    is_singleton: bool,
+) -> Result<Answered, ClientError> {
     let specs = match (&start.file, &start.id, &start.kind) {
         (Some(path), _, _) => text::read_specs(path).map_err(|reason| in_file(path, reason))?,
-        (None, Some(id), Some(kind)) => vec![to_value(&spec(id, kind, &start.spec)?)?],
+        (None, Some(id), Some(kind)) => {
+            vec![to_value(&spec(id, kind, &start.spec, is_singleton)?)?]
+        }
         // Unreachable: clap requires either a file, or an id and a kind.
         (None, _, _) => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
     };
@@ -248,7 +254,12 @@ pub(super) async fn replace(
     Ok(Answered::Done)
 }
 
-fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError> {
+fn spec(
+    id: &str,
+    kind: &str,
+    args: &SpecArgs,
+    is_singleton: bool,
+) -> Result<ChildSpec, ClientError> {
     args.placement.warn_of_repeated_labels(&args.labels, &args.require);
     let value: Value = serde_json::from_str(&args.args).map_err(ClientError::Args)?;
     let id = ChildId::new(text::option_name(id)?)?;
@@ -269,7 +280,7 @@ fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError>
         spec = spec.require(label, value);
     }
     spec = args.placement.apply(spec);
-    if args.singleton {
+    if is_singleton {
         spec.exclusivity = Some(Exclusivity::Singleton);
     } else if args.strict {
         spec.exclusivity = Some(Exclusivity::Strict);

@@ -2,6 +2,7 @@
 //!
 //! Commands print tables by default, and the agent's response with `--json`.
 
+mod added_options;
 mod api;
 mod app_status;
 mod apply;
@@ -44,11 +45,10 @@ pub use self::apply::{ApplyArgs, DeployArgs};
 pub use self::options::{
     ChildFilter, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target, When,
 };
-use self::{api::Client, control::Action, outcome::each};
 pub(crate) use self::{
-    apply::rollback::command as rollback, connection::Connection, paging::Paging,
-    wait_options::WaitOptions,
+    added_options::AddedOptions, apply::rollback::command as rollback, connection::Connection,
 };
+use self::{api::Client, control::Action, outcome::each, wait_options::WaitOptions};
 pub use self::{
     command::ClientCommand,
     jobs::TriggerArgs,
@@ -60,14 +60,13 @@ pub use self::{
 /// # Errors
 /// Returns [`ClientError`] if the input is invalid or a request fails.
 pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
-    run_with(command, WaitOptions::default(), Paging::default()).await
+    run_with(command, AddedOptions::default()).await
 }
 
 /// Like [`run`], with the options that [`ClientCommand`] does not have.
 pub(crate) async fn run_with(
     command: ClientCommand,
-    options: WaitOptions,
-    paging: Paging,
+    AddedOptions { waiting: options, paging, is_singleton }: AddedOptions,
 ) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
@@ -90,7 +89,7 @@ pub(crate) async fn run_with(
             "this program was built without `pogo top`: build it with --features top".to_owned(),
         )),
         C::Start { start, target } => {
-            children::start(&Client::of(&target)?.wait_for_startup(), &start).await
+            children::start(&Client::of(&target)?.wait_for_startup(), &start, is_singleton).await
         }
         C::Replace { id, change, target } => {
             children::replace(&Client::of(&target)?, &id, &change, options).await

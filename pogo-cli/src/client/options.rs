@@ -93,9 +93,6 @@ pub struct SpecArgs {
     /// Groups and preferences
     #[command(flatten)]
     pub placement: PlacementArgs,
-    /// Never run two instances at once, in the mode that the backend supports (gossip and libp2p need `quorum=N`)
-    #[arg(long, conflicts_with_all = ["strict", "quorum"])]
-    pub singleton: bool,
     /// Never run two instances at once, using a lock with a fencing token (needs etcd, PostgreSQL or Redis)
     #[arg(long, conflicts_with = "quorum")]
     pub strict: bool,
