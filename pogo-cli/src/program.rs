@@ -155,7 +155,7 @@ pub fn main(build: Build) -> ExitCode {
 }
 
 fn print_schema(args: &SchemaArgs) -> ExitCode {
-    match schema::sql(args).map(|sql| std::io::stdout().write_all(sql.as_bytes())) {
+    match schema::output(args).map(|sql| std::io::stdout().write_all(sql.as_bytes())) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(error)) => fail(&error, false),
         Err(error) => fail(&error, true),
