@@ -132,7 +132,7 @@ impl Model {
             Event::Lost(id, _) => self.on_lost(&id, truth),
             // The suite writes no state records, so it receives no summaries.
             Event::StrangerLost | Event::ReadOnly(_) | Event::Full => {}
-            other => {
+            other @ (Event::Quorum(_) | _) => {
                 truth.violation(
                     &self.me,
                     &format!("an event that the suite does not know: {other:?}"),

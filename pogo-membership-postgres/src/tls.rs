@@ -124,9 +124,9 @@ impl TlsSettings {
         let tls = self.files.reload().await;
         let verification = self.verification;
         let build = move || client_config(&tls, NAMES, verification, default_provider);
-        let built = spawn_blocking(build).await.map_err(|error| unusable(error.to_string()))?;
+        let result = spawn_blocking(build).await.map_err(|error| unusable(error.to_string()))?;
         // The error is retryable, because files can be inconsistent during a rotation.
-        let mut config = built.map_err(unusable)?;
+        let mut config = result.map_err(unusable)?;
         config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(MakeRustlsConnect::new(config))
     }

@@ -92,7 +92,7 @@ impl fmt::Display for Wait {
             Self::Sources(names) => write!(
                 f,
                 "it must first copy the records of {}: restart each, or accept a loss of writes with `pogo forget`",
-                Vec::from_iter(names.iter().map(MemberName::as_str)).join(", ")
+                names.iter().map(MemberName::as_str).collect::<Vec<_>>().join(", ")
             ),
             Self::Uncordon => f.write_str("its name is forgotten: use `pogo uncordon`"),
         }

@@ -53,7 +53,6 @@ pub(in crate::node) struct Member {
     /// The signals that the member has raised.
     pub(in crate::node) signals: Vec<crate::node::Signal>,
     /// When the lists that the member proposes last changed (R33).
-    #[cfg_attr(not(feature = "runtime"), expect(dead_code, reason = "only a supervisor reads it"))]
     pub(in crate::node) proposed_at: Timestamp,
 }
 

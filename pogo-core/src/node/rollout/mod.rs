@@ -25,7 +25,6 @@ pub(super) struct Rollout {
     /// A hybrid clock time that is later than the children and members in the first snapshot.
     pub(super) joined_at: Option<u64>,
     /// When this process read its first snapshot.
-    #[cfg_attr(not(feature = "runtime"), expect(dead_code, reason = "only a supervisor reads it"))]
     synced_at: Timestamp,
     /// Hashes of the reasons that each departed member gave, oldest member first.
     pub(super) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,

@@ -197,6 +197,10 @@ impl<B> Supervisor<B> {
     /// Waits until the peers that run `kind` have received this member's writes to the store, and their reports have arrived.
     ///
     /// Returns `false` after a timeout. The caller may continue then, because compare-and-set fences an instance that it misses.
+    #[expect(
+        clippy::redundant_closure_for_method_calls,
+        reason = "a path is not generic over the lifetime"
+    )]
     async fn await_barrier(&self, kind: &Kind) -> Result<bool, ChildStateError> {
         let reply = self.inner.request(Request::Barrier(kind.clone())).await;
         if !matches!(reply, Ok(Reply::Member(Ok(())))) {
