@@ -131,8 +131,8 @@ impl Model {
             Event::Health(health) => self.health.push(health),
             Event::Lost(id, _) => self.on_lost(&id, truth),
             // The suite writes no state records, so it receives no summaries.
-            Event::StrangerLost | Event::ReadOnly(_) | Event::Full => {}
-            other @ (Event::Quorum(_) | _) => {
+            Event::StrangerLost | Event::ReadOnly(_) | Event::Full | Event::Quorum(_) => {}
+            other => {
                 truth.violation(
                     &self.me,
                     &format!("an event that the suite does not know: {other:?}"),
