@@ -297,7 +297,7 @@ impl fmt::Display for PendingReason {
             }
             Self::LeaseLapsed => f.write_str("this member cannot renew its lease with the backend"),
             Self::NoQuorum { size } => {
-                write!(f, "no quorum: fewer than {size} members can reach each other")
+                write!(f, "no quorum: fewer than {size} voters are reachable and usable")
             }
             Self::QuorumTooSmall { members, size } => write!(
                 f,

@@ -143,7 +143,9 @@ const fn explain(cause: Cause) -> Option<&'static str> {
             "it is out of keys, and refuses keyed writes: shorten `KEY_LIFETIME`, raise `MAX_KEYS`, or make \
              the state and the replies smaller"
         }
-        Cause::StoreRefused => "the backend keeps refusing its writes; the store may be full",
+        Cause::StoreRefused => {
+            "the backend keeps refusing its writes; the store may be full or deny access"
+        }
         Cause::Busy => {
             "its inbox is full of results that paused or stopped senders have not confirmed"
         }

@@ -200,7 +200,7 @@ impl Node {
                 ""
             };
             return Some(format!(
-                "the backend lacks linearizable locks (claims: {claims}): use etcd or another exclusivity mode{opt_in}"
+                "the backend lacks linearizable locks (claims: {claims}): use etcd, PostgreSQL or another exclusivity mode{opt_in}"
             ));
         }
         let ttl = self.session.capabilities.as_ref()?.lease_ttl?;
