@@ -140,6 +140,30 @@ fn overlapping_replacements_take_turns_and_leave_nothing_paused() {
 }
 
 #[test]
+fn replacements_of_a_paused_entity_take_turns_and_leave_it_paused() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = Cluster::over(backend);
+        cluster.add(Then::Reply).unwrap();
+        let member = cluster.member();
+        cluster.sim.block_on(async move { member.pause_child(&id()).await }).unwrap().unwrap();
+        cluster.run_for(SECOND * 2);
+        let tasks = [("m0", 100), ("m1", 200)].map(|(via, sum)| {
+            let member = cluster.sim.supervisor(via).unwrap();
+            cluster.sim.spawn(async move { member.set_state(&id(), &account(sum)).await })
+        });
+        cluster.run_for(MINUTE * 2);
+        let mut replaced = tasks.map(|task| {
+            let result = cluster.sim.finished(task).unwrap().unwrap();
+            assert!(result.is_paused);
+            retained_sum(&mut cluster, &result.fork.unwrap())
+        });
+        replaced.sort_unstable();
+        assert!(matches!(replaced, [1, 100 | 200]), "{backend:?}: {replaced:?}");
+        assert_eq!(cluster.lookup().unwrap().status, Status::Paused);
+    }
+}
+
+#[test]
 fn isolated_holder_is_fenced_or_the_replacement_is_refused() {
     for (backend, mode, can_fence) in [
         (BackendKind::Store, Exclusivity::Available, true),

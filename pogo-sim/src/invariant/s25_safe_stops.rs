@@ -51,8 +51,6 @@ struct Holds {
     changing_until: Timestamp,
     /// Until when the entry of the last replacement may be unknown to another member.
     writing_until: Timestamp,
-    /// Whether a client has paused the child. Replacements then take no hold, and do not wait for each other.
-    was_paused: bool,
     is_overridden: bool,
 }
 
@@ -143,7 +141,6 @@ impl SafeStops {
         }
         let until = now + self.propagation_time(picture);
         let holds = self.holds.entry(child.clone()).or_default();
-        holds.was_paused |= request.starts_with("Pause(");
         holds.is_overridden |= now < holds.writing_until;
         holds.changing_until = until;
     }
@@ -151,8 +148,7 @@ impl SafeStops {
     fn on_replacing(&mut self, now: Timestamp, child: &ChildId, picture: &Picture) {
         let until = now + self.propagation_time(picture);
         let holds = self.holds.entry(child.clone()).or_default();
-        let is_concurrent = holds.was_paused && now < holds.writing_until;
-        holds.is_overridden |= is_concurrent || now < holds.changing_until;
+        holds.is_overridden |= now < holds.changing_until;
         holds.writing_until = until;
     }
 

@@ -46,9 +46,9 @@ pub(in crate::node) enum Transition {
     Pause,
     Resume,
     Wake,
-    /// Pauses the child for this replacement, unless it is paused (R41).
+    /// Pauses the child for this replacement, unless another one holds it (R41).
     Hold(NonZeroU32),
-    /// Resumes the child if this replacement holds it.
+    /// Ends this replacement's hold, and resumes the child unless a client has paused it.
     Release(NonZeroU32),
 }
 
@@ -62,13 +62,16 @@ impl Transition {
         let paused = current.with_suspension(Some(Suspension::Paused));
         match self {
             Self::Pause => paused,
-            Self::Hold(_) | Self::Wake if current.suspension == paused.suspension => current,
+            Self::Wake if current.suspension == paused.suspension => current,
+            Self::Hold(_) if current.held_by.is_some() => current,
             Self::Hold(owner) => {
                 // The next start must know that the child was paused, but any client's pause or resume is later.
                 let toggled_at = current.toggled_at.or(Some(NonZeroU64::MIN));
-                Activation { held_by: Some(owner), toggled_at, ..paused }
+                let stays_paused = current.is_paused_by_client();
+                Activation { held_by: Some(owner), stays_paused, toggled_at, ..paused }
             }
             Self::Release(owner) if current.held_by != Some(owner) => current,
+            Self::Release(_) if current.stays_paused => paused,
             Self::Resume | Self::Wake | Self::Release(_) => current.with_suspension(None),
         }
     }

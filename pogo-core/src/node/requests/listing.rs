@@ -433,7 +433,12 @@ impl Node {
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
                 .and_then(|it| it.failure().cloned())
-                .or_else(|| child.activation().held_by.map(|_| STATE_IS_BEING_REPLACED.to_owned()))
+                .or_else(|| {
+                    child
+                        .activation()
+                        .resumes_after_hold()
+                        .then(|| STATE_IS_BEING_REPLACED.to_owned())
+                })
                 .or_else(|| self.lacks_voter(child, spec).then(|| ONLY_NON_VOTERS.to_owned())),
         };
         if let Some(local) = mine {

@@ -96,7 +96,11 @@ pub(crate) fn adapted_spec(
 
 /// Returns the spec record with a restore's hold (R41), unless the child is paused already.
 pub(crate) fn held_spec(record: &Record) -> Option<Record> {
-    changed_spec(record, |it| it.activation = Transition::Hold(RESTORE).apply(it.activation))
+    changed_spec(record, |value| {
+        if !value.activation.is_paused_by_client() {
+            value.activation = Transition::Hold(RESTORE).apply(value.activation);
+        }
+    })
 }
 
 /// Returns the spec record without a restore's hold, if it has one.

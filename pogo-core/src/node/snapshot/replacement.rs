@@ -9,7 +9,6 @@ use super::{
         Inspect, Node,
         child::{Child, Local},
         saved_child::entities::CHECKPOINT_PREFIX,
-        wire::Suspension,
     },
     state_choice::FoundStates,
 };
@@ -53,8 +52,8 @@ pub(crate) struct Subject {
     pub(crate) kind: Kind,
     /// Whether the child is an entity, or may be one of a kind that no live member runs.
     pub(crate) is_entity: bool,
-    pub(crate) is_paused: bool,
-    /// The replacement that owns the pause, unless a client has requested it.
+    pub(crate) is_paused_by_client: bool,
+    /// The replacement that holds the child.
     pub(crate) held_by: Option<NonZeroU32>,
     /// The number of members that must have its state, if the backend does not decide that itself.
     pub(crate) quorum: Option<NonZeroU32>,
@@ -89,7 +88,7 @@ impl Inspect<'_> {
         Some(Subject {
             kind: spec.kind.clone(),
             is_entity: self.may_be_entity(id),
-            is_paused: child.suspension() == Some(Suspension::Paused),
+            is_paused_by_client: child.activation().is_paused_by_client(),
             held_by: child.activation().held_by,
             quorum: node.member_facts().state_quorum(spec),
             has_central_store: node.session.has_central_store(),

@@ -38,6 +38,9 @@ pub(in crate::node) struct Activation {
     /// The replacement that owns the pause. Such a pause is a *hold*, and expires (R41).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::node) held_by: Option<NonZeroU32>,
+    /// Whether a client had paused the child before the hold. That pause outlasts the hold.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::node) stays_paused: bool,
 }
 
 impl Activation {
@@ -48,12 +51,23 @@ impl Activation {
         is_on_demand: false,
         is_undecodable: false,
         held_by: None,
+        stays_paused: false,
     };
 
     /// Returns this activation with another suspension, which is not a hold.
     pub(in crate::node) const fn with_suspension(self, suspension: Option<Suspension>) -> Self {
         let is_undecodable = self.is_undecodable && suspension.is_some();
-        Self { suspension, is_undecodable, held_by: None, ..self }
+        Self { suspension, is_undecodable, held_by: None, stays_paused: false, ..self }
+    }
+
+    /// Returns whether the child is paused until a client resumes it.
+    pub(in crate::node) fn is_paused_by_client(self) -> bool {
+        self.suspension == Some(Suspension::Paused) && !self.resumes_after_hold()
+    }
+
+    /// Returns whether only a hold keeps the child paused.
+    pub(in crate::node) const fn resumes_after_hold(self) -> bool {
+        self.held_by.is_some() && !self.stays_paused
     }
 
     /// Applies the pause or resume in `other`, if it is the later one. Its time is kept even if it has no effect, so that
@@ -63,7 +77,8 @@ impl Activation {
         if other.toggled_at <= self.toggled_at {
             self
         } else if ours == theirs {
-            Self { toggled_at: other.toggled_at, held_by: other.held_by, ..self }
+            let Self { toggled_at, held_by, stays_paused, .. } = other;
+            Self { toggled_at, held_by, stays_paused, ..self }
         } else {
             Self { state: self.state.max(other.state), ..other }
         }

@@ -38,8 +38,7 @@ fn hold_and_its_release_undo_no_change_of_a_client() {
     let ops = [Op::Hold, Op::Release, Op::Pause, Op::Replace];
     Model::new(&ops, Clocks::Synchronized).explore(true, OPERATIONS, |ops, last| {
         let last = last.unwrap();
-        let is_paused = suspension_of(last) == Some(Suspension::Paused);
-        let stays_paused = is_paused && last.activation().unwrap().held_by.is_none();
+        let stays_paused = last.activation().unwrap_or_default().is_paused_by_client();
         assert_eq!(stays_paused, ops.contains(&Op::Pause), "{ops:?}");
         assert_eq!(args_of(last) != Some(0), ops.contains(&Op::Replace), "{ops:?}");
     });

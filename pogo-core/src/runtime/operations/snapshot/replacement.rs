@@ -58,7 +58,7 @@ impl Hold {
 
     /// Returns whether the child is paused, and not for another replacement.
     fn covers(&self, subject: &Subject) -> bool {
-        subject.is_paused && (subject.held_by.is_none() || self.owns(subject))
+        self.owns(subject) || (subject.is_paused_by_client && subject.held_by.is_none())
     }
 
     fn is_expiring(&self) -> bool {
@@ -68,7 +68,7 @@ impl Hold {
 
     /// Returns the reason to wait for another replacement.
     fn why_taken(&self, subject: &Subject) -> Option<String> {
-        (subject.is_paused && !self.covers(subject)).then(|| {
+        (subject.held_by.is_some() && !self.owns(subject)).then(|| {
             format!("another replacement has paused it, for at most {HOLD_TIME:?}; try again")
         })
     }
@@ -145,7 +145,7 @@ impl<B> Supervisor<B> {
         let result = self.replace_while_paused(id, source, &mut hold).await;
         self.release(id, &hold).await;
         let fork = result?;
-        let is_paused = self.subject(id).await.is_ok_and(|it| it.is_paused && it.held_by.is_none());
+        let is_paused = self.subject(id).await.is_ok_and(|it| it.is_paused_by_client);
         Ok(ReplacedState { id: id.clone(), fork, is_paused })
     }
 
@@ -179,7 +179,7 @@ impl<B> Supervisor<B> {
             }
             let found = self.read_states(id, stopped.quorum).await?;
             let subject = self.subject(id).await?;
-            if !hold.covers(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
+            if !hold.owns(&subject) || subject.obstacle.is_some() || subject.holder.is_some() {
                 continue;
             }
             let puts = self.plan_replacement(id, &found, &subject, source)?;
@@ -217,7 +217,7 @@ impl<B> Supervisor<B> {
         Ok(false)
     }
 
-    /// Waits for any other replacement, and then pauses the child unless it is paused.
+    /// Waits for any other replacement, and then holds the child.
     async fn acquire(&self, id: &ChildId, hold: &mut Hold) -> Result<(), ChildStateError> {
         let subject = self.await_subject(id, |it| hold.why_taken(it)).await?;
         if hold.owns(&subject) {
@@ -262,7 +262,7 @@ impl<B> Supervisor<B> {
         let failed = |error| incomplete(id, reason_of(error));
         for put in puts {
             // Only the new state is conditional. Without a store, nothing but the pause keeps a new instance from writing first.
-            if put.expect != Expect::Newer && hold.owns(subject) && hold.is_expiring() {
+            if put.expect != Expect::Newer && hold.is_expiring() {
                 return Err(refused(id, "its pause is about to expire; pause it and try again"));
             }
             if !self.put_in_order(vec![put], subject.quorum).await.map_err(failed)? {
