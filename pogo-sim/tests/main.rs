@@ -8,7 +8,8 @@ mod exhaustive;
 mod faults;
 #[cfg(test)]
 mod kit;
-#[cfg(all(test, pogo_mutants))]
+#[cfg(pogo_mutants)]
+#[cfg(test)]
 mod mutants;
 #[cfg(test)]
 mod regressions;

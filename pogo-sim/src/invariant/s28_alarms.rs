@@ -4,6 +4,7 @@
 //! required if:
 //! * The child has no running instance, or may have ended since the alarm was set.
 //! * Changes by two processes were concurrent, so that either may win.
+//! * The process that set the alarm has since reported that a history of the child has lost (R9).
 //! * The write may have been lost with its members or with the store's data.
 
 use std::collections::BTreeMap;
@@ -43,6 +44,8 @@ struct History {
     conflicts: Allowances,
     /// Whether a process has exited that may have had the only copy of the last change.
     may_be_lost: bool,
+    /// Whether the writer of the last change has since reported a losing history. The alarm is part of its history.
+    is_on_fork: bool,
 }
 
 #[derive(Debug)]
@@ -79,7 +82,14 @@ impl Alarms {
         if !is_ordered || picture.of(child).len() > 1 {
             history.conflicts.insert(Allowance::ForkedHistory);
         }
+        history.is_on_fork = false;
         history.changes.push(write);
+    }
+
+    fn on_fork_reported(&mut self, child: &ChildId, by: BootId) {
+        if let Some(history) = self.children.get_mut(child) {
+            history.is_on_fork |= history.changes.last().is_some_and(|it| it.by == by);
+        }
     }
 
     fn on_delivery(
@@ -121,6 +131,7 @@ impl Alarms {
         let may_have_ended =
             rest.oracle.is_declared(child) || rest.oracle.changes(child).iter().any(may_end);
         let allowances = history.conflicts
+            | Allowance::ForkedHistory.when(history.is_on_fork)
             | Allowance::UnreplicatedWrite.when(self.has_outsider || history.may_be_lost)
             | Allowance::EndedChild.when(may_have_ended);
         (!self.ledger.accepts(last.is_delivered, allowances)).then_some(due)
@@ -143,6 +154,12 @@ impl Law for Alarms {
         match fact {
             Fact::Abandoned { .. } | Fact::Twin { .. } => self.has_outsider = true,
             Fact::DataLost { .. } => self.suspect_data_loss(),
+            // A store has only one history.
+            Fact::HandoverLost { host, child } if self.backend != BackendKind::Store => {
+                if let Some(process) = picture.hosts.get(host) {
+                    self.on_fork_reported(child, process.boot);
+                }
+            }
             // The process may have had the last copy of a write.
             Fact::Crashed { .. } | Fact::Stopped { .. }
                 if self.backend == BackendKind::Gossip || picture.divided =>
@@ -246,6 +263,25 @@ mod tests {
         delivers(&mut world, 100).unwrap();
         world.observe(&Observation::LifeEnded(child())).unwrap();
         assert!(delivers(&mut world, 101).is_err());
+    }
+
+    #[test]
+    fn reported_fork_excuses_only_an_earlier_alarm() {
+        let mut world = with_alarm();
+        world.observe(&Observation::WallClock(boot("a"), DUE)).unwrap();
+        world.observe(&Observation::AlarmAcked(child(), 1)).unwrap();
+        world.see(&Fact::HandoverLost { host: name("a"), child: child() }).unwrap();
+        world.rests().unwrap();
+
+        let again = Observation::AlarmRequested {
+            child: child(),
+            boot: boot("a"),
+            number: 2,
+            at: Some(DUE),
+        };
+        world.observe(&again).unwrap();
+        world.observe(&Observation::AlarmAcked(child(), 2)).unwrap();
+        assert!(world.rests().is_err());
     }
 
     #[test]

@@ -99,14 +99,11 @@ fn each_mutant_violates_an_invariant_within_its_seed_budget() {
     for mutant in chosen {
         let row = found.iter().find(|(name, _)| *name == mutant.name);
         let Mutant { name, breaks, over, within } = mutant;
-        match row.and_then(|(_, row)| row.as_ref()) {
-            Some(Found { law, seeds }) => {
-                println!("| {name} | {breaks} | {over} | {law} | {seeds} | {within} |");
-            }
-            None => {
-                println!("| {name} | {breaks} | {over} | **none** | | {within} |");
-                missed.push(name);
-            }
+        if let Some((_, Some(Found { law, seeds }))) = row {
+            println!("| {name} | {breaks} | {over} | {law} | {seeds} | {within} |");
+        } else {
+            println!("| {name} | {breaks} | {over} | **none** | | {within} |");
+            missed.push(name);
         }
     }
     assert!(missed.is_empty(), "no invariant detects {missed:?}");
