@@ -159,7 +159,8 @@ impl Quiet {
                             | PendingReason::ClaimHeld { .. }
                     }
             ) && instances.is_empty();
-            (is_stopping || is_waiting) && self.options.balances(child)
+            self.options.balances(child)
+                && (is_stopping || is_waiting || is_about_to_start(child, rest))
         });
         unsettled.map_or(Ok(()), |(child, listed)| {
             self.broken(
@@ -204,6 +205,14 @@ impl Quiet {
         }
         Ok(())
     }
+}
+
+/// Returns whether every member expects a start. The owner would name another reason if it could not run the child.
+fn is_about_to_start(child: &ChildId, rest: &Rest<'_>) -> bool {
+    rest.nodes.values().all(|node| {
+        let status = node.children.get(child).map(|it| &it.status);
+        matches!(status, Some(Status::Pending { why: PendingReason::OwnerStarting { .. } }))
+    })
 }
 
 impl Counted for Quiet {

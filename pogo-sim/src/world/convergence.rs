@@ -151,10 +151,14 @@ impl World {
             let Some(node) = self.process(name).map(|(_, up)| up.node.inspect()) else {
                 return false;
             };
-            // The release of a paused child lasts until its timeout, and withdrawing it can change the view (R21, R32).
+            // A release can last until its timeout, and its end can change the view and the loads (R21, R32).
             let is_paused = |id| node.child(id).is_some_and(|it| it.status == Status::Paused);
+            let is_relevant = |id| is_paused(id) || self.options.balances(id);
             node.is_rebalancing()
-                || self.oracle.children().any(|id| node.released_to(id).is_some() && is_paused(id))
+                || self
+                    .oracle
+                    .children()
+                    .any(|id| node.released_to(id).is_some() && is_relevant(id))
         };
         self.expected_hosts().find(is_waiting).map_or(Ok(()), |name| {
             let what = format!("{name} is still rebalancing");

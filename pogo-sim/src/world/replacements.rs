@@ -7,6 +7,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Answer, PutOutcome},
     node::{MembershipRequest, is_state_key, state_json},
+    record::Key,
     runtime::Supervisor,
 };
 
@@ -20,8 +21,8 @@ pub(super) type Replacements = BTreeMap<ChildId, Replacement>;
 pub(super) struct Replacement {
     /// The number of the new state.
     state: u64,
-    /// The number of the state in the latest fork that the replacement has written.
-    retained: Option<u64>,
+    /// The number of the latest state in each fork that the process has written meanwhile. A restore writes forks too.
+    forks: BTreeMap<Key, u64>,
 }
 
 impl World {
@@ -38,17 +39,19 @@ impl World {
         let id = child.clone();
         let set = async move |member: Supervisor<()>| {
             let result = member.set_raw_state(&id, Bytes::copy_from_slice(&state.to_le_bytes()));
-            (result.await.is_ok(), id)
+            (result.await.ok(), id)
         };
         let name = host.clone();
-        self.run_task(&host, set, move |world, (has_succeeded, child)| {
+        self.run_task(&host, set, move |world, (result, child)| {
             let finished = world.handles(&name).and_then(|it| it.replacements.remove(&child));
-            if let Some(finished) = finished.filter(|_| has_succeeded) {
-                world.note_replaced(&name, child, &finished);
+            if let Some((finished, result)) = finished.zip(result) {
+                let key = result.fork.map(|fork| Key::new(format!("fork/{fork}/{child}")));
+                let retained = key.and_then(|it| finished.forks.get(&it).copied());
+                world.note_replaced(&name, child, finished.state, retained);
             }
         });
         if let Some(handles) = self.handles(&host) {
-            handles.replacements.insert(child, Replacement { state, retained: None });
+            handles.replacements.insert(child, Replacement { state, forks: BTreeMap::new() });
         }
     }
 
@@ -67,10 +70,15 @@ impl World {
         self.observe(&Observation::ReplacementClock { child: child.clone(), state, second });
     }
 
-    fn note_replaced(&mut self, host: &MemberName, child: ChildId, replacement: &Replacement) {
+    fn note_replaced(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        state: u64,
+        retained: Option<u64>,
+    ) {
         let Some((_, up)) = self.process(host) else { return };
         let members = up.node.inspect().members().iter().map(|it| it.id.boot).collect();
-        let Replacement { state, retained } = *replacement;
         self.observe(&Observation::Replaced { child, state, retained, members });
     }
 
@@ -86,7 +94,8 @@ impl World {
             let Some((child, handles)) = child.zip(self.handles(host)) else { continue };
             let Some(replacement) = handles.replacements.get_mut(&child) else { continue };
             if !is_state_key(&put.key) {
-                replacement.retained = Some(state);
+                let latest = replacement.forks.entry(put.key.clone()).or_default();
+                *latest = state.max(*latest);
             } else if state == replacement.state {
                 self.observe_clock(host, &child, state);
                 self.observe(&Observation::Replacing { child, state });
