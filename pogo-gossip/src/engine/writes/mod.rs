@@ -237,10 +237,11 @@ impl Writes {
                 Payload::Shared { .. } => write.acked.contains(peer),
             });
         write.acked.extend(known);
+        let added = &missing - &write.missing;
         write.missing = missing;
         // Owned records are already pushed over every new link.
         let Payload::Shared { records, .. } = &write.payload else { return None };
-        let links = write.missing.iter().filter_map(|peer| topology.links.subscribed(*peer));
+        let links = added.iter().filter_map(|peer| topology.links.subscribed(*peer));
         Some((links.collect(), records.clone()))
     }
 

@@ -72,15 +72,20 @@ impl Write {
 
     /// Returns whether a write that has the required acknowledgements need not wait any longer.
     pub(super) fn has_waited_enough(&self, lacks_disks: bool, view: &View, now: Timestamp) -> bool {
-        let is_awaited = |peer: &PeerId| view.is_awaited(*peer, self.quorum.is_some());
-        !self.missing.iter().any(is_awaited)
+        !self.awaits_recipient(view)
             || (now >= self.for_all && self.is_replicated(view) && !lacks_disks)
+    }
+
+    fn awaits_recipient(&self, view: &View) -> bool {
+        self.missing.iter().any(|peer| view.is_awaited(*peer, self.quorum.is_some()))
     }
 
     /// Returns whether no recipient is left to wait for, although too few peers hold the write.
     pub(super) fn is_lost(&self, view: &View) -> bool {
-        self.missing.is_empty()
-            && !(self.is_replicated(view) && has_quorum(self.quorum.as_ref(), &self.acked, view))
+        if self.awaits_recipient(view) {
+            return false;
+        }
+        !(self.is_replicated(view) && has_quorum(self.quorum.as_ref(), &self.acked, view))
     }
 
     /// Returns whether the write has a checkpoint or an alarm that too few working disks hold.
