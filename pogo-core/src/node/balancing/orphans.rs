@@ -43,6 +43,11 @@ impl Node {
 
     fn forwarding_target(&self, id: &ChildId, child: &Child) -> Option<BootId> {
         let to = self.balance().forwarding_target(id)?;
+        // The last holder has probably lost its quorum, and is now the least loaded member. It could not use a release that
+        // it reads meanwhile (R17), so the child would stay down until that expires.
+        if self.is_balanced_quorum_child(child) && child.stored().may_be_unannounced() {
+            return None;
+        }
         // The release would not carry earlier failures, or the need to look for unannounced state.
         let has_history = child.releases().next().is_some()
             || child.rare().former.is_some()

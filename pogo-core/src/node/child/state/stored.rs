@@ -66,7 +66,8 @@ impl StoredState {
         self.replica().is_some_and(Replica::has_state)
     }
 
-    pub(super) const fn may_be_unannounced(&self) -> bool {
+    /// Returns whether the last holder has given the child up without a release.
+    pub(in crate::node) const fn may_be_unannounced(&self) -> bool {
         self.may_be_unannounced
     }
 
