@@ -60,6 +60,8 @@ struct StateHistory {
     owed: Option<(u64, Timestamp, BootId)>,
     /// When a stop of the child was last requested or answered.
     terminated: Option<Timestamp>,
+    /// The last state that was handed over after that stop, and the clock value of its spec. Only a stop or start raises that value.
+    after_stop: Option<(u64, u64)>,
     /// The state that each current instance inherited.
     given: Vec<(Instance, u64)>,
     /// Whether the child calls `keep`. Its state then stays available after use.
@@ -73,6 +75,14 @@ struct StateHistory {
 }
 
 impl StateHistory {
+    /// Returns whether `state` was written after a stop, by an earlier life than that of `started`.
+    fn has_missed_stop(&self, state: u64, started: &Started) -> bool {
+        let Some(((number, life), (stamp, _))) = self.after_stop.zip(started.record) else {
+            return false;
+        };
+        number == state && life < stamp.version.hlc
+    }
+
     /// Records a `HandoverLost` event. The event names no state, so it covers the latest state, the
     /// reporter's own latest state and those that it could not store, and all consumed states.
     fn lose(&mut self, reporter: Option<BootId>) {
@@ -173,6 +183,7 @@ impl HandedOver {
         let allowances = self.allowances(now, started, at, picture)
             | Allowance::StateInFlight.when(is_in_flight)
             | Allowance::DeclaredFailed.when(is_falsely_suspected(*boot, by, decided, picture))
+            | Allowance::MissedStop.when(history.has_missed_stop(latest, started))
             | Allowance::ReplacedState.when(replaced >= Some(&at));
         if self.ledger.accepts(*inherited >= Some(latest), allowances) {
             return Ok(());
@@ -227,6 +238,7 @@ impl HandedOver {
         let history = self.histories.entry(child).or_default();
         history.owed = None;
         history.terminated = Some(now);
+        history.after_stop = None;
         // A pruned child keeps only what has been stored (R34).
         history.states.iter_mut().for_each(|it| it.is_lost |= it.is_unstored);
     }
@@ -263,6 +275,9 @@ impl HandedOver {
             || told == "terminated"
             || history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
         history.states.push(State { number, at: now, by, began, used: None, is_lost, is_unstored });
+        if history.terminated.is_some() && !is_lost {
+            history.after_stop = ended.stamp.map(|it| (number, it.version.hlc));
+        }
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
         let goes_on = matches!(told, "moving" | "replaced" | "restarted" | "idle" | "paused")
