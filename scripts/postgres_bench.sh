@@ -70,6 +70,8 @@ done
 compare start all_running_ms
 for result in entity_writes_per_s entity_reads_per_s checkpoints_per_s; do compare entities "$result"; done
 
+# The vacuum of the earlier trials must not count as idle load.
+sql 'SET client_min_messages = warning; DROP SCHEMA pogo CASCADE' >/dev/null
 "$program" bench --json --trials 1 --backend "${urls[postgres]}&schema=idle" --scenario idle --nodes "$IDLE_MEMBERS" \
     --children 0 --for $((IDLE_SECONDS * 6))s >"$directory/idle" &
 idle=$!

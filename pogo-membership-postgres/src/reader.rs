@@ -23,6 +23,10 @@ use crate::{
 const SHORT_PAUSE: Duration = Duration::from_millis(50);
 /// The interval otherwise. A notification is only a hint, because its sender can fail.
 const LONG_PAUSE: Duration = Duration::from_millis(250);
+/// A poll that returns this many bytes belongs to a burst of writes.
+const BURST_BYTES: usize = 16 * 1024;
+/// The shortest interval during a burst. Fewer and larger polls leave more of the server's time to the writers.
+const BURST_PAUSE: Duration = Duration::from_millis(20);
 
 /// The socket of a feed.
 #[derive(Debug)]
@@ -34,6 +38,7 @@ pub(crate) struct Reader {
     is_listening: Option<bool>,
     /// The longest wait before the next poll.
     pause: Option<Duration>,
+    is_in_burst: bool,
 }
 
 impl Reader {
@@ -44,6 +49,7 @@ impl Reader {
             cluster,
             is_listening: None,
             pause: None,
+            is_in_burst: false,
         }
     }
 
@@ -106,10 +112,14 @@ impl LogReader for Reader {
             self.is_listening = Some(self.listen().await.unwrap_or(false));
         }
         if let Some(pause) = self.pause {
+            if self.is_in_burst {
+                tokio::time::sleep(BURST_PAUSE).await;
+            }
             self.lane.is_notified_within(pause).await;
         }
         let reply = self.call("feed_v1", &[&after, &bigint(limit)]).await?;
         let entries = entries(&reply)?;
+        self.is_in_burst = entries.iter().map(|it| it.bytes).sum::<usize>() >= BURST_BYTES;
         self.pause = if reply.get("has_more")? {
             None
         } else if entries.is_empty() && self.is_listening == Some(true) {

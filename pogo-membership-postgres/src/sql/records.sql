@@ -11,6 +11,8 @@ CREATE PROCEDURE pogo.put_v1(
 DECLARE
     member text;
     next_revision bigint;
+    inserted bytea[];
+    is_written boolean;
     stored record;
     fields bytea[] := '{}';
     payloads bytea[] := '{}';
@@ -20,19 +22,27 @@ BEGIN
     out_values := array_fill(NULL::bytea, ARRAY[cardinality(in_keys)]);
     member := pogo.lock_session_v1(in_scope, in_generation, in_session, in_connection);
     next_revision := pogo.newest_v1(in_scope) + 1;
+    -- One statement inserts all new records, so that a large start holds the lock for less time.
+    IF array_position(in_expected, NULL) IS NOT NULL THEN
+        WITH added AS (
+            INSERT INTO pogo.records (scope, key, revision, stamp, summary, value, kind, json_offset, json_length)
+            SELECT in_scope, in_keys[n], next_revision, in_stamps[n], in_summaries[n], in_values[n],
+                in_kinds[n], in_offsets[n], in_lengths[n]
+            FROM generate_subscripts(in_keys, 1) n WHERE in_expected[n] IS NULL AND in_revisions[n] = 0
+            ON CONFLICT DO NOTHING RETURNING key)
+        SELECT coalesce(array_agg(key), '{}') INTO inserted FROM added;
+    END IF;
     FOR i IN 1 .. cardinality(in_keys) LOOP
         IF in_expected[i] IS NULL AND in_revisions[i] = 0 THEN
-            INSERT INTO pogo.records (scope, key, revision, stamp, summary, value, kind, json_offset, json_length)
-            VALUES (in_scope, in_keys[i], next_revision, in_stamps[i], in_summaries[i], in_values[i],
-                in_kinds[i], in_offsets[i], in_lengths[i])
-            ON CONFLICT DO NOTHING;
+            is_written := cardinality(inserted) = cardinality(in_keys) OR in_keys[i] = ANY (inserted);
         ELSE
             UPDATE pogo.records
             SET revision = next_revision, stamp = in_stamps[i], summary = in_summaries[i], value = in_values[i],
                 kind = in_kinds[i], json_offset = in_offsets[i], json_length = in_lengths[i]
             WHERE scope = in_scope AND key = in_keys[i] AND coalesce(stamp = in_expected[i], revision = in_revisions[i]);
+            is_written := FOUND;
         END IF;
-        IF FOUND THEN
+        IF is_written THEN
             fields := array_append(fields, CASE WHEN in_summaries[i] IS NULL THEN '/'::bytea ELSE '~' END || in_keys[i]);
             payloads := array_append(payloads, coalesce(in_summaries[i], in_values[i]));
         ELSE

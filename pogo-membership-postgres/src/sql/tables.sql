@@ -118,6 +118,10 @@ CREATE TABLE pogo.log (
     PRIMARY KEY (scope, revision)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
 
+-- These values are short-lived, and compressing them would take place under the scope's lock.
+ALTER TABLE pogo.log ALTER fields SET STORAGE EXTERNAL, ALTER payloads SET STORAGE EXTERNAL;
+ALTER TABLE pogo.segments ALTER value SET STORAGE EXTERNAL;
+
 -- Rows that are only ever locked. There are many, because sharing a lock uses up a multixact id.
 CREATE TABLE pogo.anchors (id integer PRIMARY KEY);
 INSERT INTO pogo.anchors SELECT generate_series(0, 1023);
