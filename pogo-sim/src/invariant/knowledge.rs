@@ -42,12 +42,17 @@ pub(super) struct Knowledge {
 pub(super) struct AckedWrite {
     pub(super) by: BootId,
     pub(super) at: Timestamp,
-    /// Paused or slow processes that the writer had declared failed, and so did not wait for.
+    /// The processes for which the writer did not wait. It had declared them failed while they were paused or slow, or it was
+    /// isolated from them for good.
     skipped: Vec<BootId>,
 }
 
 impl AckedWrite {
     pub(super) fn new(by: BootId, at: Timestamp, picture: &Picture) -> Self {
+        // The healing phase removes the members outside its core, and may leave them in a partition of their own.
+        if host(by, picture).is_none() {
+            return Self { by, at, skipped: picture.hosts.values().map(|it| it.boot).collect() };
+        }
         let stalled = picture.hosts.values().filter(|it| it.paused.is_some() || !it.slow.is_zero());
         let skipped = stalled.map(|it| it.boot).filter(|it| !sees(by, *it, picture)).collect();
         Self { by, at, skipped }
