@@ -29,6 +29,8 @@ use crate::{
 
 /// How long a socket stays open after its last use, to cancel its request.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
+/// How long an abandoned request may take to end by itself. A cancellation can crash some poolers, so it must be rare.
+const CANCEL_AFTER: Duration = Duration::from_millis(500);
 /// The timeout of a request or a login. It does not shrink with the lease, because new connections are expensive for a
 /// server that is already slow. A late renewal is repeated on another connection before this.
 const TIMEOUT: Duration = Duration::from_secs(4);
@@ -242,11 +244,16 @@ impl Socket {
 
     /// A server process that waits for a standby does not notice a closed socket, and would keep its connection slot.
     async fn close(self) {
-        let Self { client, address, tls, driver, is_busy } = self;
-        if is_busy && !is_mutated("abandoned call is not cancelled") {
-            drop(cancel(&client.cancel_token(), &address, &tls).await);
-        }
+        let Self { client, address, tls, mut driver, is_busy } = self;
+        let token = client.cancel_token();
+        // The driver ends once the open request has its response.
         drop(client);
+        if timeout(CANCEL_AFTER, &mut driver).await.is_ok() {
+            return;
+        }
+        if is_busy && !is_mutated("abandoned call is not cancelled") {
+            drop(cancel(&token, &address, &tls).await);
+        }
         drop(driver.await);
     }
 }
