@@ -102,16 +102,17 @@ fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
     let new = incoming.activation()?;
     let version = incoming.version;
     let old = known.activation().unwrap_or_default();
-    if old.toggled_at == new.toggled_at {
+    // If a spec has a revision, that decides between the specs (R34).
+    let reverts_spec = new.toggled_at.is_some_and(|at| at.get() == version.written_at())
+        && known.generation() > incoming.generation()
+        && incoming.declaration().is_none_or(|it| it.revision.is_none());
+    // A hold on top of a pause can outrank the record in which that pause was already combined.
+    if old.toggled_at == new.toggled_at && !reverts_spec {
         return None;
     }
     let theirs = incoming.value()?;
     // A child that was stopped and started again is another child.
     let is_same_child = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
-    // If a spec has a revision, that decides between the specs (R34).
-    let reverts_spec = new.toggled_at.is_some_and(|at| at.get() == version.written_at())
-        && known.generation() > incoming.generation()
-        && incoming.declaration().is_none_or(|it| it.revision.is_none());
     let base = if reverts_spec { known.value()? } else { theirs };
     let activation = new.with_later_pause(old);
     let is_needed = reverts_spec || activation != new;
