@@ -25,7 +25,12 @@ stage_msrv() {
 stage_semver() {
     # The tool gives each crate its own target directory. With a shared build directory, they share their dependencies.
     export CARGO_BUILD_BUILD_DIR=$TARGET/semver-checks/build
-    semver_checks --workspace --all-features --baseline-rev "$RELEASED" --release-type minor
+    # The tool fails on a crate that the release does not have.
+    local manifest options=()
+    for manifest in pogo*/Cargo.toml; do
+        git cat-file -e "$RELEASED:$manifest" 2>/dev/null || options+=(--exclude "${manifest%/*}")
+    done
+    semver_checks --workspace "${options[@]}" --all-features --baseline-rev "$RELEASED" --release-type minor
     echo "summary: compatible with ${RELEASED:0:7}"
 }
 
