@@ -52,7 +52,7 @@ const TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// child that you have paused stays paused. Also repeat the command if another replacement does not end within 30 s.
 ///
 /// If the queried member crashes or loses its backend midway, the child has the old or the new state. Check it with
-/// `pogo state`. The pause expires after 45 s, and `pogo resume` ends it earlier.
+/// `pogo state`. The command's own pause expires after 45 s, and `pogo resume` ends it earlier.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct StateArgs {
     /// Child id
@@ -183,7 +183,7 @@ fn describe_replacement(replaced: &ReplacedState) -> String {
         "continues with the new state"
     };
     let undo = replaced.fork.as_deref().map(printable).map(|fork| {
-        format!("the old state is retained: --choose {fork} brings it back, and --choose current deletes it\n")
+        format!("the old state is retained: --choose {fork} brings it back, and --choose current deletes all forks\n")
     });
     format!("{id} {effect}\n{}", undo.unwrap_or_default())
 }
