@@ -1,8 +1,11 @@
 //! S21: an evicted member that rejoins and sees fewer than half of the previous members takes over
 //! no child for one detection window (R22). The others are probably still running and about to
-//! rejoin.
+//! rejoin. A client that has disappeared does not count, because its failure changes nothing.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
     id::{BootId, ChildId},
@@ -13,14 +16,15 @@ use super::{Allowance, Counted, Law, Ledger, Violation, releases::Releases};
 use crate::{
     observation::Observation,
     observed_state::{Host, Picture},
+    plan::roles::is_client,
     trace_event::{Fact, Started},
 };
 
 /// A process that was evicted and rejoins.
 #[derive(Debug)]
 struct Rejoin {
-    /// The number of members that it saw before the eviction.
-    knew: usize,
+    /// The members that it saw before the eviction.
+    knew: Vec<BootId>,
     /// When it finished reading the snapshot of its new session.
     since: Option<Timestamp>,
     /// When it last saw a member go down.
@@ -51,6 +55,7 @@ pub(super) struct MassLoss {
     /// The latest `HandoverLost` event. A start that comes with one is a handover, not a takeover.
     last_state_loss: Option<(BootId, ChildId, Timestamp)>,
     releases: Releases,
+    clients: BTreeSet<BootId>,
 }
 
 impl MassLoss {
@@ -67,7 +72,16 @@ impl MassLoss {
             exited: BTreeMap::new(),
             last_state_loss: None,
             releases: Releases::default(),
+            clients: BTreeSet::new(),
         }
+    }
+
+    /// Returns how many of its previous members `host` expects to see again.
+    fn expected_members(&self, back: &Rejoin, host: &Host) -> usize {
+        back.knew
+            .iter()
+            .filter(|it| !self.clients.contains(it) || host.sees.contains_key(it))
+            .count()
     }
 
     fn check_start(
@@ -84,7 +98,7 @@ impl MassLoss {
             return Ok(());
         };
         let sees = host.sees.len();
-        let knew = back.knew;
+        let knew = self.expected_members(back, host);
         let must_wait = sees * 2 < knew && back.since.is_some_and(|it| now < it + self.window);
         let is_released = self.last_state_loss == Some((*boot, child.clone(), now))
             || is_released(started, host, self.exited.get(child).copied(), picture)
@@ -119,7 +133,7 @@ impl MassLoss {
         let must_wait = |peer: &Host| {
             self.returns.get(&peer.boot).is_some_and(|back| {
                 back.since.is_none_or(|since| now < since + self.window)
-                    && peer.sees.len() * 2 < back.knew
+                    && peer.sees.len() * 2 < self.expected_members(back, peer)
                     && !back.has_clock_jumped
             })
         };
@@ -178,12 +192,17 @@ impl Law for MassLoss {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        if let Fact::Booted { host, boot } = fact
+            && is_client(host)
+        {
+            self.clients.insert(*boot);
+        }
         let host = fact.host().and_then(|host| picture.hosts.get(host));
         let Some(host) = host else { return Ok(()) };
         match fact {
             Fact::Evicted { .. } => {
                 let back = Rejoin {
-                    knew: host.sees.len(),
+                    knew: host.sees.keys().copied().collect(),
                     since: None,
                     lost: None,
                     has_clock_jumped: false,
