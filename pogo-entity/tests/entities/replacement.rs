@@ -75,12 +75,16 @@ fn fork_has_every_write_of_a_client_that_never_pauses() {
     }
 }
 
-/// Begins a replacement through a member other than the holder, while a handler keeps the entity from stopping.
-fn begin_slow_replacement(cluster: &mut Cluster) -> String {
+/// Begins a write through the holder. Its handler keeps the entity from stopping until the gate opens.
+fn begin_slow_handler(cluster: &mut Cluster) {
     cluster.add(Then::Reply).unwrap();
     cluster.via = cluster.holder();
     drop(cluster.begin_add(Then::Wait, None));
     cluster.run_for(SECOND / 10);
+}
+
+/// Begins a replacement through another member, and returns its name.
+fn begin_replacement(cluster: &mut Cluster) -> String {
     let operator = if cluster.via == "m0" { "m1" } else { "m0" };
     let member = cluster.sim.supervisor(operator).unwrap();
     drop(cluster.sim.spawn(async move { member.set_state(&id(), &account(100)).await }));
@@ -92,7 +96,8 @@ fn begin_slow_replacement(cluster: &mut Cluster) -> String {
 fn pause_of_a_crashed_member_expires_and_calls_wait_for_that() {
     for backend in [BackendKind::Store, BackendKind::Gossip] {
         let mut cluster = Cluster::over(backend);
-        let operator = begin_slow_replacement(&mut cluster);
+        begin_slow_handler(&mut cluster);
+        let operator = begin_replacement(&mut cluster);
         cluster.sim.crash(&operator).unwrap();
         cluster.outside.gate.notify_one();
         assert!(not_applied(cluster.add(Then::Reply), "its state is being replaced"));
@@ -101,10 +106,35 @@ fn pause_of_a_crashed_member_expires_and_calls_wait_for_that() {
 }
 
 #[test]
+fn crash_during_the_replacement_of_a_paused_entity_leaves_it_paused_and_replaceable() {
+    for backend in [BackendKind::Store, BackendKind::Gossip] {
+        let mut cluster = Cluster::over(backend);
+        begin_slow_handler(&mut cluster);
+        let member = cluster.member();
+        drop(cluster.sim.spawn(async move { member.pause_child(&id()).await }));
+        cluster.run_for(SECOND);
+        let operator = begin_replacement(&mut cluster);
+        cluster.sim.crash(&operator).unwrap();
+        cluster.outside.gate.notify_one();
+        cluster.run_for(cluster.sim.detection());
+        cluster.sim.boot(&operator).unwrap();
+        cluster.run_for(SECOND);
+
+        let error = set(&mut cluster, account(200)).unwrap_err().to_string();
+        assert!(error.contains("another replacement has paused it"), "{error}");
+        let fork = set(&mut cluster, account(200)).unwrap();
+        cluster.run_for(MINUTE * 2);
+        assert_eq!(retained_sum(&mut cluster, &fork), 2);
+        assert_eq!(cluster.lookup().unwrap().status, Status::Paused);
+    }
+}
+
+#[test]
 fn pause_by_a_client_during_a_replacement_stays() {
     for backend in [BackendKind::Store, BackendKind::Gossip] {
         let mut cluster = Cluster::over(backend);
-        begin_slow_replacement(&mut cluster);
+        begin_slow_handler(&mut cluster);
+        begin_replacement(&mut cluster);
         let member = cluster.member();
         cluster.sim.block_on(async move { member.pause_child(&id()).await }).unwrap().unwrap();
         cluster.outside.gate.notify_one();
