@@ -257,3 +257,60 @@ impl Socket {
         drop(driver.await);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+
+    const AUTHENTICATED: &[u8] = b"R\0\0\0\x08\0\0\0\0";
+    const READY: &[u8] = b"Z\0\0\0\x05I";
+
+    async fn skip_message(stream: &mut TcpStream) {
+        let length = stream.read_u32().await.unwrap();
+        stream.read_exact(&mut vec![0; length as usize - 4]).await.unwrap();
+    }
+
+    async fn respond_to_query(stream: &mut TcpStream) {
+        assert_eq!(stream.read_u8().await.unwrap(), b'Q');
+        skip_message(stream).await;
+        stream.write_all(READY).await.unwrap();
+    }
+
+    async fn accept_login(listener: &TcpListener) -> TcpStream {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        skip_message(&mut stream).await;
+        stream.write_all(&[AUTHENTICATED, READY].concat()).await.unwrap();
+        respond_to_query(&mut stream).await;
+        stream
+    }
+
+    #[tokio::test]
+    async fn abandoned_request_is_cancelled_only_if_it_hangs() {
+        for hangs in [false, true] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("postgres://a@{}/b?sslmode=disable", listener.local_addr().unwrap());
+            let (config, _) = PostgresConfig::from_url(&url).unwrap();
+            let address = config.addresses[0].clone();
+            let lane = Lane::new(Arc::new(config), address);
+            let (socket, mut server) = tokio::join!(lane.open(), accept_login(&listener));
+            let mut socket = socket.unwrap();
+
+            assert!(socket.run(Request::Script("")).now_or_never().is_none());
+            if !hangs {
+                respond_to_query(&mut server).await;
+            }
+            // A cancellation has its own connection.
+            let is_cancelled = tokio::select! {
+                () = Box::pin(socket.close()) => false,
+                _ = listener.accept() => true,
+            };
+            assert_eq!(is_cancelled, hangs);
+        }
+    }
+}
