@@ -33,6 +33,8 @@ mod messages;
 #[cfg(test)]
 mod metrics;
 #[cfg(test)]
+mod mode_changes;
+#[cfg(test)]
 mod overload;
 #[cfg(test)]
 mod parking;

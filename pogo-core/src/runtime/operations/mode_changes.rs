@@ -33,6 +33,8 @@ use crate::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a member checks while it joins or a change waits. Until the change, entities lack their new guarantee.
+const WAIT_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a batch checks whether its old instances have stopped.
 const STOP_INTERVAL: Duration = Duration::from_millis(20);
 /// The most entities whose states are copied in one request.
@@ -43,15 +45,22 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// Changes this member's entities whenever that is needed. Returns at once if the member names no mode.
 pub(in crate::runtime) async fn maintain(member: Supervisor<()>) -> Result<(), Stopped> {
     let mut last_error = None;
+    let mut interval = WAIT_INTERVAL;
     while member.read(move |node| node.names_modes()).await? != Some(false) {
-        for change in member.mode_changes().await?.into_iter().filter(|it| it.waits_for.is_none()) {
+        let (is_ready, changes) =
+            member.read(|node| (node.is_ready(), node.mode_changes())).await?;
+        let all_wait = !changes.is_empty() && changes.iter().all(|it| it.waits_for.is_some());
+        for change in changes.into_iter().filter(|it| it.waits_for.is_none()) {
             let error = change_kind(&member, Arc::new(change)).await.err().map(|it| it.to_string());
             if error.is_some() && error != last_error {
                 tracing::warn!(target: LOG, error, "cannot change the mode of entities; retrying");
             }
             last_error = error;
         }
-        pause(&member, CHECK_INTERVAL).await?;
+        // A pass misses the entities that are moving, so the next one follows soon. Passes back off, because each scans all children.
+        interval =
+            if all_wait || !is_ready { WAIT_INTERVAL } else { CHECK_INTERVAL.min(interval * 2) };
+        pause(&member, interval).await?;
     }
     Ok(())
 }
