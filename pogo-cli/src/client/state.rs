@@ -183,7 +183,10 @@ fn describe_replacement(replaced: &ReplacedState) -> String {
         "continues with the new state"
     };
     let undo = replaced.fork.as_deref().map(printable).map(|fork| {
-        format!("the old state is retained: --choose {fork} brings it back, and --choose current deletes all forks\n")
+        format!(
+            "the old state is retained: --choose {fork} brings it back\n\
+             `pogo status` reports a problem while a fork exists: --choose current deletes all forks\n"
+        )
     });
     format!("{id} {effect}\n{}", undo.unwrap_or_default())
 }
