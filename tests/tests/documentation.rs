@@ -177,7 +177,7 @@ const LIMITS: &[(&str, &str, &[&str])] = &[
     ("Checkpoint or handed-over state", CORE_LIMITS, &["STATE_BYTES"]),
     ("State of an entity", "pogo-entity/src/space.rs", &["STATE_BYTES"]),
     ("Idempotency key", "pogo-entity/src/reference.rs", &["KEY_BYTES"]),
-    ("Keys of an entity", "pogo-entity/src/entity.rs", &["MAX_KEYS"]),
+    ("Idempotency keys of an entity", "pogo-entity/src/entity.rs", &["MAX_KEYS"]),
     ("Request or reply between members", CORE_LIMITS, &["CALL_BYTES"]),
     ("Pending requests of a child", CORE_LIMITS, &["CALLS_WAITING"]),
     ("Their size, if they come from other members", CORE_LIMITS, &["CALL_BYTES_WAITING"]),

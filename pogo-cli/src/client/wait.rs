@@ -81,9 +81,7 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
                 noted = polled;
             }
         } else if polled - *settled.get_or_insert(polled) >= args.healthy_for {
-            client.show(&json!({"settled": true}), |_| {
-                "the next member can be stopped\n".to_owned()
-            })?;
+            client.show(&json!({"settled": true}), |_| "the cluster is ready\n".to_owned())?;
             return Ok(Answered::Done);
         }
         pause_after(polled).await;
