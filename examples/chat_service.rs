@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! POGO_BACKEND='gossip://127.0.0.1:7946?name=a&data=target/chat-a' \
-//!     cargo run -p pogo-examples --example chat_service
+//!     cargo run -p pogo-examples --features http --example chat_service
 //! curl --no-buffer 127.0.0.1:3000/rooms/acme/live &
 //! curl --data hello 127.0.0.1:3000/rooms/acme
 //! curl -X PUT --json '["acme", "globex"]' 127.0.0.1:3000/tenants/1

@@ -1,4 +1,4 @@
-//! The example of the README: three monitors, each of which runs on one member. Its argument is the backend URL.
+//! Three monitors, each of which runs on one member. Its argument is the backend URL.
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 

@@ -20,7 +20,7 @@ groups:
           summary: "{{ $value }} members of {{ $labels.job }} failed and have not rejoined"
           description: >-
             Their children fail over to other members. Find the failed members with `pogo members` and restart them.
-            A member that does not rejoin stops counting as missing after one hour.
+            A member that does not rejoin stops counting as missing after one hour, or when a new member replaces it.
 
       - alert: PogoQuorumLost
         expr: max by (job) (pogo_voters{count="usable"}) < max by (job) (pogo_voters{count="needed"})

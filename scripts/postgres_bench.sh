@@ -8,40 +8,16 @@ set -euo pipefail
 program=${1:?give the path of a pogo program with all backends}
 children=${2:-10000}
 trials=${3:-3}
-port=${POGO_BENCH_PORT:-19432}
 IDLE_MEMBERS=30
 IDLE_SECONDS=10
 
-if ! command -v postgres >/dev/null; then
-    for bin in /usr/lib/postgresql/*/bin; do PATH=$bin:$PATH; done
-fi
-# PostgreSQL refuses to run as root.
-unprivileged=()
-if [[ $(id -u) -eq 0 ]]; then unprivileged=(unshare --map-user=65534 --map-group=65534); fi
-directory=$(mktemp -d)
-trap 'jobs -pr | xargs -r kill; wait; rm -rf "$directory"' EXIT
-
-"${unprivileged[@]}" initdb -D "$directory/postgres" -U bench -A trust -E UTF8 --no-locale >/dev/null
-"${unprivileged[@]}" postgres -D "$directory/postgres" -h 127.0.0.1 -p "$port" -k "$directory" -N 200 2>"$directory/postgres.log" &
-postmaster=$!
+# shellcheck source=scripts/postgres_server.sh
+source "$(dirname "$0")/postgres_server.sh"
 etcd_address=127.0.0.1:$((port + 1))
 etcd --data-dir "$directory/etcd" --listen-peer-urls "http://127.0.0.1:$((port + 2))" \
     --{listen,advertise}-client-urls="http://$etcd_address" 2>"$directory/etcd.log" &
 etcd=$!
-declare -A urls=([etcd]="etcd://$etcd_address/bench?new=yes" [postgres]="postgres://bench@127.0.0.1:$port/postgres?new=yes&lossless=yes")
-
-sql() {
-    psql -XAt -h "$directory" -p "$port" -U bench -c "$1" postgres
-}
-
-# Waits until the query $1 returns true, while the processes $2... run.
-wait_for() {
-    local process
-    until [[ $(sql "$1" 2>/dev/null) == t ]]; do
-        sleep 1
-        for process in "${@:2}"; do kill -0 "$process" || { tail "$directory"/*.log >&2 && exit 1; }; done
-    done
-}
+declare -A urls=([etcd]="etcd://$etcd_address/bench?new=yes" [postgres]=$postgres_url)
 
 # Prints the median of the result $2 of the scenario $1 on both stores.
 compare() {

@@ -27,7 +27,7 @@ COMPILING_STAGES=(doctest package "${LINT_STAGES[@]}")
 DEFAULT_STAGES=("${QUICK_STAGES[@]}" load "${WAITING_STAGES[@]}" sim counts doctest package)
 SOAK_STAGES=("${DEFAULT_STAGES[@]}" demo versions upgrade mutants msrv semver platforms deny workflows book)
 # The stages that need the Linux kernel, or programs that the script installs only on Linux.
-LINUX_STAGES="counts network wan stores load faults containers browser alerts versions upgrade mutants platforms latency"
+LINUX_STAGES="counts network wan stores load faults containers browser alerts versions upgrade mutants platforms latency kubernetes"
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -44,6 +44,7 @@ source scripts/test/lint.sh
 source scripts/test/stages.sh
 source scripts/test/upgrade.sh
 source scripts/test/release.sh
+source scripts/test/kubernetes/stage.sh
 
 usage() {
     cat <<'TEXT'
@@ -97,7 +98,8 @@ lints:
   minimal     clippy without default features, on pogo-core (no tokio, clock or randomness) and on the demo's program
   doc         the API documentation builds without warnings
 
-benchmark, run only if named:
+run only if named:
+  kubernetes  the manifests on a real cluster: scaling, updates, a broken release, crashes and backups
   latency     checks limits on real time, one test at a time; needs an idle machine
 
 options:
@@ -106,9 +108,11 @@ options:
   --help      show this text
 
 environment:
-  POGO_INCREMENTAL=1          share the build of a plain `cargo test`: slower and larger at first, but faster after an edit
+  POGO_INCREMENTAL=1          share the build of `cargo test --workspace`: slower and larger at first, but faster after an edit
   POGO_FIRST_SEED=N           start the random tests at this seed instead of one derived from the commit
   POGO_RELEASED_MEMBER=PATH   for `upgrade`: the program `upgrade_member`, already built against an older release
+  POGO_KUBECONFIG=PATH        for `kubernetes`: use this cluster instead of starting a private one
+  POGO_LOAD_IMAGE=COMMAND     loads the image archive in its last argument into that cluster
 
 A stage is never skipped because a program is missing. On systems other than Linux, a tier omits the stages that need
 Linux and names them in its summary. design/testing.md lists what each stage needs.

@@ -1,149 +1,119 @@
-//! The event feed, which polls the directory and emits the changes.
-//!
-//! The first poll, and the first after a read error, emits a full snapshot from `Reset` to
-//! `Synced`. The supervisor computes the difference with [`pogo::backend::membership::ViewDiff`], so the
-//! backend need not remember what it emitted before the error.
+//! The event feed: a snapshot, and then the log from the snapshot's revision. After a gap in the log, it starts over.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    io,
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{StreamExt, stream, stream::BoxStream};
 use pogo::backend::{
-    id::{MemberId, MemberName},
-    membership::{Backoff, DownReason, Event, Health, OwnedUpdate},
-    record::{Key, Record},
+    membership::{DownReason, Event, Health},
+    record::Key,
 };
 use tokio::time::sleep;
 
-use crate::{
-    directory::OwnFile,
-    files::{Files, MemberFile},
+use super::{
+    lease::Lease,
+    store::{Result, Revision},
+    table::{Change, MEMBERS, OWNED, RECORDS, Table, decode},
 };
 
-/// Time between scans of the directory.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-#[derive(Debug, Default, PartialEq)]
-struct Snapshot {
-    members: BTreeMap<MemberName, MemberFile>,
-    records: BTreeMap<Key, Record>,
-}
+/// Time between reads of the log.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 struct Feed {
-    files: Files,
-    me: MemberId,
-    own_file: OwnFile,
-    /// The state already emitted. `None` before the first poll and after a read error.
-    emitted: Option<Snapshot>,
+    lease: Arc<Lease>,
+    /// The last commit whose events have been queued.
+    position: Revision,
     pending: VecDeque<Event>,
-    backoff: Backoff,
+    health: Health,
 }
 
-/// Returns the stream of membership and record events for the member `me`.
-pub(crate) fn watch(
-    files: Files,
-    me: MemberId,
-    own_file: OwnFile,
-) -> impl Stream<Item = Event> + Send {
-    let backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(1));
-    let feed = Feed { files, me, own_file, emitted: None, pending: VecDeque::new(), backoff };
-    stream::unfold(Some(feed), |feed| async move {
+/// Reads the first snapshot, and returns the session's events.
+pub(crate) async fn open(lease: Arc<Lease>) -> Result<BoxStream<'static, Event>> {
+    let mut feed = Feed { lease, position: 0, pending: VecDeque::new(), health: Health::Healthy };
+    feed.read_snapshot().await?;
+
+    let events = stream::unfold(Some(feed), |feed| async move {
         let mut feed = feed?;
-        loop {
-            match feed.pending.pop_front() {
-                Some(Event::Evicted) => return Some((Event::Evicted, None)),
-                Some(event) => return Some((event, Some(feed))),
-                None => sleep(feed.poll()).await,
-            }
-        }
-    })
+        let event = feed.next().await;
+        let rest = (event != Event::Evicted).then_some(feed);
+        Some((event, rest))
+    });
+    Ok(events.boxed())
 }
 
 impl Feed {
-    /// Scans the directory, queues the resulting events and returns the delay until the next scan.
-    fn poll(&mut self) -> Duration {
-        let read = || -> io::Result<Snapshot> {
-            Ok(Snapshot { members: self.files.members()?, records: self.files.records()? })
-        };
-        match read() {
-            Ok(now) => {
-                if self.backoff.tries() > 0 {
-                    self.backoff.reset();
-                    self.pending.push_back(Event::Health(Health::Healthy));
-                }
-                self.emit_changes(now);
-                POLL_INTERVAL
+    async fn next(&mut self) -> Event {
+        loop {
+            if let Some(event) = self.pending.pop_front() {
+                return event;
             }
-            Err(error) => {
-                self.emitted = None;
-                let reason = error.to_string();
-                self.pending.push_back(Event::Health(Health::Degraded { reason }));
-                self.backoff.next_delay(u64::from(std::process::id()) << 16)
-            }
-        }
-    }
 
-    fn emit_changes(&mut self, now: Snapshot) {
-        let has_its_name = now.members.get(&self.me.name).is_some_and(|it| it.info.id == self.me);
-        if self.emitted.is_some() && !has_its_name {
-            // This member's file has expired, or a newer session has taken its name.
-            self.own_file.end();
-            self.pending.push_back(Event::Evicted);
-            return;
-        }
-        let emitted = self.emitted.take();
-        if emitted.is_none() {
-            self.pending.push_back(Event::Reset { rolled_back: false });
-        }
-        let is_snapshot = emitted.is_none();
-        let emitted = emitted.unwrap_or_default();
-        for (name, old) in emitted.members.iter().filter(|(_, old)| !old.left) {
-            let reason = match now.members.get(name) {
-                Some(new) if new.info.id != old.info.id => DownReason::Replaced,
-                Some(new) if !new.left => continue,
-                Some(_) => DownReason::Left,
-                None => DownReason::Failed,
+            sleep(POLL_INTERVAL).await;
+            let health = match self.read_log().await {
+                Ok(()) => Health::Healthy,
+                Err(error) => Health::Degraded { reason: error.to_string() },
             };
-            self.pending.push_back(Event::MemberDown(old.info.id.clone(), reason));
-        }
-        for (name, new) in now.members.iter().filter(|(_, new)| !new.left) {
-            let old = emitted.members.get(name).filter(|old| old.info.id == new.info.id);
-            if old.is_none_or(|old| old.info != new.info) {
-                self.pending.push_back(Event::MemberUp(new.info.clone()));
-            }
-            if new.info.id != self.me {
-                let nothing = BTreeMap::new();
-                let changes = owned(old.map_or(&nothing, |old| &old.owned), &new.owned);
-                self.emit_owned(&new.info.id, changes);
+            if health != self.health {
+                self.health = health.clone();
+                return Event::Health(health);
             }
         }
-        let is_new = |(key, record): &(&Key, &Record)| emitted.records.get(*key) != Some(*record);
-        let records = now.records.iter().filter(is_new);
-        let records: Vec<_> = records.map(|(key, record)| (key.clone(), record.clone())).collect();
-        if !records.is_empty() {
-            self.pending.push_back(Event::Shared(records));
+    }
+
+    async fn read_log(&mut self) -> Result<()> {
+        let Table { store, scope } = &self.lease.table;
+        let entries = store.log(scope, self.position).await?;
+
+        for entry in entries {
+            if entry.revision != self.position + 1 {
+                return self.read_snapshot().await;
+            }
+            self.queue(decode(&entry.value)?);
+            self.position = entry.revision;
         }
-        if is_snapshot {
+        Ok(())
+    }
+
+    async fn read_snapshot(&mut self) -> Result<()> {
+        let Table { store, scope } = &self.lease.table;
+        let (revision, rows) = store.list(scope, "").await?;
+
+        // The keys are sorted, so every member precedes its owned records.
+        let mut changes = Vec::new();
+        for (key, row) in rows {
+            if key.starts_with(MEMBERS) {
+                changes.push(Change::Up(decode(&row.value)?));
+            } else if key.starts_with(OWNED) {
+                let (owner, update) = decode(&row.value)?;
+                changes.push(Change::Owned(owner, vec![update]));
+            } else if let Some(key) = key.strip_prefix(RECORDS) {
+                changes.push(Change::Shared(Key::new(key), decode(&row.value)?));
+            }
+        }
+
+        self.position = revision;
+        self.pending.push_back(Event::Reset { rolled_back: false });
+        if changes.iter().any(|it| matches!(it, Change::Up(info) if info.id == self.lease.me)) {
+            self.queue(changes);
             self.pending.push_back(Event::Synced);
+        } else {
+            self.pending.push_back(Event::Evicted);
         }
-        self.emitted = Some(now);
+        Ok(())
     }
 
-    fn emit_owned(&mut self, member: &MemberId, changes: Vec<OwnedUpdate>) {
-        if !changes.is_empty() {
-            self.pending.push_back(Event::Owned(member.clone(), changes));
+    fn queue(&mut self, changes: Vec<Change>) {
+        let me = &self.lease.me;
+        for change in changes {
+            self.pending.push_back(match change {
+                Change::Owned(id, _) | Change::Down(id, DownReason::Left) if id == *me => continue,
+                Change::Down(id, _) if id == *me => Event::Evicted,
+                Change::Down(id, reason) => Event::MemberDown(id, reason),
+                Change::Up(info) => Event::MemberUp(info),
+                Change::Owned(id, updates) => Event::Owned(id, updates),
+                Change::Shared(key, record) => Event::Shared(vec![(key, record)]),
+                Change::Collected(key) => Event::SharedGone(vec![key]),
+                Change::ClaimFree(key) => Event::ClaimFree(vec![key]),
+            });
         }
     }
-}
-
-fn owned(old: &BTreeMap<Key, Bytes>, new: &BTreeMap<Key, Bytes>) -> Vec<OwnedUpdate> {
-    let gone = old.keys().filter(|key| !new.contains_key(*key));
-    let gone = gone.map(|key| OwnedUpdate { key: key.clone(), value: None });
-    let set = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));
-    let set = set.map(|(key, value)| OwnedUpdate { key: key.clone(), value: Some(value.clone()) });
-    gone.chain(set).collect()
 }

@@ -1,77 +1,101 @@
-//! A custom backend whose members coordinate through a shared directory.
+//! A custom backend on a database file, with claims, calls, exact snapshots and its own URL scheme.
 //!
-//! `directory.rs` implements the `Membership` trait. Members can be in one process, as here, or in
-//! several processes on one machine.
+//! `store.rs` defines four requests, and `sqlite.rs` implements them. The rest works on any database that has them. Members
+//! can be in one process, as here, or in several processes on one machine.
+//!
+//! The backend reads snapshots in one piece, and does not detect data loss. If the file is deleted or restored, fencing tokens
+//! repeat. `pogo-conformance/README.md` describes how to prevent that.
 //!
 //! ```console
-//! $ cargo run -p pogo-examples --example custom_backend
+//! $ cargo run -p pogo-examples --features sqlite --example custom_backend
 //! ```
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
 
-mod directory;
 mod feed;
-mod files;
+mod lease;
+mod membership;
+mod requests;
+mod sqlite;
+mod store;
+mod table;
+mod url;
 
-use std::{error::Error, path::Path, sync::Arc, time::Duration};
+use std::{error::Error, path::Path, time::Duration};
 
-use pogo::{ChildInfo, Status, prelude::*};
-use tokio::time::timeout;
+use pogo::{backend::SupervisorOver, prelude::*};
 
-use self::directory::Directory;
+use self::url::WithSqlite;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+type Member = SupervisorOver<WithSqlite>;
 
-async fn member(name: &str, path: &Path) -> Result<Supervisor, Box<dyn Error>> {
-    let supervisor = Supervisor::builder("example")
-        .membership(Arc::new(Directory::new(path)))
-        .name(name)
-        .kind_fn("keeper", |(): (), cx: ChildContext| async move {
-            println!("  {} runs on {}", cx.id(), cx.member());
-            cx.stopping().await;
-            Ok(())
-        })
-        .start()
-        .await?;
-    supervisor.ready().await?;
-    Ok(supervisor)
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+struct Counter;
+
+impl Child for Counter {
+    const KIND: &'static str = "counter";
+    type Args = ();
+    type State = u64;
+
+    async fn run(&self, (): (), cx: ChildContext<u64>) -> Exit {
+        let token = cx.token().ok_or("the strict child has no fencing token")?;
+        let mut count = cx.inherited()?.unwrap_or(0);
+        println!("  {} has token {token}, and runs on {}", cx.id(), cx.member());
+        cx.ready();
+
+        while let Some((add, reply)) = cx.next_request::<Self>().await {
+            count += add;
+            cx.checkpoint(&count).await?;
+            reply.send(count);
+        }
+        Ok(())
+    }
+}
+
+impl Callable for Counter {
+    type Request = u64;
+    type Reply = u64;
+}
+
+async fn member(name: &str, file: &Path) -> Result<Member, Box<dyn Error>> {
+    let url = format!("sqlite://?file={}&name={name}&calls=127.0.0.1:0", file.display());
+    let builder = Member::builder("example").backend(url).exclusivity(Exclusivity::Strict);
+
+    let member = builder.kind(Counter).start().await?;
+    member.ready().await?;
+    Ok(member)
+}
+
+async fn increment_all(caller: &Member, ids: &[ChildId]) -> Result<Vec<u64>, Box<dyn Error>> {
+    let mut counts = Vec::new();
+    for id in ids {
+        caller.wait_running(id, TIMEOUT).await?;
+        counts.push(caller.child_ref::<Counter>(id.clone()).call(&1).await?);
+    }
+    Ok(counts)
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
-    let left = member("left", directory.path()).await?;
-    let right = member("right", directory.path()).await?;
+    let file = directory.path().join("pogo.db");
+    let left = member("left", &file).await?;
+    let right = member("right", &file).await?;
 
-    println!("two members share {}", directory.path().display());
+    println!("two members share {}", file.display());
     let mut ids = Vec::new();
-    for n in 1..=6 {
-        let id: ChildId = format!("keeper/{n}").parse()?;
-        ids.push(id.clone());
-        left.start_child(ChildSpec::of_kind(id, "keeper".parse()?, Args::new(&())?)).await?;
+    for number in 1..=6 {
+        let spec = ChildSpec::new::<Counter>(&number.to_string(), &())?;
+        ids.push(spec.id.clone());
+        left.start_child(spec).await?;
     }
-    for id in &ids {
-        let (seen_left, seen_right) =
-            tokio::try_join!(left.wait_running(id, TIMEOUT), right.wait_running(id, TIMEOUT))?;
-        if seen_left.member != seen_right.member {
-            return Err(format!("{id}: the members disagree on where it runs").into());
-        }
-    }
+    println!("left calls every counter: {:?}", increment_all(&left, &ids).await?);
+    println!("right calls every counter: {:?}", increment_all(&right, &ids).await?);
 
     println!("one member leaves, and the other takes over its children");
-    left.shutdown().await;
-    for id in &ids {
-        let mut child = right.watch(id).await?;
-        while !child.latest().is_some_and(|child| runs_on("right", &child)) {
-            if !timeout(TIMEOUT, child.changed()).await? {
-                return Err("the supervisor has stopped".into());
-            }
-        }
-    }
+    left.leave().await;
+    println!("right calls every counter: {:?}", increment_all(&right, &ids).await?);
     right.shutdown().await;
     Ok(())
-}
-
-fn runs_on(name: &str, child: &ChildInfo) -> bool {
-    child.status == Status::Running && child.member.as_ref().is_some_and(|m| m.as_str() == name)
 }

@@ -4,14 +4,14 @@
 //! members share this process, and the writer moves from one to the other:
 //!
 //! ```console
-//! $ cargo run -p pogo-examples --example strict_singleton
+//! $ cargo run -p pogo-examples --features sqlite --example strict_singleton
 //! ```
 //!
 //! With arguments, each process runs one member. Pause the writer's process (`kill -STOP`) for
 //! longer than its lease, then resume it. The database rejects its next write.
 //!
 //! ```console
-//! $ cargo run -p pogo-examples --example strict_singleton -- 'etcd://127.0.0.1:2379/example?new=yes' ash ledger.db
+//! $ cargo run -p pogo-examples --features sqlite,etcd --example strict_singleton -- 'etcd://127.0.0.1:2379/example?new=yes' ash ledger.db
 //! ```
 
 #![expect(clippy::print_stdout, reason = "an example shows what happens")]
@@ -38,6 +38,8 @@ use tokio::{
 use self::ledger::{Ledger, Written};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// After a power failure, the store may need much longer to start than its members.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Writes an entry every 20 ms.
@@ -129,23 +131,27 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-async fn member(url: &str, name: &str, database: &Path) -> Result<Supervisor, Box<dyn Error>> {
-    let member = Supervisor::builder("singleton")
+fn builder(url: &str, name: &str, database: &Path) -> pogo::Builder {
+    Supervisor::builder("singleton")
         .backend(url)
         .name(name)
+        .join_timeout(JOIN_TIMEOUT)
         .exclusivity(Exclusivity::Strict)
         .kind(Writer { database: database.to_owned() })
-        .start()
-        .await?;
+}
+
+async fn start(builder: pogo::Builder) -> Result<Supervisor, Box<dyn Error>> {
+    let member = builder.start().await?;
     member.ready().await?;
     Ok(member)
 }
 
 /// Runs one member until it is asked to stop.
 async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dyn Error>> {
-    let member = member(url, name, database).await?;
+    // Unlike `start_child`, `children` retries while the store is slow or unavailable.
+    let writer = ChildSpec::new::<Writer>("one", &())?;
+    let member = start(builder(url, name, database).children([writer])).await?;
     println!("{name} takes part");
-    member.start_child(ChildSpec::new::<Writer>("one", &())?).await?;
     member.run_until_shutdown().await?;
     Ok(())
 }
@@ -166,8 +172,8 @@ async fn wait_for_entry(database: &Path, token: FencingToken) -> Result<(), Box<
 async fn both_in_one_process() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let database = directory.path().join("ledger.db");
-    let ash = member("memory://singleton", "ash", &database).await?;
-    let birch = member("memory://singleton", "birch", &database).await?;
+    let ash = start(builder("memory://singleton", "ash", &database)).await?;
+    let birch = start(builder("memory://singleton", "birch", &database)).await?;
     ash.start_child(ChildSpec::new::<Writer>("one", &())?).await?;
     let id = ChildId::new("writer/one")?;
 

@@ -1,52 +1,34 @@
-//! A stand-in for your database and its connection pool. It keeps its data in a directory.
+//! What the service needs from its database.
 
-use std::{
-    fs::{self, File},
-    io,
-    path::PathBuf,
-};
+use pogo::{ChildContext, ChildError};
+use serde::{Serialize, de::DeserializeOwned};
 
-use serde::Deserialize;
-use tokio::sync::Semaphore;
+pub(crate) type Result<T> = std::result::Result<T, ChildError>;
 
-const CONNECTIONS: usize = 4;
+/// This trait only lets the example run without a server too. Your service can use its pool directly.
+pub(crate) trait Database: Clone + Send + Sync + 'static {
+    /// The state that Pogo stores for a worker.
+    type State: Serialize + DeserializeOwned + Send + 'static;
+    /// The right to process one tenant's events.
+    type Subscription: Send + Sync;
 
-/// The tenants, and a number that increases with each change to them. Read both in one transaction.
-#[derive(Deserialize)]
-pub(crate) struct TenantList {
-    pub(crate) revision: u64,
-    pub(crate) tenants: Vec<String>,
-}
+    fn tenants(self) -> impl Future<Output = Result<Vec<String>>> + Send;
 
-pub(crate) struct Pool {
-    directory: PathBuf,
-    connections: Semaphore,
-}
+    /// Returns a tenant's setting: the most events to process at once.
+    fn batch(&self, tenant: &str) -> impl Future<Output = Result<i64>> + Send;
 
-impl Pool {
-    pub(crate) fn new(directory: impl Into<PathBuf>) -> Self {
-        Self { directory: directory.into(), connections: Semaphore::new(CONNECTIONS) }
-    }
+    /// Makes this worker the tenant's only consumer. Also returns the stored offset.
+    fn subscribe(
+        &self,
+        tenant: &str,
+        cx: &ChildContext<Self::State>,
+    ) -> impl Future<Output = Result<(Self::Subscription, i64)>> + Send;
 
-    pub(crate) async fn tenants(&self) -> io::Result<TenantList> {
-        let _connection = self.connections.acquire().await;
-        Ok(serde_json::from_slice(&fs::read(self.directory.join("tenants.json"))?)?)
-    }
-
-    /// Subscribes to a tenant's events until the result is dropped. Like a replication slot, this allows only one consumer.
-    pub(crate) fn subscribe(&self, tenant: &str) -> io::Result<File> {
-        let slots = self.directory.join("slots");
-        fs::create_dir_all(&slots)?;
-        let slot = File::create(slots.join(tenant.replace('/', "%2F")))?;
-        slot.try_lock().map_err(|error| {
-            io::Error::other(format!("{tenant} already has a consumer: {error}"))
-        })?;
-        Ok(slot)
-    }
-
-    /// Processes `count` events, and returns the next offset.
-    pub(crate) async fn process(&self, offset: u64, count: u64) -> u64 {
-        let _connection = self.connections.acquire().await;
-        offset.saturating_add(count)
-    }
+    /// Processes up to `batch` events after `offset`. Stores and returns the new offset.
+    fn process(
+        &self,
+        subscription: &Self::Subscription,
+        offset: i64,
+        batch: i64,
+    ) -> impl Future<Output = Result<i64>> + Send;
 }

@@ -1,19 +1,32 @@
-//! An axum service that runs one worker for each tenant, and never two, on any backend.
+//! An axum service that runs one worker for each tenant in PostgreSQL, and never two, on any backend.
 //!
 //! ```text
-//! echo '{"revision": 1, "tenants": ["acme", "globex"]}' > tenants.json
-//! cargo run -p pogo-examples --example tenants -- 'gossip://127.0.0.1:7946?quorum=1'
+//! DB=postgres://shop@127.0.0.1/shop
+//! cargo run -p pogo-examples --features http,sqlx,postgres --example tenants -- "$DB?new=yes&lossless=yes&calls=auto" $DB
+//! psql $DB -c "INSERT INTO tenants VALUES ('acme'); INSERT INTO events VALUES ('acme', 1, 250)"
 //! curl 127.0.0.1:3000/tenants/acme
 //! ```
 //!
-//! A number after the URL adds a field to the workers' arguments, as a later release would. `LISTEN` sets the HTTP
+//! The first URL is Pogo's backend, and the second is the service's database. Without the second, it reads a file:
+//!
+//! ```text
+//! echo '{"tenants": ["acme", "globex"], "batch": 1}' > tenants.json
+//! cargo run -p pogo-examples --features http,sqlx --example tenants -- 'gossip://127.0.0.1:7946?quorum=1'
+//! ```
+//!
+//! Put a password into `PGPASSWORD`. For TLS to the service's database, enable a TLS feature of sqlx. `LISTEN` sets the HTTP
 //! address. The dashboard and the probes are below `/pogo`, and `POGO_HTTP_TOKEN` protects the dashboard.
 
 mod database;
+mod files;
+mod postgres;
 mod service;
 mod worker;
 
 #[tokio::main]
-async fn main() -> Result<(), service::Failure> {
-    service::run().await
+async fn main() -> pogo::Exit {
+    match std::env::args().nth(2) {
+        Some(url) => service::run(postgres::connect(&url).await?).await,
+        None => service::run(files::Files { directory: ".".into() }).await,
+    }
 }

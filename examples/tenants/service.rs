@@ -1,6 +1,6 @@
 //! Joins the cluster, follows the list of tenants, serves HTTP and shuts down.
 
-use std::{env, error::Error, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{env, io, net::SocketAddr, time::Duration};
 
 use axum::{
     Json, Router,
@@ -13,41 +13,36 @@ use pogo::{
     http::{Settings, Token},
     prelude::*,
 };
-use tokio::{
-    net::TcpListener,
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use tokio::{net::TcpListener, sync::oneshot, time::timeout};
 
 use crate::{
-    database::Pool,
-    worker::{Config, Report, Worker},
+    database::Database,
+    worker::{Report, Worker},
 };
 
-pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) async fn run() -> Result<(), Failure> {
+pub(crate) async fn run<D: Database>(database: D) -> Exit {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     let url = env::args().nth(1).ok_or("give a backend URL, such as memory://tenants")?;
-    let batch = env::args().nth(2).map(|it| it.parse()).transpose()?;
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
     let mut settings = Settings::default();
     settings.tokens.all = Token::find(None)?;
 
-    let pool = Arc::new(Pool::new("."));
+    // For workers that answer no calls, `tasks_from` replaces `kind` and `declare_from`.
     let member = Supervisor::builder("tenants")
         .backend(url)
         .exclusivity(Exclusivity::Singleton)
-        .kind(Worker { pool: Arc::clone(&pool) })
+        .kind(Worker { database: database.clone() })
+        .declare_from(Worker::<D>::KIND, POLL_INTERVAL, move || database.clone().tenants())
         .start()
         .await?;
     let shutdown = member.shutdown_requested();
-    let follower = tokio::spawn(follow_tenants(member.clone(), pool, batch));
 
     // The readiness probe is `/pogo/readyz/rollout`.
     let app = Router::new()
-        .route("/tenants/{name}", get(report))
+        .route("/tenants/{name}", get(report::<D>))
         .nest_service("/pogo", pogo::http::router(&member, settings))
         .with_state(member.clone())
         .into_make_service_with_connect_info::<SocketAddr>();
@@ -56,7 +51,6 @@ pub(crate) async fn run() -> Result<(), Failure> {
     let server = tokio::spawn(server.into_future());
 
     shutdown.await?;
-    follower.abort();
     // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
     drop(accepting);
     drop(timeout(Duration::from_secs(5), server).await);
@@ -64,38 +58,15 @@ pub(crate) async fn run() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Every member runs this loop. The workers keep running while the database is unreachable.
-async fn follow_tenants(member: Supervisor, pool: Arc<Pool>, batch: Option<u64>) {
-    loop {
-        if let Err(error) = apply_tenants(&member, &pool, batch).await {
-            tracing::warn!(%error, "cannot apply tenants.json; retrying");
-        }
-        sleep(Duration::from_secs(2)).await;
-    }
-}
-
-async fn apply_tenants(
-    member: &Supervisor,
-    pool: &Pool,
-    batch: Option<u64>,
-) -> Result<(), Failure> {
-    let list = pool.tenants().await?;
-    let mut workers = Vec::new();
-    for tenant in list.tenants {
-        workers.push(ChildSpec::new::<Worker>(tenant.clone(), &Config { tenant, batch })?);
-    }
-    member.apply_set("tenants", list.revision, workers).await?;
-    Ok(())
-}
-
 /// Calls a tenant's worker, on whichever member it runs.
-async fn report(
+async fn report<D: Database>(
     member: State<Supervisor>,
     Path(name): Path<String>,
 ) -> Result<Json<Report>, (StatusCode, String)> {
     let not_found = || (StatusCode::NOT_FOUND, "no such tenant\n".to_owned());
-    let Ok(id) = format!("{}/{name}", Worker::KIND).parse() else { return Err(not_found()) };
-    match member.child_ref::<Worker>(id).call(&()).await {
+    let Ok(worker) = member.named::<Worker<D>>(name) else { return Err(not_found()) };
+
+    match worker.call(&()).await {
         Ok(report) => Ok(Json(report)),
         Err(CallError::NotFound { .. }) => Err(not_found()),
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))),

@@ -1,69 +1,70 @@
 //! The worker of one tenant.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use pogo::prelude::*;
 use serde::{Deserialize, Serialize};
-use tokio::time::interval;
+use tokio::time::{Instant, sleep_until};
 
-use crate::database::Pool;
+use crate::database::Database;
 
-/// All workers of a member share this value.
-pub(crate) struct Worker {
-    pub(crate) pool: Arc<Pool>,
-}
+const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_secs(1);
+/// The worker restarts if a batch takes longer, for example on a dead connection.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(30);
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Config {
-    pub(crate) tenant: String,
-    /// A field from a later release. It is optional, so that both releases can run every worker.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) batch: Option<u64>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Progress {
-    offset: u64,
+/// All workers of a member share this value, and thus one connection pool.
+pub(crate) struct Worker<D> {
+    pub(crate) database: D,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     member: String,
-    batch: u64,
+    batch: i64,
     /// The offset at which this run began.
-    resumed_at: u64,
-    offset: u64,
+    resumed_at: i64,
+    offset: i64,
 }
 
-impl Callable for Worker {
+impl<D: Database> Callable for Worker<D> {
     type Request = ();
     type Reply = Report;
 }
 
-impl Child for Worker {
+impl<D: Database> Child for Worker<D> {
     const KIND: &'static str = "worker";
-    type Args = Config;
-    type State = Progress;
+    /// The tenant's name. Its settings are not arguments, because a change of those restarts the worker.
+    type Args = String;
+    type State = D::State;
 
-    async fn run(&self, args: Config, cx: ChildContext<Progress>) -> Exit {
-        // If a release cannot decode the state, this error returns the worker to an older member.
-        let mut progress = cx.inherited()?.unwrap_or_default();
-        let _subscription = self.pool.subscribe(&args.tenant)?;
-        let resumed_at = progress.offset;
-        let batch = args.batch.unwrap_or(1);
-        let mut tick = interval(Duration::from_secs(1));
+    async fn run(&self, args: String, cx: ChildContext<D::State>) -> Exit {
+        let tenant = args.as_str();
+        let (subscription, resumed_at) = self.database.subscribe(tenant, &cx).await?;
+        let watchdog = cx.watchdog(WATCHDOG_INTERVAL);
         cx.ready();
+
+        let mut offset = resumed_at;
+        let mut batch = 0;
         loop {
-            tokio::select! {
-                _ = tick.tick() => {
-                    // After a crash, the successor repeats the events since the last checkpoint.
-                    progress.offset = self.pool.process(progress.offset, batch).await;
-                    cx.checkpoint(&progress).await?;
+            match self.database.batch(tenant).await {
+                Ok(latest) => batch = latest,
+                Err(error) => {
+                    tracing::warn!(%error, "cannot read the settings, so they stay as they are");
                 }
-                request = cx.next_request::<Self>() => {
-                    let Some(((), reply)) = request else { return Ok(()) };
-                    reply.send(Report { member: cx.member().to_string(), batch, resumed_at, offset: progress.offset });
-                }
+            }
+
+            offset = self.database.process(&subscription, offset, batch).await?;
+            watchdog.progress();
+
+            // The worker responds to calls and stop requests between batches.
+            let next_batch = Instant::now() + PAUSE_BETWEEN_BATCHES;
+            loop {
+                let request = tokio::select! {
+                    () = sleep_until(next_batch) => break,
+                    request = cx.next_request::<Self>() => request,
+                };
+                let Some(((), reply)) = request else { return Ok(()) };
+                reply.send(Report { member: cx.member().to_string(), batch, resumed_at, offset });
             }
         }
     }
@@ -71,38 +72,39 @@ impl Child for Worker {
 
 #[cfg(test)]
 mod tests {
-    use std::{error::Error, fs};
-
     use super::*;
+    use crate::files::Files;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn worker_continues_on_another_member() -> Result<(), Box<dyn Error>> {
+    async fn worker_follows_its_settings_and_continues_on_another_member() -> Exit {
         let directory = tempfile::tempdir()?;
-        fs::write(
-            directory.path().join("tenants.json"),
-            r#"{"revision": 1, "tenants": ["acme"]}"#,
-        )?;
-        let pool = Arc::new(Pool::new(directory.path()));
+        let list = directory.path().join("tenants.json");
+        std::fs::write(&list, r#"{"tenants": ["acme"]}"#)?;
+        let files = Files { directory: directory.path().into() };
         let join = |name| {
             let member = Supervisor::builder("tenants").backend("memory://tenants").name(name);
             member
                 .exclusivity(Exclusivity::Singleton)
-                .kind(Worker { pool: Arc::clone(&pool) })
+                .kind(Worker { database: files.clone() })
                 .start()
         };
+
         let first = join("first").await?;
-        let list = pool.tenants().await?;
-        let spec = ChildSpec::new::<Worker>(
-            "acme",
-            &Config { tenant: list.tenants[0].clone(), batch: None },
-        )?;
-        first.apply_set("tenants", list.revision, [spec.clone()]).await?;
-        while first.child_ref::<Worker>(spec.id.clone()).call(&()).await?.offset == 0 {}
+        for tenant in files.clone().tenants().await? {
+            first.start_child(ChildSpec::new::<Worker<Files>>(&tenant, &tenant)?).await?;
+        }
+        let worker = first.named::<Worker<Files>>("acme")?;
+        assert_eq!(worker.call(&()).await?.batch, 1);
+
+        std::fs::write(&list, r#"{"tenants": ["acme"], "batch": 5}"#)?;
+        while worker.call(&()).await?.batch != 5 {}
+        assert_eq!(worker.call(&()).await?.resumed_at, 0, "the worker has restarted");
 
         let second = join("second").await?;
         second.ready().await?;
         first.leave().await;
-        let report = second.child_ref::<Worker>(spec.id).call(&()).await?;
+
+        let report = second.named::<Worker<Files>>("acme")?.call(&()).await?;
         assert_eq!(report.member, "second");
         assert!(report.resumed_at > 0);
         Ok(())

@@ -5,13 +5,9 @@
 mod conformance;
 #[path = "../tenants/database.rs"]
 mod database;
-#[path = "../custom_backend/directory.rs"]
-mod directory;
 #[path = "../webhooks/endpoint.rs"]
 mod endpoint;
-#[path = "../custom_backend/feed.rs"]
-mod feed;
-#[path = "../custom_backend/files.rs"]
+#[path = "../tenants/files.rs"]
 mod files;
 mod tutorial;
 #[path = "../tenants/worker.rs"]
@@ -63,6 +59,7 @@ fn custom_backend_keeps_children_when_a_member_leaves() {
     let on = |member: &str| output.lines().filter(|line| line.ends_with(member)).count();
     assert_eq!(on("runs on right"), 6, "all children should end up on `right`: {output}");
     assert!(on("runs on left") > 0, "{output}");
+    assert!(output.contains("[3, 3, 3, 3, 3, 3]"), "each call should count once: {output}");
 }
 
 #[test]
@@ -77,4 +74,40 @@ fn webhooks_arrive_in_order_after_a_retry() {
     let output = run("webhooks");
     let attempts: Vec<_> = output.lines().filter_map(|it| it.rsplit(": ").next()).collect();
     assert_eq!(attempts, ["ordered 503", "ordered 200", "paid 200", "shipped 200"]);
+}
+
+#[test]
+fn manual_shows_each_job_as_a_program_of_at_most_25_lines() {
+    let page = include_str!("../../docs/library/jobs.md");
+    for source in [
+        include_str!("../jobs/singleton.rs"),
+        include_str!("../jobs/tasks_from.rs"),
+        include_str!("../jobs/cron.rs"),
+    ] {
+        let (_header, program) = source.split_once("\n\n").expect("a header");
+        assert!(page.contains(program) && program.lines().count() <= 25, "{program}");
+    }
+}
+
+#[test]
+fn tenant_guide_shows_the_tested_sql() {
+    let page = include_str!("../../docs/library/tenants.md");
+    let (_, rest) = page.split_once("```sql\n").expect("an SQL block");
+    let (sql, _) = rest.split_once(";\n```").expect("the end of the block");
+
+    for statement in sql.split(";\n\n") {
+        assert!(include_str!("../tenants/postgres.rs").contains(statement), "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn singleton_workers_from_a_list_need_a_quorum_at_the_start() {
+    let load = || async { std::io::Result::Ok(vec![1]) };
+    let builder = pogo::Supervisor::builder("shop")
+        .backend("gossip://127.0.0.1:0")
+        .declare_from("feed", std::time::Duration::from_secs(1), load)
+        .configure("feed", |spec| spec.exclusivity(pogo::Exclusivity::Singleton));
+
+    let error = builder.start().await.unwrap_err();
+    assert!(matches!(error, pogo::StartError::SingletonNeedsQuorum { .. }), "{error}");
 }

@@ -1,6 +1,6 @@
 # Saves a daily snapshot of the service in store.yaml or gossip.yaml. Build the image pogo:local with scripts/image.sh.
 # Each job writes its own file. Copy the files out of the cluster, and delete the old ones.
-# Needs Kubernetes 1.31 or newer. This file is checked against Kubernetes' schemas, but no live cluster has run it.
+# Needs Kubernetes 1.31 or newer.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -26,7 +26,13 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           enableServiceLinks: false
-          securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 65534
+            runAsGroup: 65534
+            fsGroup: 65534
+            # Otherwise each mount makes the existing snapshots readable by the group.
+            fsGroupChangePolicy: OnRootMismatch
           containers:
             - name: backup
               image: pogo:local

@@ -1,12 +1,11 @@
 # A service that embeds Pogo, without a store. Three voters run the workers, and any number of non-voters call them.
-# Needs Kubernetes 1.31 or newer. This file is checked against Kubernetes' schemas, but no live cluster has run it.
+# Needs Kubernetes 1.31 or newer.
 # Replace the image tenants:local with that of your service, and create its secret:
 #
 #     pogo keygen --out pogo.key
 #     kubectl create secret generic tenants --from-file=key=pogo.key --from-literal=token="$(openssl rand -hex 24)"
 #
-# Update the voters first, because only they can detect a release that cannot run the workers. To roll back a halted
-# StatefulSet, run `kubectl rollout undo`, and then delete its unready pod.
+# Update the voters first, with update-voters.sh, because only they can detect a release that cannot run the workers.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,8 +57,11 @@ metadata:
 spec:
   serviceName: tenants-voters
   replicas: 3
-  # Start all voters together, including after a full outage. Updates still roll one pod at a time.
+  # Start all voters together, including after a full outage.
   podManagementPolicy: Parallel
+  # A changed template reaches no pod until update-voters.sh lowers the partition. Keep it equal to `replicas`.
+  updateStrategy:
+    rollingUpdate: {partition: 3}
   selector:
     matchLabels: {app: tenants, role: voter}
   template:
@@ -70,7 +72,13 @@ spec:
       terminationGracePeriodSeconds: 50
       automountServiceAccountToken: false
       enableServiceLinks: false
-      securityContext: {runAsNonRoot: true, runAsUser: 65534, runAsGroup: 65534, fsGroup: 65534}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65534
+        runAsGroup: 65534
+        fsGroup: 65534
+        # Otherwise each mount makes the existing files readable by the group.
+        fsGroupChangePolicy: OnRootMismatch
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -81,7 +89,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&data=/data"]
+          args: ["gossip://0.0.0.0:7946?seeds=tenants-voters&key=/run/pogo/key&quorum=2&data=/data&form=never"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN

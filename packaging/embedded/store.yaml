@@ -1,12 +1,12 @@
-# A service that embeds Pogo, on a store. Every pod runs workers, so the Deployment can scale freely.
-# Needs Kubernetes 1.31 or newer. This file is checked against Kubernetes' schemas, but no live cluster has run it.
+# A service that embeds Pogo, on PostgreSQL. Every pod runs workers, so the Deployment can scale freely.
+# Needs Kubernetes 1.31 or newer.
 # Replace the image tenants:local with that of your service, and create its secret:
 #
-#     pogo keygen --out pogo.key
-#     kubectl create secret generic tenants --from-file=key=pogo.key --from-literal=token="$(openssl rand -hex 24)" \
+#     kubectl create secret generic tenants --from-literal=token="$(openssl rand -hex 24)" \
 #         --from-file=ca.pem --from-file=password=password.txt
 #
-# Add new=yes to the URL for the first start only.
+# Before the first start, run the SQL that `pogo schema --cluster pogo` prints. Keep lossless=yes only if no failover of
+# your database loses a commit. For etcd or Redis, change the URL, and add new=yes for the first start only.
 apiVersion: v1
 kind: Service
 metadata:
@@ -58,7 +58,7 @@ spec:
         - name: tenants
           image: tenants:local
           # The member's name defaults to the pod's name.
-          args: ["etcds://etcd/tenants?ca=/run/pogo/ca.pem&user=tenants&password_file=/run/pogo/password&calls=0.0.0.0:7947&calls_key=/run/pogo/key"]
+          args: ["postgres://tenants@postgres/tenants?sslmode=verify-full&sslrootcert=/run/pogo/ca.pem&password_file=/run/pogo/password&lossless=yes&calls=auto"]
           env:
             - {name: LISTEN, value: "0.0.0.0:3000"}
             - name: POGO_HTTP_TOKEN

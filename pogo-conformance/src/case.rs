@@ -45,6 +45,16 @@ pub enum Need {
     Collection,
     /// The harness has this fault-injection capability.
     Means(Means),
+    /// The backend supports [`Capabilities::dumps`].
+    Dumps,
+    /// The backend supports [`Capabilities::quorum_records`].
+    QuorumRecords,
+    /// The backend supports [`Capabilities::contacts`].
+    Contacts,
+    /// The backend supports [`Capabilities::expels`].
+    Expulsion,
+    /// The backend supports [`Capabilities::rows`].
+    Rows,
 }
 
 impl fmt::Display for Need {
@@ -57,6 +67,11 @@ impl fmt::Display for Need {
             Self::OutlivesMembers => f.write_str("records that outlive all members"),
             Self::OutlivesRestart => f.write_str("records that outlive a restart of everything"),
             Self::Collection => f.write_str("garbage collection"),
+            Self::Rows => f.write_str("rows"),
+            Self::Dumps => f.write_str("dumps"),
+            Self::QuorumRecords => f.write_str("quorum reads and writes"),
+            Self::Contacts => f.write_str("peer probe results"),
+            Self::Expulsion => f.write_str("expulsion"),
             Self::Means(means) => write!(f, "a harness that can {means}"),
         }
     }
@@ -73,6 +88,11 @@ impl Need {
             Self::OutlivesMembers => promises.durability >= Durability::Server,
             Self::OutlivesRestart => promises.durability >= Durability::Disk,
             Self::Collection => promises.collects,
+            Self::Rows => promises.rows,
+            Self::Dumps => promises.dumps,
+            Self::QuorumRecords => promises.quorum_records,
+            Self::Contacts => promises.contacts,
+            Self::Expulsion => promises.expels,
             Self::Means(_) => return None,
         })
     }
@@ -89,6 +109,11 @@ pub(crate) enum Applicability {
 }
 
 impl Case {
+    /// Returns whether the case is unknown to a harness for 0.6.0, which must not fail for lack of a hook or a listed skip.
+    pub(crate) const fn is_newer_than_0_6(&self) -> bool {
+        self.number > 58
+    }
+
     pub(crate) fn applicability(
         &self,
         promises: &Capabilities,
@@ -101,6 +126,7 @@ impl Case {
         let is_beyond = |need: &Need| matches!(need, Need::Means(it) if !means.contains(it));
         match self.needs.iter().copied().find(is_beyond) {
             None => Applicability::Runnable,
+            Some(need) if self.is_newer_than_0_6() => Applicability::Skipped(need),
             Some(need) if self.needs.iter().any(|it| it.is_promised(promises).is_some()) => {
                 Applicability::Untestable(need)
             }
@@ -173,6 +199,50 @@ macro_rules! for_each_case {
             56 collection collection_spares_a_newer_record [Collection];
             57 collection collection_is_not_mistaken_for_data_loss [Collection];
             58 shared stamps_are_those_of_the_latest_writes [];
+            59 reads overwritten_record_is_read_at_once [];
+            60 reads isolated_member_cannot_read_or_write [CompareAndSet, Means(CutOff)];
+            61 dumps dump_has_every_acknowledged_record [Dumps];
+            62 dumps dump_during_writes_is_of_one_instant [Dumps];
+            63 sessions expired_session_cannot_write [Lease, Means(CutOff)];
+            64 sessions replaced_session_fails_every_request [];
+            65 sessions any_part_keeps_a_session_alive [];
+            66 sessions abandoned_join_frees_its_name [];
+            67 names race_for_a_name_has_one_winner [CompareAndSet];
+            68 names suffix_of_a_failed_member_is_reused [];
+            69 names incarnation_grows_if_the_clock_goes_back [];
+            70 replies lease_deadline_counts_from_sending [Lease, Means(DelayReplies)];
+            71 replies write_without_a_reply_is_ambiguous [Means(DelayReplies), Means(DropReplies)];
+            72 replies grant_without_a_reply_is_ambiguous [Claims, Means(DropReplies)];
+            73 tokens isolated_holder_keeps_its_claim_after_a_wipe [Claims, Lease, Means(CutOff), Means(Wipe)];
+            74 tokens isolated_holder_keeps_its_claim_after_a_restore [Claims, Lease, Means(CutOff), Means(Restore)];
+            75 tokens claim_lasts_as_long_as_its_session [Claims];
+            76 tokens claims_of_other_clusters_and_scopes_do_not_conflict [Claims];
+            77 tokens raised_epoch_applies_to_later_tokens [Claims];
+            78 calls stream_reaches_the_requested_member [Means(Calls)];
+            79 calls streams_do_not_keep_a_session_alive [Means(Calls)];
+            80 quorum only_a_majority_serves_quorum_requests [QuorumRecords, Means(CutOff)];
+            81 quorum quorum_of_one_reads_the_local_replica [QuorumRecords, Contacts, Means(CutOff)];
+            82 quorum contacts_advance_only_while_peers_respond [Contacts, Means(CutOff)];
+            83 ordering owned_batch_arrives_in_one_event [];
+            84 ordering status_does_not_overtake_owned_records [];
+            85 ordering joiner_misses_no_concurrent_write [];
+            86 shared precondition_compares_the_whole_stamp [CompareAndSet];
+            87 collection collection_has_one_outcome_for_each_record [Collection];
+            88 faults full_store_serves_reads_and_recovers [Means(Fill)];
+            89 expulsion expelled_session_is_failed_and_fenced [Expulsion];
+            90 expulsion expulsion_ends_only_the_named_session [Expulsion];
+            91 expulsion holder_of_a_claim_is_not_expelled [Expulsion, Claims];
+            92 expulsion claim_and_expulsion_never_both_succeed [Expulsion, Claims];
+            93 expulsion challenge_records_bypass_the_feed [Expulsion];
+            94 rows kind_keeps_its_first_home [Rows];
+            95 rows row_comes_back_unchanged_in_its_scope [Rows];
+            96 rows commit_requires_the_loaded_tag [Rows];
+            97 rows racing_batches_have_one_winner_for_each_row [Rows];
+            98 rows slow_insert_fails_after_a_deletion_and_its_purge [Rows];
+            99 rows holds_and_commits_end_with_their_session [Rows];
+            100 rows due_rows_are_found_in_order_with_their_tags [Rows];
+            101 rows pages_of_rows_are_ordered_and_filtered [Rows];
+            102 rows response_with_large_rows_ends_early [Rows];
         }
     };
 }
@@ -202,9 +272,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cases_are_numbered_1_to_58_and_have_unique_names() {
+    fn cases_are_numbered_1_to_102_and_have_unique_names() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
-        assert_eq!(numbers, (1..=58).collect::<Vec<u8>>());
+        assert_eq!(numbers, (1..=102).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();
         assert_eq!(names.len(), cases().len());
     }

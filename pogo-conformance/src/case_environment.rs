@@ -14,9 +14,10 @@ use std::{
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{
-        Capabilities, Join, MemberMetadata, MemberStatus, MembershipError, NameChoice, Session,
+        Capabilities, Expect, Join, MemberMetadata, MemberStatus, Membership, MembershipError,
+        NameChoice, Put, Session,
     },
-    record::{Record, Stage, Stamp, Version},
+    record::{Key, Record, Stage, Stamp, Version},
     time::{Clock, Now, Timestamp, WallTime},
 };
 use tokio::time::{Instant, sleep, timeout};
@@ -98,6 +99,24 @@ impl World {
         promised * 4 + self.slack * 10 + Duration::from_secs(10)
     }
 
+    /// Returns a delay of replies that is measurable, but that a session must survive.
+    pub(crate) fn reply_delay(&self) -> Duration {
+        let window = self.promises.lease_ttl.unwrap_or(self.promises.detection);
+        (window / 12).min(Duration::from_millis(250))
+    }
+
+    /// Awaits a request under a fault. Returns `None` after a retryable error or the backend's request timeout.
+    pub(crate) async fn attempt<T>(
+        &self,
+        request: impl Future<Output = Result<T, MembershipError>>,
+    ) -> Outcome<Option<T>> {
+        match timeout(self.promises.request_timeout, request).await {
+            Ok(Err(error)) if error.is_retryable() => Ok(None),
+            Ok(response) => Ok(Some(response?)),
+            Err(_elapsed) => Ok(None),
+        }
+    }
+
     /// Returns the current time on the clock that all members share.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now().mono
@@ -135,24 +154,35 @@ impl World {
 
     /// Joins, retrying transient errors, and waits for the first snapshot.
     pub(crate) async fn enter(&self, join: Join) -> Outcome<Member> {
-        let session = self
-            .eventually("the join succeeds", async || match self.session(join.clone()).await? {
-                Err(error) if error.is_retryable() => Ok(None),
-                joined => Ok(Some(joined?)),
-            })
-            .await?;
-        let member = Member::new(self, session);
+        let member = Member::new(self, self.retry_join(join).await?);
         member.sees("its first snapshot", |model| model.snapshots > 0).await?;
         Ok(member)
     }
 
+    /// Joins with a new boot id, and leaves the events unread.
+    pub(crate) async fn unread_session(&self, name: &str) -> Outcome<Session> {
+        self.retry_join(self.joining(name, new_boot())?).await
+    }
+
+    async fn retry_join(&self, join: Join) -> Outcome<Session> {
+        let attempt = async || match self.session(join.clone()).await? {
+            Err(error) if error.is_retryable() => Ok(None),
+            joined => Ok(Some(joined?)),
+        };
+        self.eventually("the join succeeds", attempt).await
+    }
+
+    /// Returns the backend of the process that is about to join.
+    pub(crate) async fn backend(&self, join: &Join) -> Outcome<Arc<dyn Membership>> {
+        let member = join.name.wished().clone();
+        let process = Process { cluster: join.cluster.clone(), member, boot: join.boot };
+        Ok(self.cluster.backend(&process).await?)
+    }
+
     /// Joins without reading any events. The inner error comes from the backend.
     pub(crate) async fn session(&self, join: Join) -> Outcome<Result<Session, MembershipError>> {
-        let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
-        let name = name.clone();
-        let process =
-            Process { cluster: join.cluster.clone(), member: name.clone(), boot: join.boot };
-        let backend = self.cluster.backend(&process).await?;
+        let name = join.name.wished().clone();
+        let backend = self.backend(&join).await?;
         let promises = backend.capabilities();
         ensure!(
             promises == self.promises,
@@ -297,6 +327,11 @@ pub(crate) fn record_at(hlc: u64, author: BootId, value: Option<&[u8]>) -> Recor
     let version = Version::of(hlc, author, value);
     let value = value.map(|value| value.to_vec().into());
     Record { stamp: Stamp { version, stage: Stage::Live }, value }
+}
+
+/// Creates a last-writer-wins write.
+pub(crate) fn put(key: &str, record: Record) -> Put {
+    Put { key: Key::new(key), record, expect: Expect::Newer }
 }
 
 pub(crate) fn member_name(name: &str) -> Outcome<MemberName> {

@@ -58,6 +58,10 @@ impl GroundTruth {
         }
     }
 
+    pub(crate) fn forget_grants(&self) {
+        self.facts().grants.clear();
+    }
+
     /// Records that an event received by `observer` violated an invariant.
     pub(crate) fn violation(&self, observer: &MemberId, what: &str) {
         self.facts().violations.push(format!("the feed of {observer}: {what}"));

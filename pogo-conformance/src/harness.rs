@@ -25,8 +25,8 @@ pub trait Harness: fmt::Debug + Send + Sync {
         scope: &Scope,
     ) -> Result<Box<dyn Cluster>, HarnessError>;
 
-    /// Returns the supported fault-injection capabilities. A case that needs others is skipped, or
-    /// fails if it tests a guarantee that the backend advertises.
+    /// Returns the supported fault-injection capabilities. A case that needs others is skipped. Up to
+    /// number 58, it fails instead if it tests a guarantee that the backend advertises.
     fn means(&self) -> BTreeSet<Means> {
         BTreeSet::new()
     }
@@ -157,6 +157,40 @@ pub trait Cluster: Send + Sync {
     async fn stored_bytes(&self) -> Result<u64, HarnessError> {
         Err(not_offered(Means::Measure))
     }
+
+    /// Delays everything that the store sends to the member by at least `_delay` ([`Means::DelayReplies`]). The member's requests
+    /// arrive as usual. A delay of zero ends the fault.
+    ///
+    /// # Errors
+    /// Fails if the fault cannot be injected.
+    async fn delay_replies(
+        &self,
+        _member: &MemberName,
+        _delay: Duration,
+    ) -> Result<(), HarnessError> {
+        Err(not_offered(Means::DelayReplies))
+    }
+
+    /// Starts or stops discarding everything that the store sends to the member, including delayed replies that are in transit
+    /// ([`Means::DropReplies`]). The store still executes the member's requests.
+    ///
+    /// # Errors
+    /// Fails if the fault cannot be injected or removed.
+    async fn drop_replies(
+        &self,
+        _member: &MemberName,
+        _is_dropping: bool,
+    ) -> Result<(), HarnessError> {
+        Err(not_offered(Means::DropReplies))
+    }
+
+    /// Exhausts the store's space so that it rejects new records, or frees the space again ([`Means::Fill`]).
+    ///
+    /// # Errors
+    /// Fails if the fault cannot be injected or removed.
+    async fn set_full(&self, _is_full: bool) -> Result<(), HarnessError> {
+        Err(not_offered(Means::Fill))
+    }
 }
 
 /// A process that is about to join.
@@ -193,6 +227,14 @@ pub enum Means {
     OtherWire,
     /// Measure the size of the stored data.
     Measure,
+    /// Delay the store's replies to a member.
+    DelayReplies,
+    /// Discard the store's replies to a member.
+    DropReplies,
+    /// Exhaust the store's space, and free it.
+    Fill,
+    /// Return backends from [`Cluster::backend`] that are configured for calls between members.
+    Calls,
 }
 
 impl fmt::Display for Means {
@@ -207,6 +249,10 @@ impl fmt::Display for Means {
             Self::Intruder => "connect with wrong credentials",
             Self::OtherWire => "switch encryption",
             Self::Measure => "measure what is stored",
+            Self::DelayReplies => "delay the store's replies",
+            Self::DropReplies => "discard the store's replies",
+            Self::Fill => "fill the store",
+            Self::Calls => "connect members for calls",
         })
     }
 }

@@ -8,8 +8,10 @@ mod failure;
 mod ground_truth;
 mod harness;
 mod member;
+mod member_rows;
 mod member_view;
 mod run;
+mod stepper;
 
 pub use self::{
     address::free_address,

@@ -40,8 +40,14 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(world: &World, session: Session) -> Self {
+        let model = Model::new(session.me.clone());
+        Self::with_model(world, session, model)
+    }
+
+    /// Continues a feed whose earlier events are in `model`.
+    pub(crate) fn with_model(world: &World, session: Session, model: Model) -> Self {
         let Session { me, presence, records, claims, mut events } = session;
-        let (sender, model) = watch::channel(Model::new(me.clone()));
+        let (sender, model) = watch::channel(model);
         let truth = Arc::clone(&world.truth);
         let reader = tokio::spawn({
             let truth = Arc::clone(&truth);
@@ -249,7 +255,7 @@ impl Member {
         Ok(self.bounded("release", self.claims()?.release(&keys)).await??)
     }
 
-    fn claims(&self) -> Outcome<&Arc<dyn Claims>> {
+    pub(crate) fn claims(&self) -> Outcome<&Arc<dyn Claims>> {
         self.claims.as_ref().ok_or_else(|| Failure::new("the session has no claims"))
     }
 

@@ -17,6 +17,7 @@ use crate::ground_truth::{Fate, GroundTruth};
 
 /// A member's view of the cluster, built from its events.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Model {
     me: MemberId,
     pub(crate) members: BTreeMap<BootId, MemberInfo>,
@@ -36,6 +37,8 @@ pub(crate) struct Model {
     /// The values received for each owned record, in order.
     pub(crate) history: BTreeMap<(BootId, Key), Vec<Bytes>>,
     pub(crate) evicted: bool,
+    /// The value of the latest `ReadOnly` event.
+    pub(crate) is_read_only: bool,
     /// Whether the event stream has ended.
     pub(crate) ended: bool,
     diff: ViewDiff,
@@ -59,6 +62,7 @@ impl Model {
             snapshot_entries: 0,
             history: BTreeMap::new(),
             evicted: false,
+            is_read_only: false,
             ended: false,
             diff: ViewDiff::default(),
             in_snapshot: false,
@@ -89,10 +93,10 @@ impl Model {
         matches!(self.health.last(), Some(Health::Degraded { .. }))
     }
 
-    /// Checks that a `Lost` event occurs only within a snapshot.
-    fn on_lost(&self, id: &MemberId, truth: &GroundTruth) {
-        if !self.in_snapshot {
-            truth.violation(&self.me, &format!("{id:?} was reported as Lost outside a snapshot"));
+    /// Checks that `Lost` and `StrangerLost` occur only within the first snapshot.
+    fn on_lost(&self, event: &Event, truth: &GroundTruth) {
+        if !self.in_snapshot || self.snapshots > 0 {
+            truth.violation(&self.me, &format!("{event:?} is outside the first snapshot"));
         }
     }
 
@@ -129,9 +133,13 @@ impl Model {
             Event::ClaimFree(keys) => self.freed.extend(keys),
             Event::Evicted => self.evicted = true,
             Event::Health(health) => self.health.push(health),
-            Event::Lost(id, _) => self.on_lost(&id, truth),
-            // The suite writes no state records, so it receives no summaries.
-            Event::StrangerLost | Event::ReadOnly(_) | Event::Full | Event::Quorum(_) => {}
+            Event::Lost(..) | Event::StrangerLost => self.on_lost(&event, truth),
+            Event::ReadOnly(is_read_only) => self.is_read_only = is_read_only,
+            Event::Full if !self.is_degraded() => {
+                truth.violation(&self.me, "Full does not follow a degraded Health");
+            }
+            Event::Full | Event::Quorum(_) => {}
+            // The suite writes no valid state records, so it receives no summaries.
             other => {
                 truth.violation(
                     &self.me,

@@ -145,21 +145,24 @@ fn runtime(time: Time) -> Outcome<(Runtime, bool)> {
     Ok((runtime, is_paused))
 }
 
-/// Runs the named case for [`conformance_tests!`](crate::conformance_tests). A skipped case passes.
+/// Runs the named case for [`conformance_tests!`](crate::conformance_tests). A skipped case passes, and prints the reason.
 ///
 /// # Panics
 /// Panics if the case fails or does not exist.
 #[expect(clippy::panic, reason = "a test fails by panicking")]
+#[expect(clippy::print_stdout, reason = "a test has no other way to report a skip")]
 pub fn check(harness: &dyn Harness, name: &str) {
     let Some(case) = cases().iter().find(|case| case.name == name) else {
         panic!("there is no case {name:?}");
     };
-    if let Verdict::Failed(why) = run_case(harness, case) {
-        panic!("case {case:?}: {why}");
+    match run_case(harness, case) {
+        Verdict::Passed => {}
+        skipped @ Verdict::Skipped(_) => println!("case {case:?}: {skipped}"),
+        Verdict::Failed(why) => panic!("case {case:?}: {why}"),
     }
 }
 
-/// Asserts that exactly the `expected` cases are skipped.
+/// Asserts that exactly the `expected` cases are skipped. Cases from number 59 count only if the list names one of them.
 ///
 /// # Panics
 /// Panics if the set of skipped cases differs.
@@ -169,10 +172,17 @@ pub fn check_skips(harness: &dyn Harness, expected: &[&str]) {
         runtime.block_on(async { Ok(World::new(harness, is_paused).await?.promises) })
     });
     let promises = promises.unwrap_or_else(|failure| panic!("{failure}"));
+    let lists_newer_cases =
+        cases().iter().any(|case| case.is_newer_than_0_6() && expected.contains(&case.name));
     let is_skipped = |case: &&Case| {
-        // Lists that were written for 0.1.0 do not name the garbage collection cases.
-        let is_checked = !case.needs.contains(&Need::Collection) || expected.contains(&case.name);
+        // Lists that were written before these features do not name their cases.
+        let is_optional = case
+            .needs
+            .iter()
+            .any(|it| matches!(it, Need::Collection | Need::Expulsion | Need::Rows));
+        let is_checked = !is_optional || expected.contains(&case.name);
         is_checked
+            && (lists_newer_cases || !case.is_newer_than_0_6())
             && matches!(case.applicability(&promises, &harness.means()), Applicability::Skipped(_))
     };
     let skipped: BTreeSet<&str> = cases().iter().filter(is_skipped).map(|case| case.name).collect();

@@ -35,7 +35,8 @@ impl Harness for Memory {
     }
 
     fn means(&self) -> BTreeSet<Means> {
-        [Means::CutOff, Means::Outage, Means::Wipe, Means::Restore, Means::LoseFeed].into()
+        [Means::CutOff, Means::Outage, Means::Wipe, Means::Restore, Means::LoseFeed, Means::Calls]
+            .into()
     }
 
     fn time(&self) -> Time {
@@ -100,6 +101,12 @@ mod full_capabilities {
             backend_without_claims_says_so,
             wrong_credentials_are_denied,
             works_encrypted_and_plain,
+            lease_deadline_counts_from_sending,
+            write_without_a_reply_is_ambiguous,
+            grant_without_a_reply_is_ambiguous,
+            quorum_of_one_reads_the_local_replica,
+            contacts_advance_only_while_peers_respond,
+            full_store_serves_reads_and_recovers,
         ],
     }
 }
@@ -133,6 +140,21 @@ mod minimal_with_delays {
             record_survives_a_restart_of_everything,
             wrong_credentials_are_denied,
             works_encrypted_and_plain,
+            isolated_member_cannot_read_or_write,
+            expired_session_cannot_write,
+            race_for_a_name_has_one_winner,
+            lease_deadline_counts_from_sending,
+            write_without_a_reply_is_ambiguous,
+            grant_without_a_reply_is_ambiguous,
+            isolated_holder_keeps_its_claim_after_a_wipe,
+            isolated_holder_keeps_its_claim_after_a_restore,
+            claim_lasts_as_long_as_its_session,
+            claims_of_other_clusters_and_scopes_do_not_conflict,
+            raised_epoch_applies_to_later_tokens,
+            quorum_of_one_reads_the_local_replica,
+            contacts_advance_only_while_peers_respond,
+            precondition_compares_the_whole_stamp,
+            full_store_serves_reads_and_recovers,
         ],
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     membership::TokenEpoch,
     node::{
         record_fuzz,
-        snapshot::{ClusterSnapshot, SavedChild},
+        snapshot::{ClusterSnapshot, Coverage, SavedChild},
     },
     record::{Record, Stage, Stamp, Version},
     runtime::SnapshotFile,
@@ -88,6 +88,8 @@ fn sample_snapshots() -> Option<[ClusterSnapshot; 2]> {
         sets: vec![(SetName::new("s").ok()?, record(None))],
         alarms: [("a".parse().ok()?, record(None))].into(),
         origin: None,
+        coverage: Coverage::Whole,
     };
-    Some([full.clone().select(|_, _| false), full])
+    let empty = full.clone().select(|_, _| false);
+    Some([ClusterSnapshot { origin: None, coverage: Coverage::Whole, ..empty }, full])
 }

@@ -9,6 +9,8 @@ pub mod codec;
 #[doc(hidden)]
 pub mod fuzz;
 mod history;
+#[cfg(feature = "runtime")]
+mod host;
 pub mod id;
 mod id_string;
 #[doc(hidden)]
@@ -25,12 +27,17 @@ pub mod random;
 pub mod record;
 #[cfg(feature = "runtime")]
 pub mod runtime;
+#[doc(hidden)]
+pub mod shard;
 pub mod spec;
 pub mod store;
 pub mod time;
 
 /// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::supervisor";
+/// The `tracing` target for the progress of a slow join, which the agent shows by default.
+#[cfg(feature = "runtime")]
+const JOIN_LOG: &str = "pogo::supervisor::join";
 
 // The name in 0.1.0.
 #[doc(hidden)]

@@ -219,7 +219,9 @@ impl fmt::Display for Exclusivity {
     }
 }
 
-/// The mode in which a stored singleton runs (R25). It is not part of what the user has specified, so all values are equal.
+/// The mode of a stored singleton (R25), or of an entity whose spec names none (R39).
+///
+/// It is not part of what the user has specified, so all values are equal.
 #[derive(Debug, Clone, Copy, Default, Eq)]
 pub(crate) struct Resolution(pub(crate) Option<Exclusivity>);
 
@@ -556,8 +558,18 @@ impl ChildSpec {
     /// Returns the mode in which the child runs, or `None` if that is the scope's default.
     ///
     /// If the cluster has stored this spec, the result is the mode that [`Exclusivity::Singleton`] has resolved to.
+    /// For an entity whose spec names no mode, it is the mode of its kind.
     pub fn resolved_exclusivity(&self) -> Option<Exclusivity> {
-        if self.is_singleton() { self.resolution.0.or(self.exclusivity) } else { self.exclusivity }
+        if self.needs_resolution() {
+            self.resolution.0.or(self.exclusivity)
+        } else {
+            self.exclusivity
+        }
+    }
+
+    /// Returns whether the spec leaves its mode to the cluster.
+    pub(crate) fn needs_resolution(&self) -> bool {
+        self.exclusivity.is_none() || self.is_singleton()
     }
 
     pub(crate) fn is_singleton(&self) -> bool {

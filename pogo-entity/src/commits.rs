@@ -13,7 +13,9 @@ use std::{
 
 use futures_util::future::{BoxFuture, FutureExt, OptionFuture, TryFutureExt};
 use pogo_core::{
-    runtime::{BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo},
+    runtime::{
+        BusyGuard, CheckpointError, ChildError, CommitKind, Exit, ReplyTo, internal::sharding,
+    },
     spec::limits,
 };
 use tokio::time::Instant;
@@ -322,6 +324,7 @@ impl Commits {
         };
         let guards = mem::take(&mut self.guards);
         let result = Box::pin(async move {
+            sharding::report_workload(&child, stored.workload());
             child.commit(&stored, kind).await?;
             drop(guards);
             Ok(Some(stored))

@@ -5,7 +5,10 @@ use std::{any::TypeId, fmt, sync::Arc, time::Duration};
 use pogo_core::{
     id::IdError,
     node::{Consistency, MissingState, StartChildError},
-    runtime::{Callable, Child, ChildContext, EntitySettings, Exit, Supervisor, internal},
+    runtime::{
+        Callable, Child, ChildContext, EntitySettings, Exit, Supervisor,
+        internal::{self, sharding},
+    },
     spec::{ChildSpec, SpecError},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -84,6 +87,10 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// The name of the kind. An entity is the child `KIND/name`.
     const KIND: &'static str;
 
+    /// The methods that are not private. The attribute sets this.
+    #[doc(hidden)]
+    const PUBLIC_METHODS: &'static [crate::untyped::PublicMethod] = &[];
+
     /// Whether the entity must be linearizable, or may fork to stay available.
     ///
     /// The attribute sets `Linearizable`, or `Available` with the option `available`. Without the attribute, the default lets the
@@ -98,6 +105,10 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
     /// then fails no call, and the default timeout includes the time of a failover. Otherwise an interrupted write returns
     /// its stored reply or [`Cause::Interrupted`](crate::Cause::Interrupted).
     const REPEATABLE: bool = false;
+
+    /// Whether the entities are rows in the store, so that an idle one costs the members nothing. The attribute sets this with the
+    /// option `sharded`, and describes the consequences.
+    const SHARDED: bool = false;
 
     /// How long a handler may keep running after its call has timed out. It is then cancelled, and none of its changes are stored.
     /// The default is 60 s.
@@ -175,7 +186,12 @@ pub trait Entity: Default + Serialize + DeserializeOwned + Send + Sync + 'static
         if spec.id.as_str().strip_prefix(Self::KIND) == Some("/") {
             return Err(SpecError::from(IdError::Empty { what: "the entity's name" }).into());
         }
-        EntityRef::new(member, Self::configure(spec))
+
+        let spec = Self::configure(spec);
+        if Self::SHARDED {
+            sharding::check_spec(EntitySettings::new(Self::CONSISTENCY, Self::configure), &spec)?;
+        }
+        EntityRef::new(member, spec)
     }
 }
 
@@ -195,7 +211,7 @@ impl<E: Entity> Child for EntityKind<E> {
         let settings = EntitySettings::new(E::CONSISTENCY, E::configure)
             .with_state_edits(replacement::set::<E>, replacement::restore::<E>);
         let labels = || (E::KIND, Handlers::<E>::of_entity().table.labels());
-        Some(internal::with_metric_labels(settings, labels))
+        Some(internal::with_metric_labels(sharding::with_sharding(settings, E::SHARDED), labels))
     }
 
     fn run(&self, (): (), cx: ChildContext<Stored<E>>) -> impl Future<Output = Exit> + Send {

@@ -1,6 +1,11 @@
 //! The list of an entity's handlers and effects, and the conversion of their values to and from JSON.
 
-use std::{any::Any, borrow::Borrow, fmt, panic::resume_unwind};
+use std::{
+    any::{Any, TypeId},
+    borrow::Borrow,
+    fmt,
+    panic::resume_unwind,
+};
 
 use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
@@ -98,11 +103,18 @@ pub struct Handlers<E: Entity> {
     /// The code for each entry of the table.
     pub(crate) methods: Vec<Code<E>>,
     pub(crate) effects: Vec<EffectCode<E::Shared>>,
+    /// The type in the `Ok` of each effect.
+    pub(crate) effect_results: Vec<TypeId>,
 }
 
 impl<E: Entity> Handlers<E> {
     pub(crate) fn of_entity() -> Self {
-        E::handlers(Self { table: Table::default(), methods: Vec::new(), effects: Vec::new() })
+        E::handlers(Self {
+            table: Table::default(),
+            methods: Vec::new(),
+            effects: Vec::new(),
+            effect_results: Vec::new(),
+        })
     }
 
     /// Adds a handler that changes the entity, and creates it if necessary.
@@ -165,6 +177,7 @@ impl<E: Entity> Handlers<E> {
         E::Shared: Borrow<S>,
     {
         self.table.add_effect(name, Function::of::<F>());
+        self.effect_results.push(TypeId::of::<R>());
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
                 encode_effect(function.run(shared.borrow(), decode_args(args)?, cx.id()).await)
@@ -191,6 +204,7 @@ impl<E: Entity> Handlers<E> {
         E::Shared: Borrow<S>,
     {
         self.table.add_effect(name, Function::of::<F>());
+        self.effect_results.push(TypeId::of::<R>());
         self.effects.push(Box::new(move |shared, args, cx| {
             Box::pin(async move {
                 encode_effect(function.run(shared.borrow(), decode_args(args)?, cx).await)

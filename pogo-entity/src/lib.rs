@@ -110,6 +110,8 @@ pub mod testing;
 mod time;
 mod trace;
 mod typed_calls;
+#[doc(hidden)]
+pub mod untyped;
 mod warnings;
 mod watch;
 mod wire;

@@ -41,6 +41,9 @@ pub(crate) struct ReceiverSettings {
     pub(crate) spec: Arc<ChildSpec>,
     /// Whether the kind accepts forks. Otherwise the deployment decides.
     pub(crate) is_available: bool,
+    /// Whether the message waits for the shards of the kind, instead of creating a child.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_sharded: bool,
 }
 
 /// A message, an effect or a parked result. A parked result replaces the `args` of its message or effect.

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use pogo_core::{
     id::ChildId,
     node::StartChildError,
-    runtime::{ChildRef, Supervisor},
+    runtime::{ChildRef, Supervisor, internal::sharding::expecting_shards},
     spec::ChildSpec,
 };
 use serde_json::value::to_raw_value;
@@ -47,9 +47,16 @@ impl Reference {
             let reason = format!("two of its handlers have the name {name:?}");
             return Err(StartChildError::Args { kind: spec.kind, reason });
         }
+
+        let of_entity = |it: ChildRef<AnyEntity>| {
+            expecting_shards(
+                it.of_entity(settings.consistency, spec.exclusivity),
+                settings.is_sharded,
+            )
+        };
         Ok(Arc::new(Self {
-            creating: creating.of_entity(settings.consistency, spec.exclusivity),
-            existing: existing.of_entity(settings.consistency, spec.exclusivity),
+            creating: of_entity(creating),
+            existing: of_entity(existing),
             spec: Arc::new(spec),
             table,
             client: Client::new(member, settings),
@@ -113,6 +120,7 @@ impl RawCall {
         let settings = ReceiverSettings {
             spec: Arc::clone(&self.entity.spec),
             is_available: self.entity.client.settings.consistency == Consistency::Available,
+            is_sharded: self.entity.client.settings.is_sharded,
         };
         let settings = to_raw_value(&settings).map_err(|it| Failure::misuse(it.to_string()))?;
         let to = Target::Entity { id: self.entity.id().clone(), settings: settings.into() };

@@ -2,6 +2,7 @@
 
 use std::{fmt, marker::PhantomData, ops::Not, time::Duration};
 
+use pogo_core::runtime::internal::sharding::Workload;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::value::RawValue;
 
@@ -130,6 +131,16 @@ impl Contents {
             self.last_expiry().filter(|it| *it > now())
         } else {
             None
+        }
+    }
+
+    pub(crate) fn workload(&self) -> Workload {
+        if !self.outbox.is_empty() {
+            Workload::Outbox
+        } else if self.state.is_none() && self.inbox.is_empty() {
+            Workload::Cleanup
+        } else {
+            Workload::None
         }
     }
 

@@ -74,6 +74,8 @@ pub enum Signal {
     AcceptsCompression,
     /// The sender is alive, although bulk data may be delaying its other messages.
     Heartbeat,
+    /// The sender has restored a snapshot, and ignores the receiver because its records are from before that (R42).
+    Refused,
 }
 
 impl Signal {
@@ -81,6 +83,7 @@ impl Signal {
         match self {
             Self::AcceptsCompression => u64::MAX,
             Self::Heartbeat => u64::MAX - 1,
+            Self::Refused => u64::MAX - 2,
         }
     }
 
@@ -115,6 +118,19 @@ impl<A> Message<A> {
     /// Returns whether this is the no-op that a link's reader delivers while a frame is incomplete.
     pub(crate) const fn is_partial_frame(&self) -> bool {
         matches!(self, Self::OwnedAck(0))
+    }
+
+    /// Returns the shared records that this message carries.
+    pub(crate) fn shared_records(&self) -> &[(ScopedKey, Record)] {
+        if let Self::Put { records, .. }
+        | Self::Sync(
+            SyncMessage::Records { records, .. } | SyncMessage::Page { records, .. },
+        ) = self
+        {
+            records
+        } else {
+            &[]
+        }
     }
 
     /// Returns whether this message continues a multipart delta.

@@ -14,6 +14,7 @@ import { duration, make, natural, number, setText, stateElement, STATES } from "
  * @typedef {object} Kind
  * @property {string} kind
  * @property {boolean} is_entity
+ * @property {boolean} [is_sharded]
  * @property {number} running
  * @property {number} idle
  * @property {number} other
@@ -146,7 +147,7 @@ class KindView {
   /** @param {Kind} kind */
   draw(kind) {
     for (const { name, value, element } of this.counts) {
-      setText(value, number(kind[name]));
+      setText(value, kind.is_sharded ? "–" : number(kind[name]));
       element.hidden = kind[name] === 0 && name !== "running" && !(name === "idle" && kind.is_entity);
     }
     if (!this.traffic) return;

@@ -28,12 +28,14 @@ pub mod words {
 mod auth;
 mod dashboard;
 mod deploys;
+mod entity_routes;
 mod error;
 mod interface;
 mod limits;
 mod member_stream;
 mod output;
 mod quorum_status;
+mod restore_status;
 mod routes;
 mod server;
 
@@ -41,6 +43,7 @@ mod server;
 pub use self::server::tls::{Certificates, TlsError, client_settings};
 pub use self::{
     auth::token::{Token, TokenError, Tokens},
+    entity_routes::{EntityRoutes, EntityRoutesError},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
     output::buffers::{Line, Output, Pen},
     server::{Server, nested::router},

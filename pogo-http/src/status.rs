@@ -9,14 +9,16 @@ use pogo_core::{
     node::{ChildInfo, FailedChild, Listing, MemberView, PendingReason, Status, StuckWrites},
     runtime::{
         ModeChange,
-        entity_metrics::LARGE_STATE_REASON,
-        internal::{self, ListConflict, RejectingMember},
+        internal::{self, ListConflict, RolloutProblem},
     },
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{Interface, auth::Access, display, error::ApiError, routes::services::Services};
+use crate::{
+    Interface, auth::Access, display, error::ApiError, restore_status::RestoreStatus,
+    routes::services::Services,
+};
 
 /// The status name that is shown for a child that reports itself unhealthy.
 pub const UNHEALTHY: &str = "unhealthy";
@@ -30,7 +32,7 @@ const MAX_CHILDREN: usize = 100;
 pub struct ClusterStatus {
     /// Whether nothing needs attention.
     pub healthy: bool,
-    /// The number of members by status, including `cordoned` and `failed`.
+    /// The number of members by status, including `cordoned`, `probation` and `failed`.
     pub members: BTreeMap<String, usize>,
     /// The number of children by status. An unhealthy child counts only as `unhealthy`, and one
     /// that has ended with a failure as `failed`.
@@ -121,10 +123,7 @@ impl ClusterStatus {
         let of_children = assigned.into_iter().chain(ended.iter().map(Problem::of_ended));
         problems.extend(of_children.chain(pending).take(MAX_CHILDREN));
         let statuses = children.iter().map(status_name).chain(ended.iter().map(|_| "failed"));
-        let live = members.iter().map(|member| {
-            let is_cordoned = member.cordoned && member.status == MemberStatus::Active;
-            if is_cordoned { "cordoned".to_owned() } else { member.status.to_string() }
-        });
+        let live = members.iter().map(member_status_name);
         Self {
             healthy: problems.is_empty(),
             members: count(live.chain(failed.iter().map(|_| "failed".to_owned()))),
@@ -172,12 +171,24 @@ impl ClusterStatus {
         self
     }
 
-    /// Adds the members that cannot run children which earlier members run.
-    fn with_rejecting(mut self, members: &[RejectingMember]) -> Self {
+    /// Adds the members that cannot be called.
+    fn with_unreachable(mut self, members: &[(MemberName, String)]) -> Self {
         let problems =
-            members.iter().map(|it| Problem::of_member(&it.name, "rejecting", it.to_string()));
+            members.iter().map(|(name, reason)| Problem::of_member(name, "unreachable", reason));
         self.problems.splice(..0, problems);
         self.healthy &= members.is_empty();
+        self
+    }
+
+    /// Adds the signs of a broken release. Those that must not block its repair are only notices.
+    fn with_rollout(mut self, found: Vec<RolloutProblem>) -> Self {
+        let (halting, others): (Vec<_>, Vec<_>) = found.into_iter().partition(|it| it.halts);
+        self.notices.extend(others.iter().map(|it| format!("member {}: {}", it.member, it.reason)));
+        self.healthy &= halting.is_empty();
+
+        let problems =
+            halting.into_iter().map(|it| Problem::of_member(&it.member, it.status, it.reason));
+        self.problems.splice(..0, problems);
         self
     }
 
@@ -244,6 +255,13 @@ fn count(names: impl Iterator<Item = String>) -> BTreeMap<String, usize> {
     counts
 }
 
+fn member_status_name(member: &MemberView) -> String {
+    if !member.cordoned || member.status != MemberStatus::Active {
+        return member.status.to_string();
+    }
+    if member.probation { "probation" } else { "cordoned" }.to_owned()
+}
+
 fn member_problem(member: &MemberView, backend: &Health) -> Option<Problem> {
     let (status, reason) = if let (true, Health::Degraded { reason }) = (member.is_me, backend) {
         ("degraded", format!("it cannot use its backend: {reason}"))
@@ -294,11 +312,12 @@ pub fn unhealthy(child: &ChildInfo) -> Option<String> {
 /// of a monitor or schedule describes its target or last run, so it does not count. Neither does the size of an entity.
 #[doc(hidden)]
 pub fn is_healthy(child: &ChildInfo) -> bool {
-    let status = || child.finding.as_ref()?.decode::<Value>().ok();
     child.status == Status::Running
-        && (child.unhealthy.as_deref().is_none_or(|it| it == LARGE_STATE_REASON)
-            || child.kind.as_str() == "service_monitor"
-            || status().is_some_and(|it| it.get("schedule").is_some_and(|it| !it.is_null())))
+        && internal::is_able_to_work(
+            &child.kind,
+            child.unhealthy.as_deref(),
+            child.finding.as_ref(),
+        )
 }
 
 /// Returns why a child needs attention. Returns `None` if it is healthy, paused, idle, or in a
@@ -345,14 +364,19 @@ pub(super) async fn show(
     let children = supervisor.which_children(Listing::Global).await?;
     let ended = supervisor.failed_children().await?;
     let forked = supervisor.forked_children().await?;
+    let (services, restore) = tokio::join!(
+        Services::read(supervisor, &children),
+        RestoreStatus::read(supervisor, &backend)
+    );
     // A parser's message can quote a secret in the file.
     let redact =
         |error| if access == Access::All { error } else { "see the member's log".to_owned() };
     let mut status =
         ClusterStatus::new(&members, &metrics.missing_names, &backend, &children, &ended)
-            .with_services(Services::read(supervisor, &children).await?.problems)
+            .with_services(services?.problems)
             .with_list_conflicts(internal::list_conflicts(supervisor).await?)
-            .with_rejecting(&internal::rejecting_members(supervisor).await?)
+            .with_rollout(internal::rollout_problems(supervisor).await?)
+            .with_unreachable(&internal::unreachable_members(supervisor).await?)
             .with_reload_error(&members, api.reload_error().map(redact))
             .with_storage(&members, metrics.storage)
             .with_lost_quorum(&members, supervisor.quorum_out_of_reach().await?)
@@ -360,11 +384,12 @@ pub(super) async fn show(
             .with_blocked(&metrics.blocked_names);
     status.notices.extend(supervisor.crash_suspects().await?.map(|it| it.to_string()));
     status.notices.extend(supervisor.fork_notice().await?);
+    status.notices.extend(internal::collection_notice(supervisor).await?);
     status.mode_changes = supervisor.mode_changes().await?;
     status.notices.extend(status.mode_changes.iter().map(ToString::to_string));
-    Ok(Json(
-        status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?),
-    ))
+    let status =
+        status.with_forks(&forked).with_stuck_writes(&members, supervisor.stuck_writes().await?);
+    Ok(Json(status.with_restore(&members, restore)))
 }
 
 /// The children that have ended with a failure, and the state of the voters. Unlike the full summary, this is cheap enough to poll.
@@ -385,6 +410,7 @@ pub(super) async fn failures(State(api): State<Interface>) -> Result<Json<Failur
 
 #[cfg(test)]
 mod tests {
+    use pogo_core::runtime::entity_metrics::LARGE_STATE_REASON;
     use serde_json::json;
 
     use super::*;
@@ -479,6 +505,13 @@ mod tests {
         let status = ClusterStatus::new(&members, &[], &Health::Healthy, &children, &[]);
         assert!(status.healthy, "{status:?}");
         assert_eq!(json!(status.members), json!({"cordoned": 1, "draining": 1}));
+    }
+
+    #[test]
+    fn probation_is_not_counted_as_a_cordon() {
+        let members = [false, true].map(|it| member(&json!({"cordoned": true, "probation": it})));
+        let status = ClusterStatus::new(&members, &[], &Health::Healthy, &[], &[]);
+        assert_eq!(json!(status.members), json!({"cordoned": 1, "probation": 1}));
     }
 
     #[test]

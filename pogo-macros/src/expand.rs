@@ -32,6 +32,7 @@ fn implementation(definition: &Definition) -> TokenStream {
     let kind = &options.kind;
     let consistency = if options.is_available { quote!(Available) } else { quote!(Linearizable) };
     let is_repeatable = !options.forbids_repetition;
+    let is_sharded = options.is_sharded;
     let shared = options.shared.as_ref().map_or_else(|| quote!(()), |it| quote!(#it));
     let settings = definition.settings.iter().map(|ImplItemConst { attrs, ident, ty, .. }| {
         let conditions = attrs.iter().filter(|it| it.path().is_ident("cfg"));
@@ -52,6 +53,11 @@ fn implementation(definition: &Definition) -> TokenStream {
             }
         }
     });
+    let public = definition
+        .handlers
+        .iter()
+        .filter(|it| !matches!(it.visibility, Visibility::Inherited))
+        .map(public_method);
     // `Self::item` means the user's item, because inherent items take precedence over those of a trait. If a `cfg`
     // attribute removes that item, it must also remove the generated one, which would otherwise call itself.
     quote! {
@@ -60,6 +66,8 @@ fn implementation(definition: &Definition) -> TokenStream {
             const KIND: &'static str = #kind;
             const CONSISTENCY: pogo::entity::Consistency = pogo::entity::Consistency::#consistency;
             const REPEATABLE: bool = #is_repeatable;
+            const SHARDED: bool = #is_sharded;
+            const PUBLIC_METHODS: &'static [pogo::entity::untyped::PublicMethod] = &[#(#public),*];
             #(#settings)*
             type Shared = #shared;
 
@@ -73,6 +81,28 @@ fn implementation(definition: &Definition) -> TokenStream {
             #(#configures)*
         }
     }
+}
+
+/// Returns an element of `PUBLIC_METHODS`.
+fn public_method(Handler { listed, method, .. }: &Handler) -> TokenStream {
+    let Listed { wire_name, conditions, .. } = listed;
+    let Output { reply, error } = &method.output;
+    let error = error.clone().unwrap_or_else(|| quote!(pogo::entity::Never));
+
+    let signature = match &method.arguments[..] {
+        [last] | [_, last] if method.is_write => {
+            let last = &last.owned;
+            quote!(::core::option::Option::Some(|| {
+                use pogo::entity::untyped::PlainArgument as _;
+                pogo::entity::untyped::Signature::new::<#last, #reply, #error>(
+                    pogo::entity::untyped::LastArgument::<#last>::second(),
+                    pogo::entity::untyped::LastArgument::<#last>::HAS_DELIVERY,
+                )
+            }))
+        }
+        _ => quote!(::core::option::Option::None),
+    };
+    quote!(#(#conditions)* pogo::entity::untyped::PublicMethod { name: #wire_name, signature: #signature })
 }
 
 /// Returns a statement that adds a method to the table `on`.

@@ -3,7 +3,7 @@
 use proc_macro2::{Span, TokenStream};
 use syn::{Error, LitStr, Type, meta::ParseNestedMeta, parse::Parser};
 
-const KNOWN: &str = "`kind = \"name\"`, `shared = Type`, `available` and `no_repeat`";
+const KNOWN: &str = "`kind = \"name\"`, `shared = Type`, `available`, `no_repeat` and `sharded`";
 
 #[derive(Default)]
 pub(crate) struct Options {
@@ -12,6 +12,7 @@ pub(crate) struct Options {
     pub(crate) shared: Option<Type>,
     pub(crate) is_available: bool,
     pub(crate) forbids_repetition: bool,
+    pub(crate) is_sharded: bool,
 }
 
 impl Options {
@@ -31,6 +32,7 @@ impl Options {
             Some("kind") => self.kind = option.value()?.parse::<LitStr>()?.value(),
             Some("shared") => self.shared = Some(option.value()?.parse()?),
             Some("available") => self.is_available = true,
+            Some("sharded") => self.is_sharded = true,
             Some("no_repeat") => self.forbids_repetition = true,
             _ => return Err(Error::new_spanned(&option.path, "unknown option")),
         }

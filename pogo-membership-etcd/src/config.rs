@@ -3,7 +3,10 @@
 use std::{fmt, time::Duration};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
-use pogo_core::backend::{BackendUrl, HostPort, Reloading, Tls};
+use pogo_core::{
+    backend::{BackendUrl, HostPort, Reloading, Tls},
+    store::TlsAdvice,
+};
 use pogo_net::calls::CallsConfig;
 
 use crate::login::Logins;
@@ -38,6 +41,7 @@ pub struct EtcdConfig {
     pub(crate) credentials: Option<Reloading<(String, String)>>,
     pub(crate) logins: Logins,
     pub(crate) tls: Option<Reloading<Tls>>,
+    pub(crate) tls_advice: TlsAdvice,
     pub(crate) is_new_store: bool,
     pub(crate) calls: Option<CallsConfig>,
     pub(crate) quota_bytes: u64,
@@ -85,6 +89,7 @@ impl EtcdConfig {
             credentials: None,
             logins: Logins::default(),
             tls: None,
+            tls_advice: TlsAdvice::default(),
             is_new_store: false,
             calls: None,
             quota_bytes: DEFAULT_QUOTA_BYTES,

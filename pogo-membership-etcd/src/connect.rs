@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{
     LOG,
     config::{EtcdConfig, options as tls_options},
-    error::{Failure, Intent, misconfigured, unavailable},
+    error::{Failure, Intent, misconfigured, tls_advice, unavailable},
     login::Purpose,
 };
 
@@ -66,7 +66,8 @@ impl Connection {
         let mut failed = None;
         let endpoints = config.endpoints.iter().enumerate().cycle().skip(from % count);
         for (index, endpoint) in endpoints.take(count) {
-            match Box::pin(Self::open_one(config, index, key, Purpose::Session)).await {
+            let opened = Box::pin(Self::open_one(config, index, key, Purpose::Session)).await;
+            match config.tls_advice.add_to(opened, tls_advice) {
                 Ok(opened) => return Ok(opened),
                 // All servers share the same users, so trying another would not help.
                 Err(error @ MembershipError::Denied { .. }) => return Err(error),

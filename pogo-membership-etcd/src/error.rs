@@ -148,6 +148,9 @@ fn error_chain(error: &Error) -> String {
     let mut text = error.to_string();
     let mut cause = None;
     if let Error::GRpcStatus(status) = error {
+        // The `Display` output of a status includes the `Debug` output of its cause.
+        let message = status.message();
+        text = if message.is_empty() { status.code().to_string() } else { message.to_owned() };
         cause = status.source();
     } else if let Error::TransportError(error) = error {
         cause = error.source();
@@ -159,7 +162,9 @@ fn error_chain(error: &Error) -> String {
         }
         cause = error.source();
     }
-    match hint(&text) {
+
+    // Only that `Debug` output has the names of some TLS errors.
+    match hint(&format!("{text} {error}")) {
         Some(hint) => format!("{text}; {hint}"),
         None => text,
     }
@@ -182,20 +187,27 @@ fn hint(text: &str) -> Option<&'static str> {
             "the server rejected this member's certificate: set `cert` and `key`, signed by the CA that the \
              server trusts",
         )
-    } else if has("stream closed because of a broken pipe") {
-        // A TLS server sends an alert before closing, but the client may see the close first.
-        Some(
-            "the server closed the connection at once: if it has TLS, use `etcds://`, and if it requires a client \
-             certificate, set `cert` and `key`",
-        )
-    } else if has("tls handshake eof") {
-        Some("the server does not speak TLS: use `etcd://`, or `etcds://` with servers that do")
     } else if has("InvalidContentType") || has("frame with invalid size") {
         Some(
             "one side encrypts and the other does not: use `etcds://` with servers that have TLS, else `etcd://`",
         )
     } else if has("Connection refused") || has("dns error") || has("No route to host") {
         Some("is etcd running there, and is the address right?")
+    } else {
+        None
+    }
+}
+
+/// Suggests a remedy for a connection error that either wrong TLS settings or an outage can cause.
+pub(crate) fn tls_advice(reason: &str) -> Option<&'static str> {
+    if reason.contains("stream closed because of a broken pipe") {
+        // A TLS server sends an alert before closing, but the client may see the close first.
+        Some(
+            "the server closed the connection at once: if it has TLS, use `etcds://`, and if it requires a client \
+             certificate, set `cert` and `key`",
+        )
+    } else if reason.contains("tls handshake eof") {
+        Some("if the server does not speak TLS, use `etcd://` instead of `etcds://`")
     } else {
         None
     }

@@ -142,7 +142,8 @@ impl<'a> Attempt<'a> {
         let lease = granted.lease;
         let stored = match stored {
             Some(holder) if holder.info.is_some() => {
-                self.take_over_name(name, &holder, lease).await?;
+                let expiry = Box::pin(self.take_over_name(name, &holder, lease));
+                progress.wait_for_lease(name, expiry).await?;
                 None
             }
             other => other,
@@ -205,23 +206,35 @@ impl<'a> Attempt<'a> {
         let is_own = holder.info.as_ref().is_some_and(|info| info.id.boot == self.join.boot);
         if is_own {
             self.revoke(holder.lease).await;
-        } else if !renewing(
-            &self.connection,
-            lease,
-            wait_for_expiry(&self.connection, holder.lease),
-        )
-        .await??
-        {
-            return Err(MembershipError::NameTaken { name: name.clone() });
         }
-        // The keys of an expired lease are deleted after a short delay.
-        loop {
-            let stored = crate::name_conflict::holder(&self.connection, &self.keys, name).await?;
-            if stored.is_none_or(|stored| stored.lease != holder.lease) {
+
+        // An expulsion frees the name before the lease ends. An expiry frees it shortly afterwards.
+        let expiry = async {
+            if is_own || wait_for_expiry(&self.connection, holder.lease).await? {
                 return Ok(());
             }
-            tokio::time::sleep(self.config.ttl / 40).await;
+            Err(MembershipError::NameTaken { name: name.clone() })
+        };
+        let vacancy = async {
+            tokio::select! {
+                Err(error) = expiry => Err(error),
+                result = self.wait_for_deletion(name, holder.lease) => result,
+            }
+        };
+        renewing(&self.connection, lease, Box::pin(vacancy)).await?
+    }
+
+    /// Waits until `name` is no longer registered with `lease`.
+    async fn wait_for_deletion(
+        &self,
+        name: &MemberName,
+        lease: i64,
+    ) -> Result<(), MembershipError> {
+        while holder(&self.connection, &self.keys, name).await?.is_some_and(|it| it.lease == lease)
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
+        Ok(())
     }
 
     async fn info(&self, name: &MemberName) -> Result<MemberInfo, MembershipError> {
@@ -269,6 +282,7 @@ impl<'a> Attempt<'a> {
             mark,
             sender.value_sizes(),
         ));
+        let challenges = sender.challenge_records();
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);
         let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);
@@ -277,6 +291,7 @@ impl<'a> Attempt<'a> {
         let presence = EtcdPresence {
             shared: Arc::clone(&shared),
             log: Mutex::new(Log::default()),
+            challenges,
             _task: Arc::clone(&task),
         };
         let records = EtcdRecords {

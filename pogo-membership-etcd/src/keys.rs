@@ -110,6 +110,11 @@ impl Keys {
         format!("{}g", self.scope)
     }
 
+    /// Returns the key prefix of all claims.
+    pub(crate) fn claims(&self) -> String {
+        format!("{}c/", self.scope)
+    }
+
     pub(crate) fn claim(&self, key: &Key) -> String {
         format!("{}c/{key}", self.scope)
     }

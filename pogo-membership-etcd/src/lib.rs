@@ -21,6 +21,7 @@ mod connect;
 mod dump;
 mod early_lease_expiry;
 mod error;
+mod expulsion;
 mod feed;
 mod generation;
 mod joining;

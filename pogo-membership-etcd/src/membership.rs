@@ -10,14 +10,17 @@ use async_trait::async_trait;
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
-        Capabilities, Durability, Guarantee, Join, Membership, MembershipError, NameChoice, Session,
+        Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
+        NameChoice, Session,
     },
-    store::{JoinProgress, KnownState, capabilities, lock},
+    store::{JoinProgress, KnownState, capabilities, lock, missing_settings},
     time::WallTime,
 };
 use pogo_net::calls::Calls;
 
-use crate::{LOG, NAME, config::EtcdConfig, early_lease_expiry::EarlyExpiry, joining::Attempt};
+use crate::{
+    Epoch, LOG, NAME, config::EtcdConfig, early_lease_expiry::EarlyExpiry, joining::Attempt,
+};
 
 /// The time allowed for etcd to report an expired lease. It checks twice a second.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
@@ -70,6 +73,7 @@ impl Membership for EtcdMembership {
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::Linearizable, Durability::Disk);
         capabilities.dumps = true;
+        capabilities.expels = true;
         capabilities
     }
 
@@ -77,12 +81,19 @@ impl Membership for EtcdMembership {
         self.progress.is_progressing()
     }
 
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        let config = &self.config;
+        let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));
+        missing_settings(epoch, config.calls.is_some()).await
+    }
+
+    async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
         let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
         tracing::debug!(target: LOG, %name, endpoints = ?self.config.endpoints, "joining");
         let servers = &self.config.endpoints;
-        let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, servers).await?;
+        let calls = self.config.calls.as_ref();
+        let endpoint = self.calls.prepare(calls, &mut join, servers, self.config.ttl).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
-        way.attach(Box::pin(attempt.join(&self.progress)).await?).await
+        endpoint.attach(Box::pin(attempt.join(&self.progress)).await?).await
     }
 }

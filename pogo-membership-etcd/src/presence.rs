@@ -8,8 +8,8 @@ use etcd_client::{GetOptions, PutOptions, TxnOp};
 use pogo_core::{
     id::MemberId,
     membership::{
-        DumpCursor, DumpPage, MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi,
-        Put, PutOutcome, SharedRecords, Storage,
+        ChallengeRecords, DumpCursor, DumpPage, ExpelOutcome, MemberStatus, MembershipError,
+        OwnedUpdate, Presence as PresenceApi, Put, PutOutcome, SharedRecords, Storage,
     },
     record::{Key, Record, Stamp},
     store::{Log, Presence, check_size, decode, encode, latest_values, lock, put},
@@ -25,6 +25,7 @@ use crate::{LOG, owned_records::append, records, session::Shared, stamps::StampR
 pub(crate) struct EtcdPresence {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Mutex<Log>,
+    pub(crate) challenges: ChallengeRecords,
     pub(crate) _task: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -70,6 +71,14 @@ impl PresenceApi for EtcdPresence {
 
     fn storage(&self) -> Option<Storage> {
         *lock(&self.shared.storage)
+    }
+
+    async fn expel(&self, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        crate::expulsion::expel(&self.shared, member).await
+    }
+
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
+        Some(self.challenges.clone())
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

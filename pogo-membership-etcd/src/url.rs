@@ -22,6 +22,7 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 ///
 /// | Parameter | Meaning |
 /// |---|---|
+/// | `cluster=NAME` | Cluster name, instead of the path |
 /// | `ttl=5s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `user=NAME` | User name |
 /// | `password_file=FILE` | Password file. Defaults to the value of `POGO_ETCD_PASSWORD` |
@@ -32,9 +33,11 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
 /// | `compact=10m` | Discards history of this age, on the whole server. Off by default |
 /// | `quota=2GiB` | The quota of servers before version 3.6, for the warning that the store is filling |
-/// | `calls=HOST:PORT` | Listen address for calls from other members |
-/// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
-/// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
+/// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
+/// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
+/// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
+/// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 /// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// The password and TLS files are read again for each connection.
@@ -77,9 +80,8 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
         let why = "credentials are not allowed in the URL: set `user` and `password_file`";
         return Err(setting(&scheme, why));
     }
-    let (hosts, cluster) = rest.split_once('/').unwrap_or((&rest, ""));
-    let cluster = percent_decode(cluster)?;
-    let cluster = ClusterName::new(if cluster.is_empty() { "pogo" } else { &cluster })?;
+    let (hosts, path) = rest.split_once('/').unwrap_or((&rest, ""));
+    let cluster = cluster_name(&mut url, &percent_decode(path)?)?;
     if cluster.as_str().ends_with('/') {
         // The slash cannot be stripped, because existing clusters may have such names.
         tracing::warn!(
@@ -122,6 +124,22 @@ fn parse(mut url: BackendUrl) -> Result<UrlSettings<EtcdConfig>, BackendError> {
         config = config.calls(calls);
     }
     Ok(UrlSettings { config, cluster, name, naming })
+}
+
+/// Returns the cluster that the path or the parameter `cluster` names.
+fn cluster_name(url: &mut BackendUrl, path: &str) -> Result<ClusterName, BackendError> {
+    let parameter = url.take("cluster");
+    let name = match parameter.as_deref() {
+        None if path.is_empty() => "pogo",
+        None => path,
+        Some(name) if path.is_empty() || name == path => name,
+        Some(name) => {
+            let why = format!("conflicting cluster names {name:?} and {path:?}: give one name");
+            return Err(setting(url.scheme(), &why));
+        }
+    };
+
+    Ok(ClusterName::new(name)?)
 }
 
 fn retention(text: &str) -> Result<Duration, String> {
@@ -168,6 +186,13 @@ mod tests {
     }
 
     #[test]
+    fn cluster_is_named_by_the_path_or_a_parameter() {
+        for url in ["etcd://a/shop", "etcd://a?cluster=shop", "etcd://a/shop?cluster=shop"] {
+            assert_eq!(EtcdConfig::from_url(url).unwrap().1.as_str(), "shop", "{url}");
+        }
+    }
+
+    #[test]
     fn password_file_is_read_and_named_in_errors() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "\u{feff}secret\r\n").unwrap();
@@ -185,6 +210,8 @@ mod tests {
             ("etcd://", "no endpoint is given"),
             ("etcd:///pogo", "no endpoint is given"),
             ("etcd://u:p@a", "set `user` and `password_file`"),
+            ("etcd://a/shop?cluster=bank", "conflicting cluster names"),
+            ("etcd://a?cluster=", "cluster name is empty"),
             ("etcd://a?ttl=1s", "whole seconds from 2s"),
             ("etcd://a?compact=yes", "as in `10m`"),
             ("etcd://a?quota=8 pages", "as in `8GiB`"),
@@ -196,8 +223,8 @@ mod tests {
             ("etcd://a?new=no", "expected one of: yes"),
             (
                 "etcd://a?tll=5s",
-                "expected one of: name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
-                 calls_key, calls_advertise, calls_legacy_handshake",
+                "expected one of: cluster, name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
+                 psk, calls_key, advertise, calls_advertise, calls_legacy_handshake, calls_trust, expel",
             ),
             ("redis://a", "expected one of: etcd, etcds"),
         ] {

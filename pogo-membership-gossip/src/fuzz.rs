@@ -141,7 +141,7 @@ pub fn url(bytes: &[u8]) {
         );
     }
     let Ok(parsed) = BackendUrl::parse(text) else { return };
-    if parsed.clone().take("key").is_none() {
+    if parsed.clone().take("key").or_else(|| parsed.clone().take("psk")).is_none() {
         drop(url::parse(parsed));
     }
 }

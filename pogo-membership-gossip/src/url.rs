@@ -6,6 +6,7 @@ use pogo_core::{
     backend::{Backend, BackendError, BackendUrl, Backends, UrlSettings},
     id::ClusterName,
 };
+use pogo_net::parameter::Parameter;
 
 use crate::{
     address::HostPort,
@@ -25,7 +26,7 @@ use crate::{
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `seeds=A,B` | Members to contact, as `HOST` or `HOST:PORT`. A name may resolve to many members, including this one. |
-/// | `key=FILE` | The cluster's pre-shared keys, one per line. The file is reloaded; see [`KeyRing`]. |
+/// | `psk=FILE` or `key=FILE` | The cluster's pre-shared keys, one per line. The file is reloaded; see [`KeyRing`]. |
 /// | `legacy_handshake=no` | Reject 0.1.0 members, whose handshake has no forward secrecy. |
 /// | `plaintext=yes` | Run without a key even if other machines can reach `BIND`. |
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
@@ -72,7 +73,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<UrlSettings<GossipConfig>, Ba
         config = config.seeds(seeds_of(&seeds)?).map_err(|error| setting(&error))?;
     }
     let (name, naming) = url.member()?;
-    let key = url.take("key");
+    let key = Parameter::take(&mut url, ["psk", "key"])?.map(|it| it.value);
     let timing = url.choice("preset", &PRESETS)?;
     let cluster = url.take("cluster").unwrap_or_else(|| "pogo".to_owned());
     if let Some(address) = url.take("advertise") {
@@ -216,7 +217,9 @@ mod tests {
              &advertise=10.0.0.1&legacy_handshake=no&form=never&data=/var/lib/pogo",
             file.path().display()
         );
+        let with_psk = parsed(&url.replace("&key=", "&psk=")).unwrap();
         let parsed = parsed(&url).unwrap();
+        assert_eq!(with_psk.config, parsed.config);
         let expected = GossipConfig::new("0.0.0.0:7946".parse().unwrap())
             .seeds(["a:7946", "b:1"].map(|seed| seed.trim_end_matches(":7946")))
             .unwrap()
@@ -267,12 +270,13 @@ mod tests {
             ("gossip://127.0.0.1?plaintext=no", "expected one of: yes"),
             ("gossip://127.0.0.1?key=no/such.key", "cannot read the key file no/such.key"),
             ("gossip://127.0.0.1?legacy_handshake=no", "`legacy_handshake` needs `key`"),
+            ("gossip://127.0.0.1?key=a&psk=b", "`psk` and `key` are the same setting"),
             ("gossip://127.0.0.1?cluster=", "cluster name is empty"),
             ("gossip://127.0.0.1?name=", "member name is empty"),
             ("gossip://127.0.0.1?data=", "`data` is empty: set it to a directory path"),
             (
                 "gossip://127.0.0.1?date=d",
-                "gossip has no parameter \"date\"; expected one of: seeds, name, key, preset, cluster, \
+                "gossip has no parameter \"date\"; expected one of: seeds, name, psk, key, preset, cluster, \
                  advertise, form, plaintext, data",
             ),
         ] {

@@ -38,7 +38,7 @@ impl Harness for Libp2p {
     }
 
     fn means(&self) -> BTreeSet<Means> {
-        [Means::Intruder, Means::OtherWire].into()
+        [Means::Intruder, Means::OtherWire, Means::Calls].into()
     }
 
     /// Each member needs a thread, so more would overload the machine. The engine's tests cover
@@ -120,5 +120,21 @@ conformance_tests! {
         wiped_store_is_filled_again_from_memory,
         older_backup_is_noticed_and_made_good,
         lease_deadline_never_goes_back_and_stands_when_cut_off,
+        isolated_member_cannot_read_or_write,
+        expired_session_cannot_write,
+        race_for_a_name_has_one_winner,
+        lease_deadline_counts_from_sending,
+        write_without_a_reply_is_ambiguous,
+        grant_without_a_reply_is_ambiguous,
+        isolated_holder_keeps_its_claim_after_a_wipe,
+        isolated_holder_keeps_its_claim_after_a_restore,
+        claim_lasts_as_long_as_its_session,
+        claims_of_other_clusters_and_scopes_do_not_conflict,
+        raised_epoch_applies_to_later_tokens,
+        only_a_majority_serves_quorum_requests,
+        quorum_of_one_reads_the_local_replica,
+        contacts_advance_only_while_peers_respond,
+        precondition_compares_the_whole_stamp,
+        full_store_serves_reads_and_recovers,
     ],
 }

@@ -23,7 +23,7 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::config::Address;
+use crate::address::Address;
 
 /// Sends the cancellation to every IP address of the host. Other servers ignore it.
 pub(crate) async fn cancel(
@@ -33,14 +33,14 @@ pub(crate) async fn cancel(
 ) -> io::Result<()> {
     let host = address.host.as_str();
     #[cfg(unix)]
-    if host.starts_with('/') {
-        let path = format!("{host}/.s.PGSQL.{}", address.port());
+    if address.is_unix_socket() {
+        let path = format!("{host}/.s.PGSQL.{}", address.port);
         return send(token, tokio::net::UnixStream::connect(path).await?, host, tls.clone()).await;
     }
     let mut attempts = Vec::new();
-    for ip in lookup_host((host, address.port())).await? {
+    for ip in lookup_host((host, address.port)).await? {
         attempts.push(async move {
-            send(token, TcpStream::connect(ip).await?, host, tls.clone()).await
+            send(token, TcpStream::connect(ip).await?, &address.name, tls.clone()).await
         });
     }
     join_all(attempts).await.into_iter().collect()

@@ -1,14 +1,15 @@
 //! Configuration of the PostgreSQL backend.
 
-use std::{fmt, time::Duration};
+use std::{fmt, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use pogo_core::backend::{HostPort, Reloading};
+use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
+use pogo_core::{backend::Reloading, store::log_store::StoreError};
 use pogo_net::calls::CallsConfig;
+use tokio::time::timeout;
 
-use crate::{schema::Schema, tls::TlsSettings};
+use crate::{address::Address, error::unusable, schema::Schema, tls::TlsSettings};
 
-/// A server. A host that begins with `/` is the directory of a Unix socket.
-pub(crate) type Address = HostPort<5432>;
+type PasswordFn = Box<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// Settings of [`PostgresMembership`](crate::PostgresMembership). `Debug` redacts secrets.
 ///
@@ -22,18 +23,23 @@ pub(crate) type Address = HostPort<5432>;
 /// # Ok::<(), pogo_core::backend::BackendError>(())
 /// ```
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the URL parameters are independent")]
 pub struct PostgresConfig {
     pub(crate) addresses: Vec<Address>,
     /// The database and the connection options, without a host or login.
     pub(crate) client: tokio_postgres::Config,
     /// The user and the password, which may be empty.
     pub(crate) login: Reloading<(String, String)>,
+    /// Overrides the password of `login`. The wrapper keeps this type `UnwindSafe`.
+    pub(crate) password_fn: Option<Arc<AssertUnwindSafe<PasswordFn>>>,
+    pub(crate) connect_timeout: Duration,
     pub(crate) tls: TlsSettings,
     pub(crate) schema: Schema,
     pub(crate) ttl: Duration,
     pub(crate) is_new_store: bool,
     pub(crate) is_lossless: bool,
     pub(crate) accepts_best_effort_claims: bool,
+    pub(crate) accepts_lost_rows: bool,
     pub(crate) calls: Option<CallsConfig>,
 }
 
@@ -42,7 +48,45 @@ impl PostgresConfig {
     #[must_use]
     pub fn password(mut self, password: impl Into<String>) -> Self {
         self.login = Reloading::fixed((self.user(), password.into()));
+        self.password_fn = None;
         self
+    }
+
+    /// Replaces the password with the result of `fetch`, for example a cloud provider's short-lived token.
+    ///
+    /// `fetch` is called for each login, possibly concurrently, and its future may be dropped. If it fails or exceeds
+    /// `connect_timeout`, the member keeps its open connections and retries. The error is logged, so it must not contain a secret.
+    ///
+    /// # Examples
+    /// ```
+    /// use pogo_membership_postgres::PostgresConfig;
+    ///
+    /// # async fn request_token() -> std::io::Result<String> { Ok(String::new()) }
+    /// let (config, _cluster) = PostgresConfig::from_url("postgres://shop@db/shop?sslmode=verify-full")?;
+    /// let config = config.password_with(request_token);
+    /// # Ok::<(), pogo_core::backend::BackendError>(())
+    /// ```
+    #[must_use]
+    pub fn password_with<F, E>(mut self, fetch: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = Result<String, E>> + Send + 'static,
+        E: fmt::Display,
+    {
+        let fetch: PasswordFn =
+            Box::new(move || fetch().map_err(|error| error.to_string()).boxed());
+        self.password_fn = Some(Arc::new(AssertUnwindSafe(fetch)));
+        self
+    }
+
+    /// Returns the password for one login. It may be empty.
+    pub(crate) async fn current_password(&self) -> Result<String, StoreError> {
+        let Some(fetch) = &self.password_fn else { return Ok(self.login.reload().await.1) };
+
+        let within = self.connect_timeout;
+        timeout(within, fetch.0())
+            .await
+            .unwrap_or_else(|_late| Err(format!("no result within {within:?} (`connect_timeout`)")))
+            .map_err(|why| unusable(format!("the password function failed: {why}")))
     }
 
     pub(crate) fn user(&self) -> String {
@@ -62,6 +106,7 @@ impl fmt::Debug for PostgresConfig {
             .field("is_new_store", &self.is_new_store)
             .field("is_lossless", &self.is_lossless)
             .field("accepts_best_effort_claims", &self.accepts_best_effort_claims)
+            .field("accepts_lost_rows", &self.accepts_lost_rows)
             .field("calls", &self.calls)
             .finish_non_exhaustive()
     }

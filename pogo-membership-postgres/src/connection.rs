@@ -1,6 +1,6 @@
 //! Finds the primary, checks that it is suitable, and holds a session's lanes to it.
 
-use std::{sync::Arc, time::Duration};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_core::{
@@ -10,10 +10,12 @@ use pogo_core::{
 use tokio::time::timeout;
 
 use crate::{
-    NAME,
-    config::{Address, PostgresConfig},
+    NAME, Schema,
+    address::Address,
+    config::PostgresConfig,
     error::{READ_ONLY, STANDBY, unusable},
     lane::Lane,
+    rows::RowLanes,
     store::Store,
     values::{Argument, Reply, bigint, millis},
 };
@@ -23,13 +25,15 @@ const MIN_VERSION: i32 = 14;
 /// How long an attempt runs alone before the next host is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The sockets of a session, apart from that of its feed.
+/// The lanes of a session.
 #[derive(Debug)]
 pub(crate) struct Connection {
     /// For joins, renewals and notifications, which must not queue behind records.
     pub(crate) control: Lane,
     pub(crate) writes: Lane,
     pub(crate) reads: Lane,
+    pub(crate) feed: Lane,
+    pub(crate) rows: RowLanes,
     /// Identifies the running server. Every request carries it, because a pooler can hide a failover.
     pub(crate) server: String,
     /// The id of the scope on that server.
@@ -37,6 +41,8 @@ pub(crate) struct Connection {
     /// The channel on which writers announce urgent entries.
     pub(crate) channel: String,
     pub(crate) durability: Durability,
+    /// The version of the schema when this connection was opened.
+    pub(crate) schema_version: u32,
     /// The position of the host in the URL.
     pub(crate) index: usize,
 }
@@ -65,25 +71,34 @@ impl Connection {
 
     async fn attach(store: &Store, index: usize, address: &Address) -> Result<Self, StoreError> {
         let config = &store.config;
-        let control = Lane::new(Arc::clone(config), address.clone());
+        let control = Lane::new(store.pool(index, address));
         let server = Server::read(&control, config).await?;
         server.check(config)?;
-        if !server.has_schema {
-            create_schema(&control, config).await?;
+
+        let mut schema_version = server.schema_version;
+        if schema_version == 0 {
+            create_schema(&control, store).await?;
+            schema_version = Schema::VERSION;
         }
+
         let name = store.scope.as_ref().map(pogo_core::id::Scope::as_str);
         let reply = control
             .call("attach_v1", &[&store.cluster.as_str(), &name, &millis(config.ttl)])
             .await?;
         let scope: Option<i32> = reply.get("out_scope")?;
+        store.has_attached.store(true, Ordering::Relaxed);
+
         Ok(Self {
             writes: control.another(),
             reads: control.another(),
+            feed: control.another(),
+            rows: RowLanes::beside(&control),
             control,
             server: reply.get("out_server")?,
             scope,
             channel: format!("{}_{}", config.schema, scope.unwrap_or_default()),
             durability: server.durability,
+            schema_version,
             index,
         })
     }
@@ -107,8 +122,9 @@ impl Connection {
         procedure: &str,
         arguments: &[&dyn Argument],
     ) -> Result<Reply, StoreError> {
-        let leading: &[&dyn Argument] =
-            &[&caller.generation, &session_id(caller.member), &bigint(caller.link.number)];
+        // The upper half tells newer members from older ones, even if they have joined before an upgrade of the schema.
+        let number = bigint((u64::from(Schema::VERSION) << 32) + caller.link.number);
+        let leading: &[&dyn Argument] = &[&caller.generation, &session_id(caller.member), &number];
         self.call(lane, procedure, &[leading, arguments].concat()).await
     }
 
@@ -129,17 +145,24 @@ fn combined(errors: Vec<MembershipError>) -> MembershipError {
     MembershipError::Unavailable { backend: NAME, reason: reasons.join("; ") }
 }
 
-async fn create_schema(lane: &Lane, config: &PostgresConfig) -> Result<(), StoreError> {
+async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
+    let config = &store.config;
     let schema = &config.schema;
-    let remedy = format!(
-        "have the database's owner run the SQL that `pogo schema --schema {schema}` prints"
-    );
+    let remedy = schema.remedy(&store.cluster);
+
+    // A restore may be about to begin, and would conflict with new tables.
+    if store.has_attached.load(Ordering::Relaxed) {
+        return Err(unusable(format!(
+            "Pogo's schema `{schema}` has disappeared: restore it. To continue without its data, {remedy}"
+        )));
+    }
     if !config.is_new_store {
         let reason = format!(
             "the database lacks Pogo's schema `{schema}`: add `new=yes` to the URL for the first start, or {remedy}"
         );
         return Err(StoreError::misconfigured(NAME, reason));
     }
+
     lane.run_script(&schema.creation()).await.map_err(|failure| {
         if !matches!(failure.error, MembershipError::Denied { .. }) {
             return failure;
@@ -157,7 +180,8 @@ struct Server {
     is_standby: bool,
     is_read_only: bool,
     durability: Durability,
-    has_schema: bool,
+    /// 0 if the schema is missing.
+    schema_version: u32,
 }
 
 impl Server {
@@ -166,8 +190,8 @@ impl Server {
             "SELECT current_setting('server_version_num')::integer / 10000 AS version, \
                  current_setting('server_encoding') AS encoding, pg_is_in_recovery() AS is_standby, \
                  current_setting('transaction_read_only')::boolean AS is_read_only, \
-                 current_setting('fsync')::boolean AS syncs, {} AS has_schema",
-            config.schema.exists()
+                 current_setting('fsync')::boolean AS syncs, {} AS schema_version",
+            config.schema.installed_version()
         );
         let reply = lane.query(&query).await?;
         Ok(Self {
@@ -176,7 +200,7 @@ impl Server {
             is_standby: reply.get("is_standby")?,
             is_read_only: reply.get("is_read_only")?,
             durability: if reply.get("syncs")? { Durability::Disk } else { Durability::Server },
-            has_schema: reply.get("has_schema")?,
+            schema_version: reply.get::<i32>("schema_version")?.unsigned_abs(),
         })
     }
 
@@ -216,7 +240,7 @@ mod tests {
             is_standby: false,
             is_read_only: false,
             durability: Durability::Disk,
-            has_schema: true,
+            schema_version: 1,
         };
         suitable().check(&config).unwrap();
         for (server, remedy) in [

@@ -2,8 +2,15 @@
 
 use std::{error::Error as _, fmt::Write as _};
 
-use pogo_core::store::log_store::{ErrorKind, StoreError};
-use tokio_postgres::{Error, error::DbError};
+use pogo_core::{
+    backend::BackendError,
+    membership::MembershipError,
+    store::log_store::{ErrorKind, StoreError},
+};
+use tokio_postgres::{
+    Error,
+    error::{DbError, Severity},
+};
 
 use crate::{NAME, config::PostgresConfig};
 
@@ -12,7 +19,8 @@ pub(crate) const FULL: &str = "the server's disk is full: enlarge it, or delete 
 pub(crate) const READ_ONLY: &str =
     "the server is read-only: check its free disk space and `default_transaction_read_only`";
 pub(crate) const STANDBY: &str = "the server is a standby: add the primary to the URL's hosts";
-const PASSWORD_REMEDY: &str = "check the user, and `password_file` or POGO_POSTGRES_PASSWORD";
+const PASSWORD_REMEDY: &str =
+    "check the user, and `password_file` or POGO_POSTGRES_PASSWORD (`.pgpass` is not read)";
 
 /// Creates the error for a request whose outcome is unknown.
 pub(crate) fn broken(reason: impl Into<String>) -> StoreError {
@@ -22,6 +30,21 @@ pub(crate) fn broken(reason: impl Into<String>) -> StoreError {
 /// Creates the error for a request that was not applied, and needs another connection.
 pub(crate) fn unusable(reason: impl Into<String>) -> StoreError {
     StoreError::new(NAME, ErrorKind::Unusable, reason)
+}
+
+/// Creates the error for an invalid URL.
+pub(crate) fn setting(reason: &str) -> BackendError {
+    BackendError::setting(NAME, reason)
+}
+
+/// Makes a refused login retryable. If the settings have worked before, a rotation or a restore may be in progress.
+pub(crate) fn retryable(error: MembershipError) -> MembershipError {
+    if let MembershipError::Denied { backend, reason }
+    | MembershipError::Misconfigured { backend, reason } = error
+    {
+        return MembershipError::Unavailable { backend, reason };
+    }
+    error
 }
 
 pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
@@ -38,7 +61,13 @@ pub(crate) fn classify(error: &Error, config: &PostgresConfig) -> StoreError {
             format!("the server requires a password: {PASSWORD_REMEDY}"),
         );
     }
-    broken(with_hint(text))
+    if let Some(remedy) = handshake_remedy(&text) {
+        return StoreError::misconfigured(NAME, format!("{text}; {remedy}"));
+    }
+    if text.contains("error connecting") {
+        text.push_str("; is PostgreSQL running there, and is the address right?");
+    }
+    broken(text)
 }
 
 /// Uses only the message, because the detail can quote stored values.
@@ -47,8 +76,12 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
     // The request has committed before its confirmation, whatever the error says. The schema's script only quotes that name.
     if error
         .where_()
-        .is_some_and(|it| it.contains("confirm_v1") && !it.contains("CREATE PROCEDURE"))
+        .is_some_and(|it| it.contains("confirm_v1") && !it.contains("inline_code_block"))
     {
+        // no_data_found, which only version 1 of the schema does not repair
+        if error.code().code() == "P0002" {
+            return broken("the table `anchors` is empty: upgrade the schema with `pogo schema`");
+        }
         return broken(format!("cannot confirm the request: {message}"));
     }
     let schema = &config.schema;
@@ -57,8 +90,16 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
         "PO002" => unusable(message),
         "PO003" => StoreError::new(NAME, ErrorKind::Conflict, message),
         "PO004" => StoreError::new(NAME, ErrorKind::Refused, message),
-        // lock_not_available
-        "55P03" => unusable("another transaction locks Pogo's tables: find it in `pg_locks`"),
+        "PO005" => StoreError {
+            kind: ErrorKind::Refused,
+            ..StoreError::misconfigured(NAME, message.to_owned())
+        },
+        // lock_not_available, deadlock_detected
+        "55P03" | "40P01" => StoreError::new(
+            NAME,
+            ErrorKind::Refused,
+            "another transaction locks Pogo's tables: find it in `pg_locks`",
+        ),
         // disk_full
         "53100" => StoreError::new(NAME, ErrorKind::Full, FULL),
         // read_only_sql_transaction
@@ -70,22 +111,8 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
             NAME,
             format!("{message}: give Pogo a schema of its own with `schema=NAME`"),
         ),
-        // too_many_connections
-        "53300" => unusable(format!(
-            "{message}: each supervisor needs four connections, so raise the limit or use a pooler"
-        )),
-        // invalid_catalog_name
-        "3D000" => StoreError::misconfigured(
-            NAME,
-            format!(
-                "{message}: the URL's path is the database, and `cluster=NAME` names the cluster"
-            ),
-        ),
-        // insufficient_privilege, which only ends the connection if it concerns the login
-        "42501" if error.severity() == "FATAL" => {
-            StoreError::denied(NAME, format!("{message}: grant the user `CONNECT` on it"))
-        }
-        "42501" => {
+        // insufficient_privilege
+        "42501" if error.parsed_severity() != Some(Severity::Fatal) => {
             let user = config.user();
             let reason = format!(
                 "user {user:?} lacks a privilege ({message}): run `GRANT USAGE ON SCHEMA {schema} TO {user:?}; \
@@ -94,27 +121,94 @@ fn of_server(error: &DbError, config: &PostgresConfig) -> StoreError {
             );
             StoreError::denied(NAME, reason)
         }
-        // PgBouncer has one code for all of its errors.
-        code if code.starts_with("28") || message.contains("authentication failed") => {
-            StoreError::denied(NAME, format!("{message}: {PASSWORD_REMEDY}"))
-        }
-        code => broken(format!("{message} (SQLSTATE {code})")),
+        code => refused_login(code, message)
+            .unwrap_or_else(|| broken(format!("{message} (SQLSTATE {code})"))),
     }
 }
 
-/// Appends a suggested remedy to a connection error.
-fn with_hint(text: String) -> String {
-    let has = |part: &str| text.contains(part);
-    let hint = if has("UnknownIssuer") || has("BadSignature") || has("CaUsedAsEndEntity") {
-        "the server's certificate is not trusted: set `sslrootcert` to its CA"
-    } else if has("NotValidForName") || has("not valid for name") {
-        "connect to the name in the certificate, or set `sslmode=verify-ca`"
-    } else if has("does not support TLS") {
-        "set `ssl = on` on the server, or `sslmode=disable` in the URL"
-    } else if has("error connecting") {
-        "is PostgreSQL running there, and is the address right?"
-    } else {
-        return text;
-    };
-    format!("{text}; {hint}")
+fn refused_login(code: &str, message: &str) -> Option<StoreError> {
+    let denied = |remedy: &str| StoreError::denied(NAME, format!("{message}: {remedy}"));
+
+    // PgBouncer has one code for all of its errors.
+    Some(match code {
+        // too_many_connections
+        _ if code == "53300" || message.contains("no more connections allowed") => {
+            unusable(format!(
+                "{message}: each supervisor uses up to four connections, or seven with sharded kinds, so raise the limit or use a pooler"
+            ))
+        }
+        // invalid_catalog_name
+        "3D000" => StoreError::misconfigured(
+            NAME,
+            format!(
+                "{message}: the URL's path is the database, and `cluster=NAME` names the cluster"
+            ),
+        ),
+        // insufficient_privilege
+        "42501" => denied("grant the user `CONNECT` on it"),
+        // object_not_in_prerequisite_state
+        "55000" if message.contains("accepting connections") => unusable(message),
+        // invalid_authorization_specification
+        "28000" if message.contains("pg_hba.conf") => denied(
+            "allow this host, user and database in `pg_hba.conf`. A `hostssl` rule needs TLS, and a `hostnossl` rule \
+             needs `sslmode=disable`",
+        ),
+        "28000" if message.contains("certificate") => {
+            denied("set `sslcert` and `sslkey` to this user's certificate")
+        }
+        _ if code.starts_with("28") || message.contains("authentication failed") => {
+            denied(PASSWORD_REMEDY)
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the remedy for a failed handshake that would fail again.
+fn handshake_remedy(error: &str) -> Option<&'static str> {
+    const REMEDIES: [(&[&str], &str); 10] = [
+        (
+            &["UnsupportedCertVersion"],
+            "an X.509 version 1 certificate cannot be verified: issue the server one with a subjectAltName",
+        ),
+        (
+            &["not valid for any names"],
+            "the common name does not count: issue the server a certificate with a subjectAltName, or set `sslmode=verify-ca`",
+        ),
+        (
+            &["NotValidForName", "not valid for name"],
+            "connect to the name in the certificate, or set `sslmode=verify-ca`",
+        ),
+        (
+            &["UnknownIssuer", "BadSignature", "CaUsedAsEndEntity"],
+            "the server's certificate is not trusted: set `sslrootcert` to its CA",
+        ),
+        (
+            &["certificate expired", "not valid yet"],
+            "renew the server's certificate, or correct this machine's clock",
+        ),
+        (
+            &["invalid peer certificate"],
+            "issue the server a certificate for server authentication, with a subjectAltName and a SHA-256 signature",
+        ),
+        (
+            &["alert: UnknownCA", "alert: BadCertificate", "alert: Certificate"],
+            "the server refuses the certificate in `sslcert`",
+        ),
+        (
+            &["does not support TLS"],
+            "`sslmode` or PGSSLMODE requires it: set `ssl = on` on the server, or `sslmode=disable` in the URL",
+        ),
+        (
+            &["did not use channel binding"],
+            "`channel_binding=require` needs TLS and `scram-sha-256` in `pg_hba.conf`",
+        ),
+        (
+            &["unsupported authentication method", "unsupported SASL mechanism"],
+            "allow a password or a client certificate in `pg_hba.conf`",
+        ),
+    ];
+
+    let matching =
+        REMEDIES.into_iter().find(|(causes, _)| causes.iter().any(|it| error.contains(it)));
+    matching.map(|(_, remedy)| remedy)
 }

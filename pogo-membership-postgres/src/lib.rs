@@ -5,12 +5,13 @@
 //! 1. Every request is one `CALL`, which commits before the server waits for the client.
 //! 2. No result counts until a later commit has confirmed it on the disk and on the synchronous standbys.
 //!
-//! See [`PostgresOnly`] for the URL parameters, and [`Schema`] for the SQL that creates the tables. In the source, `sql/`
+//! See [`PostgresOnly`] for the URL parameters, and [`Schema`] for the SQL that migrates the tables. In the source, `sql/`
 //! has the tables and procedures. The session's protocol is in `pogo_core::store::log_store`.
 
 #[cfg(not(any(feature = "aws-lc-rs", feature = "ring")))]
 compile_error!("TLS needs a crypto provider: enable the feature `aws-lc-rs` or `ring`");
 
+mod address;
 mod cancel;
 mod config;
 mod connection;
@@ -19,10 +20,13 @@ mod error;
 mod lane;
 mod maintenance;
 mod membership;
+mod pool;
 mod reader;
 mod requests;
+mod rows;
 mod schema;
 mod server_clock;
+mod socket;
 mod store;
 mod tls;
 mod url;
@@ -38,5 +42,7 @@ pub use self::{
 
 /// The backend's display name.
 const NAME: &str = "postgres";
+/// The cluster of a URL or a migration that names none.
+const DEFAULT_CLUSTER: &str = "pogo";
 /// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::postgres";

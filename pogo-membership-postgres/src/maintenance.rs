@@ -9,7 +9,9 @@ use pogo_core::store::{
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{LOG, connection::Connection, server_clock::Reading, store::Store, values::millis};
+use crate::{
+    LOG, connection::Connection, rows, server_clock::Reading, store::Store, values::millis,
+};
 
 const VACUUM_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A member warns if the dead rows of this many transactions cannot be removed.
@@ -20,6 +22,7 @@ pub(crate) async fn run(store: &Store, connection: &Connection) -> StoreError {
     tokio::select! {
         Err(failure) = maintain(store, connection) => failure,
         never = announce_changes(store, connection) => match never {},
+        never = rows::purge_periodically(connection) => match never {},
         never = watch_vacuum(connection) => match never {},
     }
 }
@@ -29,8 +32,10 @@ async fn maintain(store: &Store, connection: &Connection) -> Result<Infallible, 
     loop {
         let began = Instant::now();
         let due_in = match maintain_once(store, connection).await {
-            // A full disk must not stop the reads on this connection.
-            Err(failure) if failure.kind == ErrorKind::Full => interval,
+            // A full disk or a lock must not stop the reads on this connection.
+            Err(failure) if matches!(failure.kind, ErrorKind::Full | ErrorKind::Refused) => {
+                interval
+            }
             result => result?,
         };
         sleep_until(began + due_in.min(interval)).await;

@@ -1,21 +1,25 @@
 //! The PostgreSQL implementation of [`Membership`].
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
 use async_trait::async_trait;
 use pogo_core::{
-    membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
+    membership::{
+        Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
+        Session,
+    },
     store::{
         JoinProgress, capabilities, lock,
         log_store::{self, RetainedStates},
+        missing_settings,
     },
 };
 use pogo_net::calls::Calls;
 
-use crate::{LOG, NAME, config::PostgresConfig, connection::Connection, store::Store};
+use crate::{Epoch, LOG, NAME, config::PostgresConfig, connection::Connection, store::Store};
 
 /// A margin for expiring a lease on a busy machine, and for the next poll of the log.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
@@ -28,7 +32,8 @@ pub struct PostgresMembership {
     /// The durability of the server at the last join.
     durability: Mutex<Durability>,
     calls: Calls,
-    progress: Arc<JoinProgress>,
+    progress: JoinProgress,
+    has_attached: Arc<AtomicBool>,
 }
 
 impl PostgresMembership {
@@ -39,7 +44,8 @@ impl PostgresMembership {
             retained: RetainedStates::new(),
             durability: Mutex::new(Durability::Disk),
             calls: Calls::new(NAME),
-            progress: Arc::default(),
+            progress: JoinProgress::new(),
+            has_attached: Arc::default(),
         }
     }
 }
@@ -56,7 +62,9 @@ impl Membership for PostgresMembership {
             if self.config.is_lossless { Guarantee::Linearizable } else { Guarantee::BestEffort };
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, guarantee, *lock(&self.durability));
+        capabilities.rows = true;
         capabilities.dumps = true;
+        capabilities.expels = true;
         capabilities
     }
 
@@ -68,17 +76,25 @@ impl Membership for PostgresMembership {
         self.progress.is_progressing()
     }
 
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        let config = &self.config;
+        let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));
+        missing_settings(epoch, config.calls.is_some()).await
+    }
+
+    async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
         let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
         tracing::debug!(target: LOG, name = %join.name.wished(), ?servers, "joining");
-        let endpoint = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
+        let calls = self.config.calls.as_ref();
+        let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
         let store = Store {
             scope: Some(join.scope.clone()),
-            progress: Arc::clone(&self.progress),
+            has_attached: Arc::clone(&self.has_attached),
             ..Store::new(Arc::clone(&self.config), join.cluster.clone())
         };
         let connection = Connection::open(&store, 0).await?;
         *lock(&self.durability) = connection.durability;
+        self.config.schema.warn_if_outdated(connection.schema_version, &join.cluster);
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
         endpoint.attach(Box::pin(joining).await?).await
     }

@@ -28,7 +28,7 @@ const BURST_BYTES: usize = 16 * 1024;
 /// The shortest interval during a burst. Fewer and larger polls leave more of the server's time to the writers.
 const BURST_PAUSE: Duration = Duration::from_millis(20);
 
-/// The socket of a feed.
+/// The lane of a feed.
 #[derive(Debug)]
 pub(crate) struct Reader {
     connection: Arc<Connection>,
@@ -44,7 +44,7 @@ pub(crate) struct Reader {
 impl Reader {
     pub(crate) fn new(connection: Arc<Connection>, cluster: ClusterName) -> Self {
         Self {
-            lane: connection.control.another(),
+            lane: connection.feed.reopened(),
             connection,
             cluster,
             is_listening: None,

@@ -3,7 +3,10 @@
 use async_trait::async_trait;
 use pogo_core::{
     id::MemberId,
-    membership::MembershipError,
+    membership::{
+        ExpelOutcome, MembershipError,
+        rows::{RowRequest, RowResponse},
+    },
     record::{Key, Stamp},
     store::{
         ConnectionId, FeedRecord, Segment, StoredRecord, Write, decode, encode, lock,
@@ -15,8 +18,9 @@ use pogo_core::{
 };
 
 use crate::{
+    NAME,
     connection::Connection,
-    maintenance, reader,
+    maintenance, reader, rows,
     store::Store,
     values::{Argument, Reply, bigint, key_bytes},
 };
@@ -76,6 +80,12 @@ pub(crate) fn stored_records(
 
 #[async_trait]
 impl SessionRequests for Store {
+    const HAS_ROWS: bool = true;
+
+    async fn rows(shared: &Shared, request: RowRequest) -> Result<RowResponse, MembershipError> {
+        rows::execute(shared, request).await
+    }
+
     async fn resume(
         shared: &Shared,
         connection: &Connection,
@@ -109,6 +119,26 @@ impl SessionRequests for Store {
         // The background task ends with the session.
         connection.notify(&connection.channel).await;
         Ok(())
+    }
+
+    async fn expel(shared: &Shared, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        let (connection, _) = shared.link.connection()?;
+        if connection.schema_version < 2 {
+            let what =
+                "expelling members with version 1 of the schema: upgrade it with `pogo schema`";
+            return Err(MembershipError::Unsupported { backend: NAME, what });
+        }
+
+        let parse = |reply: &Reply| reply.get::<Option<bool>>("has_claim");
+        let has_claim =
+            request(shared, Intent::Write, "expel_v2", &[&session_id(member)], parse).await?;
+        shared.store.changed.notify_one();
+
+        Ok(match has_claim {
+            Some(false) => ExpelOutcome::Expelled,
+            Some(true) => ExpelOutcome::HoldsClaim,
+            None => ExpelOutcome::Absent,
+        })
     }
 
     async fn append_segment(shared: &Shared, write: SegmentWrite) -> Result<(), MembershipError> {

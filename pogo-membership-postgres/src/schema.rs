@@ -1,23 +1,49 @@
-//! The SQL that creates Pogo's tables and procedures.
+//! The versions of Pogo's tables and procedures, and the SQL that migrates them.
+//!
+//! To change the schema, append to `MIGRATIONS`. Use the addition only if `Connection::schema_version` is high enough.
 
 use std::{fmt, str::FromStr};
 
-use pogo_core::backend::BackendError;
+use pogo_core::{backend::BackendError, id::ClusterName};
 
-use crate::NAME;
+use crate::{DEFAULT_CLUSTER, LOG, NAME};
 
-/// The SQL for the schema `pogo`.
-const SQL: &str = concat!(
-    include_str!("sql/tables.sql"),
-    include_str!("sql/common.sql"),
-    include_str!("sql/generations.sql"),
-    include_str!("sql/members.sql"),
-    include_str!("sql/records.sql"),
-    include_str!("sql/feed.sql"),
-    include_str!("sql/maintenance.sql"),
-);
-/// The advisory lock under which members create a schema: "pogo" in ASCII.
-const CREATION_LOCK: u32 = 0x706f_676f;
+/// One step from the previous version. A released step never changes, and older members must keep working after it.
+struct Migration {
+    version: u32,
+    /// Completes the sentence "an upgrade adds".
+    adds: &'static str,
+    /// PL/pgSQL statements for the schema `pogo`. `sql/migrate.sql` takes the locks and grants the privileges.
+    sql: &'static str,
+}
+
+const MIGRATIONS: [Migration; Schema::VERSION as usize] = [
+    Migration {
+        version: 1,
+        adds: "the tables and procedures",
+        sql: concat!(
+            include_str!("sql/v1/tables.sql"),
+            include_str!("sql/v1/common.sql"),
+            include_str!("sql/v1/generations.sql"),
+            include_str!("sql/v1/members.sql"),
+            include_str!("sql/v1/records.sql"),
+            include_str!("sql/v1/feed.sql"),
+            include_str!("sql/v1/maintenance.sql"),
+        ),
+    },
+    Migration {
+        version: 2,
+        adds: "protection against row locks on the view, `TRUNCATE`, `VACUUM FULL` and erased state in `pg_stats`, as well as fast failover and sharded entities",
+        sql: concat!(
+            include_str!("sql/v2/tables.sql"),
+            include_str!("sql/v2/procedures.sql"),
+            include_str!("sql/v2/row_tables.sql"),
+            include_str!("sql/v2/homes.sql"),
+            include_str!("sql/v2/row_reads.sql"),
+            include_str!("sql/v2/row_writes.sql"),
+        ),
+    },
+];
 /// This leaves room for a scope's id in the name of a notification channel.
 const MAX_NAME_BYTES: usize = 50;
 
@@ -35,31 +61,91 @@ const MAX_NAME_BYTES: usize = 50;
 pub struct Schema(String);
 
 impl Schema {
-    /// Returns the statements that create the schema, as `pogo schema` prints them. Run them once, in one transaction.
+    /// The version that [`sql`](Self::sql) installs. Members also work on older and newer versions.
+    ///
+    /// From version 2 on, `SELECT pogo.schema_version()` returns the installed one.
+    pub const VERSION: u32 = 2;
+
+    /// Returns the SQL that `pogo schema` prints: [`sql_for`](Self::sql_for) the default cluster, `pogo`.
     pub fn sql(&self) -> String {
-        SQL.replace("\"pogo\"", &format!("\"{self}\"")).replace("pogo.", &format!("\"{self}\"."))
+        self.script(&[DEFAULT_CLUSTER])
     }
 
-    /// Returns an SQL condition that holds once the last statement of [`sql`](Self::sql) has run. It needs no privilege.
-    pub(crate) fn exists(&self) -> String {
+    /// Returns one atomic, idempotent statement that creates or upgrades the schema. It never downgrades it.
+    ///
+    /// The statement also initializes the fencing token epoch of each of `clusters` that no member has joined yet, so
+    /// that members need no `new=yes`.
+    ///
+    /// Members can keep running, but an upgrade blocks them until its transaction ends. It fails and changes nothing if
+    /// another transaction uses the tables for about ten seconds.
+    pub fn sql_for(&self, clusters: &[ClusterName]) -> String {
+        self.script(&clusters.iter().map(ClusterName::as_str).collect::<Vec<_>>())
+    }
+
+    fn script(&self, clusters: &[&str]) -> String {
+        let migrations = MIGRATIONS.map(|Migration { version, adds, sql }| {
+            format!("\n-- Version {version} adds {adds}.\nIF installed < {version} THEN\n{sql}\nEND IF;\n")
+        });
+        let clusters: Vec<_> = clusters.iter().copied().map(literal).collect();
+
+        include_str!("sql/migrate.sql")
+            .replace("{migrations}", &migrations.concat())
+            .replace("\"pogo\"", &format!("\"{self}\""))
+            .replace("pogo.", &format!("\"{self}\"."))
+            .replace("{version}", &Self::VERSION.to_string())
+            .replace("{installed}", &self.installed_version())
+            .replace("{clusters}", &clusters.join(", "))
+    }
+
+    /// Returns an SQL expression for the installed version, which is 0 without a schema. It needs no privilege.
+    pub(crate) fn installed_version(&self) -> String {
+        // Version 1 has no `schema_version`, and is recognized by its last procedure.
         format!(
-            "EXISTS (SELECT FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace \
-             WHERE n.nspname = '{self}' AND p.proname = 'vacuum_lag_v1')"
+            "(SELECT coalesce(max(CASE proname WHEN 'vacuum_lag_v1' THEN 1 ELSE substring(prosrc, '^SELECT ([0-9]+)$')::integer END), 0)
+    FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
+    WHERE nspname = '{self}' AND proname IN ('vacuum_lag_v1', 'schema_version'))"
         )
     }
 
-    /// Returns one transaction that creates the schema, unless another member has done that.
+    /// Returns the transaction with which a member creates the schema. Its join then initializes the epoch.
     pub(crate) fn creation(&self) -> String {
         format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off; \
-             DO $create$ BEGIN \
-                 PERFORM pg_advisory_xact_lock({CREATION_LOCK}); \
-                 IF NOT {} THEN EXECUTE $sql${}$sql$; END IF; \
-             END $create$",
-            self.exists(),
-            self.sql()
+            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off;\n{}",
+            self.script(&[])
         )
     }
+
+    /// Returns the instruction for creating or upgrading the schema.
+    pub(crate) fn remedy(&self, cluster: &ClusterName) -> String {
+        format!(
+            "have the database's owner run the SQL that `pogo schema --schema {self} --cluster {cluster}` prints"
+        )
+    }
+
+    /// Logs what an upgrade from the version `installed` would add, if anything.
+    pub(crate) fn warn_if_outdated(&self, installed: u32, cluster: &ClusterName) {
+        let missing: Vec<_> =
+            MIGRATIONS.iter().filter(|it| it.version > installed).map(|it| it.adds).collect();
+
+        if !missing.is_empty() {
+            tracing::warn!(
+                target: LOG,
+                "the schema has version {installed}, and an upgrade to {} adds {}: {}",
+                Self::VERSION,
+                missing.join("; "),
+                self.remedy(cluster)
+            );
+        }
+    }
+}
+
+/// Quotes a string, so that it can end neither its literal nor the dollar quotes around it.
+fn literal(text: &str) -> String {
+    let escape = |byte: u8| {
+        let is_plain = byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+        if is_plain { char::from(byte).to_string() } else { format!("\\x{byte:02x}") }
+    };
+    format!("E'{}'", text.bytes().map(escape).collect::<String>())
 }
 
 impl Default for Schema {

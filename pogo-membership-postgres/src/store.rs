@@ -1,7 +1,8 @@
 //! The requests that need no session: generations, names and leases.
 
 use std::{
-    sync::{Arc, Mutex},
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -10,7 +11,7 @@ use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
     membership::MembershipError,
     store::{
-        JoinProgress, KnownState, lock,
+        KnownState, lock,
         log_store::{
             Caller, ErrorKind, Evidence, Heartbeat, Holder, LogLine, LogStore, NameAction,
             NameState, StoreError, session_id,
@@ -23,10 +24,12 @@ use tracing::Level;
 
 use crate::{
     LOG, NAME,
+    address::Address,
     config::PostgresConfig,
     connection::Connection,
-    error::{FULL, unusable},
+    error::{FULL, retryable, unusable},
     maintenance::maintain_once,
+    pool::Pool,
     reader::Reader,
     server_clock::ServerClock,
     values::{Argument, millis},
@@ -40,13 +43,16 @@ pub(crate) struct Store {
     pub(crate) cluster: ClusterName,
     /// `None` for a tool that does not join.
     pub(crate) scope: Option<Scope>,
-    pub(crate) progress: Arc<JoinProgress>,
+    /// Whether this backend has used the schema, in this session or another.
+    pub(crate) has_attached: Arc<AtomicBool>,
     pub(crate) clock: Mutex<ServerClock>,
     /// The last server on which this member has found its writes intact.
     pub(crate) checked_server: Mutex<String>,
     /// Notified after a log entry for which other members may be waiting.
     pub(crate) changed: Notify,
     pub(crate) writes: WriteQueue,
+    /// The pool of each host that has a connection. The sockets close with the last one, so that a rejoin can log in.
+    pub(crate) pools: Mutex<BTreeMap<usize, Weak<Pool>>>,
 }
 
 impl Store {
@@ -56,11 +62,24 @@ impl Store {
             config,
             cluster,
             scope: None,
-            progress: Arc::default(),
+            has_attached: Arc::default(),
             checked_server: Mutex::default(),
             changed: Notify::new(),
             writes: WriteQueue::default(),
+            pools: Mutex::default(),
         }
+    }
+
+    /// Returns the pool for `address`, which is at `index` in the URL.
+    pub(crate) fn pool(&self, index: usize, address: &Address) -> Arc<Pool> {
+        let mut pools = lock(&self.pools);
+        if let Some(pool) = pools.get(&index).and_then(Weak::upgrade) {
+            return pool;
+        }
+
+        let pool = Arc::new(Pool::new(Arc::clone(&self.config), address.clone()));
+        pools.insert(index, Arc::downgrade(&pool));
+        pool
     }
 }
 
@@ -96,7 +115,10 @@ impl LogStore for Store {
         failed: Option<&Connection>,
         _tries: u32,
     ) -> Result<Connection, MembershipError> {
-        Connection::open(self, failed.map_or(0, |it| it.index)).await
+        match failed {
+            Some(failed) => Connection::open(self, failed.index).await.map_err(retryable),
+            None => Connection::open(self, 0).await,
+        }
     }
 
     async fn open_reader(&self, beside: &Arc<Connection>) -> Result<Reader, StoreError> {
@@ -146,9 +168,8 @@ impl LogStore for Store {
     ) -> Result<NameState, StoreError> {
         let is_wanted = matches!(action, NameAction::Wait);
         if is_wanted {
-            // No member may be left to expire the holder's lease, and that takes longer than a join's timeout.
+            // No member may be left to expire the holder's lease.
             maintain_once(self, connection).await?;
-            self.progress.note();
         }
         let evicted =
             if let NameAction::Evict(member) = action { Some(session_id(member)) } else { None };

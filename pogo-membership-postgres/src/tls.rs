@@ -15,7 +15,11 @@ use tokio::task::spawn_blocking;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::{LOG, NAME, config::Address, error::unusable};
+use crate::{
+    LOG, NAME,
+    address::Address,
+    error::{setting, unusable},
+};
 
 const NAMES: TlsParameters = TlsParameters { ca: "sslrootcert", cert: "sslcert", key: "sslkey" };
 const MODES: &[(&str, Mode)] = &[
@@ -47,7 +51,8 @@ enum Mode {
 /// The TLS parameters of a URL, whose files have not been read yet.
 #[derive(Debug)]
 pub(crate) struct TlsUrl {
-    files: TlsFiles,
+    /// `None` if no connection uses TLS.
+    files: Option<TlsFiles>,
     verification: Verification,
 }
 
@@ -56,10 +61,22 @@ impl TlsUrl {
     pub(crate) fn take(
         url: &mut BackendUrl,
         client: &mut tokio_postgres::Config,
+        uses_tcp: bool,
     ) -> Result<Self, BackendError> {
+        for name in [NAMES.ca, NAMES.cert, NAMES.key] {
+            // sqlx accepts this, and the error about a missing file would quote the key.
+            if url.clone().take(name).is_some_and(|it| it.contains("-----BEGIN")) {
+                return Err(setting(&format!(
+                    "`{name}` must be the path of a file, not its content"
+                )));
+            }
+        }
+
         let alias = url.choice("ssl", &[("true", Mode::Require)])?;
         let mode = url.choice("sslmode", MODES)?.or(alias);
-        let (mode, ca) = trust(mode, url.take(NAMES.ca))?;
+        let root = url.take(NAMES.ca).filter(|it| !it.is_empty());
+        let (mode, ca) = if uses_tcp { trust(mode, root)? } else { (Mode::Disable, None) };
+
         let binding = url.choice("channel_binding", BINDINGS)?.unwrap_or(ChannelBinding::Prefer);
         if let Some(negotiation) = url.choice("sslnegotiation", NEGOTIATIONS)? {
             client.ssl_negotiation(negotiation);
@@ -69,6 +86,7 @@ impl TlsUrl {
             Mode::Prefer => SslMode::Prefer,
             Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
         });
+
         let verification = if mode == Mode::VerifyFull {
             Verification::Full
         } else if ca.is_some() {
@@ -78,11 +96,15 @@ impl TlsUrl {
         } else {
             Verification::None
         };
-        Ok(Self { files: TlsFiles::take_as(url, NAMES, ca), verification })
+        let files = TlsFiles::take_as(url, NAMES, ca);
+        Ok(Self { files: (mode != Mode::Disable).then_some(files), verification })
     }
 
     pub(crate) fn read(self) -> Result<TlsSettings, BackendError> {
-        let files = self.files.reloading(self.files.clone().read_or_trust(NAME)?);
+        let files = match self.files {
+            Some(files) => files.reloading(files.clone().read_or_trust(NAME)?),
+            None => Reloading::fixed(Tls::new()),
+        };
         Ok(TlsSettings { files, verification: self.verification })
     }
 }
@@ -135,7 +157,8 @@ impl TlsSettings {
     pub(crate) fn warn_if_unverified(&self, mode: SslMode, address: &Address) {
         static WARNED: Once = Once::new();
         let host = address.host.as_str();
-        let is_local = host.starts_with('/') || ["localhost", "127.0.0.1", "::1"].contains(&host);
+        let is_local =
+            address.is_unix_socket() || ["localhost", "127.0.0.1", "::1"].contains(&host);
         if !is_local && (mode != SslMode::Require || self.verification == Verification::None) {
             WARNED.call_once(|| {
                 tracing::warn!(

@@ -37,6 +37,7 @@ arguments! {
     Option<&[u8]> => BYTEA,
     Vec<i64> => INT8_ARRAY,
     Vec<Option<i64>> => INT8_ARRAY,
+    Vec<&str> => TEXT_ARRAY,
     Vec<Option<&str>> => TEXT_ARRAY,
     Vec<&[u8]> => BYTEA_ARRAY,
     Vec<Option<&[u8]>> => BYTEA_ARRAY,
@@ -61,6 +62,11 @@ pub(crate) fn bigint(number: impl TryInto<i64>) -> i64 {
 
 pub(crate) fn millis(duration: Duration) -> i64 {
     bigint(duration.as_millis())
+}
+
+/// Returns one field of each item, as an array argument.
+pub(crate) fn column<'a, I, T>(items: &'a [I], field: impl Fn(&'a I) -> T) -> Vec<T> {
+    items.iter().map(field).collect()
 }
 
 pub(crate) fn key_bytes(keys: &[Key]) -> Vec<&[u8]> {

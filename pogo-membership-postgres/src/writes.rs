@@ -15,23 +15,43 @@ use pogo_core::{
     record::Key,
     store::{StoredRecord, Table, Write, encode, lock, log_store::Intent},
 };
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::{
+    Semaphore, SemaphorePermit,
+    oneshot::{self, error::TryRecvError},
+};
 
 use crate::{
     NAME,
     requests::{Shared, request, stored_records},
-    values::{Argument, Reply, bigint},
+    values::{Argument, Reply, bigint, column},
 };
+
+/// A batch with more bytes of values than this is a bulk write.
+const SMALL_BYTES: u32 = 128 * 1024;
+/// The most bytes of bulk writes that a small write waits for. They fill one call while another is in progress.
+const BULK_WINDOW: u32 = 2 * 1024 * 1024;
 
 /// For each record, `None` if it was written, or else the stored one.
 type Outcome = Result<Vec<Option<StoredRecord>>, MembershipError>;
 
 /// The batches that wait for the socket.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct WriteQueue {
     waiting: Mutex<VecDeque<Batch>>,
     /// Held by the writer that sends the next call.
     sender: tokio::sync::Mutex<()>,
+    /// Has one permit for each free byte of [`BULK_WINDOW`].
+    bulk: Semaphore,
+}
+
+impl Default for WriteQueue {
+    fn default() -> Self {
+        Self {
+            waiting: Mutex::default(),
+            sender: tokio::sync::Mutex::default(),
+            bulk: Semaphore::new(BULK_WINDOW as usize),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -62,6 +82,8 @@ struct Entity {
 
 impl WriteQueue {
     pub(crate) async fn write(&self, shared: &Shared, writes: &[&mut Write<'_>]) -> Outcome {
+        let _admission = self.admit(writes).await;
+
         let (reply, mut outcome) = oneshot::channel();
         let rows = writes.iter().map(|it| Row::of(it)).collect();
         lock(&self.waiting).push_back(Batch { rows, reply });
@@ -76,6 +98,18 @@ impl WriteQueue {
                 }
             }
         }
+    }
+
+    /// Keeps a bulk write out of the queue until it fits into the window, so that small writes overtake it.
+    async fn admit(&self, writes: &[&mut Write<'_>]) -> Option<SemaphorePermit<'_>> {
+        let bytes: usize = writes.iter().map(|write| write.value.len()).sum();
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        if bytes <= SMALL_BYTES {
+            return None;
+        }
+
+        // The semaphore is never closed.
+        self.bulk.acquire_many(bytes.min(BULK_WINDOW)).await.ok()
     }
 
     async fn send_next(&self, shared: &Shared) {
@@ -110,9 +144,6 @@ impl WriteQueue {
 }
 
 async fn put(shared: &Shared, rows: &[&Row]) -> Outcome {
-    fn column<'a, T>(rows: &[&'a Row], field: impl Fn(&'a Row) -> T) -> Vec<T> {
-        rows.iter().copied().map(field).collect()
-    }
     let keys = column(rows, |it| it.key.as_str().as_bytes());
     let arguments: &[&dyn Argument] = &[
         &keys,

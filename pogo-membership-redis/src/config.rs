@@ -2,7 +2,10 @@
 
 use std::{fmt, time::Duration};
 
-use pogo_core::backend::{BackendUrl, Reloading, Tls};
+use pogo_core::{
+    backend::{BackendUrl, Reloading, Tls},
+    store::TlsAdvice,
+};
 use pogo_net::calls::CallsConfig;
 
 use crate::{
@@ -38,6 +41,7 @@ pub struct RedisConfig {
     pub(crate) credentials: Option<Reloading<(String, String)>>,
     pub(crate) sentinel_credentials: Option<(String, String)>,
     pub(crate) tls: Option<Reloading<Tls>>,
+    pub(crate) tls_advice: TlsAdvice,
     pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
     pub(crate) accepts_best_effort_claims: bool,
@@ -95,6 +99,7 @@ impl RedisConfig {
             credentials: None,
             sentinel_credentials: None,
             tls: None,
+            tls_advice: TlsAdvice::default(),
             verifies_server: true,
             is_new_store: false,
             accepts_best_effort_claims: false,

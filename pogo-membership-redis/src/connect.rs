@@ -14,7 +14,7 @@ use crate::{
     address::{Address, Servers},
     config::RedisConfig,
     discovery,
-    error::{Failure, REPLICA},
+    error::{Failure, REPLICA, tls_advice},
     keys::Keys,
     replication::Barriers,
     reply::Reply,
@@ -51,12 +51,14 @@ impl Connection {
         from: usize,
         keys: &Keys,
     ) -> Result<Self, MembershipError> {
-        match &config.servers {
+        let opened = match &config.servers {
             Servers::Sentinels { master } => {
                 Box::pin(sentinel::connect(config, master, keys)).await
             }
             Servers::Plain | Servers::Cluster => discovery::connect(config, from, keys).await,
-        }
+        };
+
+        config.tls_advice.add_to(opened, |reason| tls_advice(reason, config.tls.is_some()))
     }
 
     /// Opens a second connection to the same address. Checks again that it is the primary, because

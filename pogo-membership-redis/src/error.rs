@@ -18,6 +18,8 @@ pub(crate) const FULL: &str = "the server's memory is full (OOM): raise its `max
 pub(crate) const REPLICA: &str =
     "the server is a replica: use the primary's address, or use `redis+sentinel://`";
 
+const CLOSED: &str = "the server closed the connection";
+
 /// A Redis error, classified by how it must be handled.
 #[derive(Debug, Clone)]
 pub(crate) enum Failure {
@@ -183,16 +185,25 @@ fn with_hint(text: String) -> String {
         "the server's certificate has expired"
     } else if has("CertificateRequired") || has("HandshakeFailure") {
         "the server requires a client certificate: set `cert` and `key`"
-    } else if has("InvalidContentType") || has("tls handshake eof") {
+    } else if has("InvalidContentType") {
         "the server does not speak TLS: use `redis://`, or `rediss://` with one that does"
     } else if has("broken pipe") || has("Connection reset") || has("unexpected end of file") {
-        "the server closed the connection: if it has TLS, use `rediss://`"
+        CLOSED
     } else if has("Connection refused") || has("failed to lookup") || has("No route to host") {
         "is Redis running there, and is the address right?"
     } else {
         return text;
     };
     format!("{text}; {hint}")
+}
+
+/// Suggests a remedy for a connection error that either a wrong scheme or an outage can cause.
+pub(crate) fn tls_advice(reason: &str, uses_tls: bool) -> Option<&'static str> {
+    if uses_tls {
+        reason.contains("handshake").then_some("if the server does not speak TLS, use `redis://`")
+    } else {
+        reason.contains(CLOSED).then_some("if it has TLS, use `rediss://`")
+    }
 }
 
 /// Creates the error for a request that was not applied.

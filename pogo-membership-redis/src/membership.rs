@@ -5,17 +5,20 @@ use std::{sync::Mutex, time::Duration};
 use async_trait::async_trait;
 use pogo_core::{
     id::{ClusterName, Scope},
-    membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
+    membership::{
+        Capabilities, Durability, Guarantee, Join, Membership, MembershipError, MissingSetting,
+        Session,
+    },
     store::{
         JoinProgress, capabilities, lock,
         log_store::{self, RetainedStates},
-        random_u64,
+        missing_settings, random_u64,
     },
 };
 use pogo_net::calls::Calls;
 
 use crate::{
-    LOG, NAME, config::RedisConfig, connect::Connection, keys::Keys, server_info::Server,
+    Epoch, LOG, NAME, config::RedisConfig, connect::Connection, keys::Keys, server_info::Server,
     store::Store,
 };
 
@@ -72,6 +75,7 @@ impl Membership for RedisMembership {
         let mut capabilities =
             capabilities(self.config.ttl, EXPIRY_MARGIN, Guarantee::BestEffort, durability);
         capabilities.dumps = true;
+        capabilities.expels = true;
         capabilities
     }
 
@@ -83,11 +87,18 @@ impl Membership for RedisMembership {
         self.progress.is_progressing()
     }
 
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        let config = &self.config;
+        let epoch = (!config.is_new_store).then(|| Box::pin(Epoch::read(config, &join.cluster)));
+        missing_settings(epoch, config.calls.is_some()).await
+    }
+
+    async fn join(&self, mut join: Join) -> Result<Session, MembershipError> {
         let name = join.name.wished();
         tracing::debug!(target: LOG, %name, servers = ?self.config.addresses, "joining");
         let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
-        let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
+        let calls = self.config.calls.as_ref();
+        let endpoint = self.calls.prepare(calls, &mut join, &servers, self.config.ttl).await?;
         let mut store = Store::new(&self.config, &join.cluster, &join.scope)?;
         let from = usize::try_from(random_u64(NAME)? >> 32).unwrap_or_default();
         let connection = Connection::open(&self.config, from, &store.keys).await?;
@@ -96,6 +107,6 @@ impl Membership for RedisMembership {
         *lock(&self.durability) = server.durability;
         store.is_cluster |= server.is_cluster;
         let joining = log_store::join(store, connection, &join, &self.retained, &self.progress);
-        way.attach(Box::pin(joining).await?).await
+        endpoint.attach(Box::pin(joining).await?).await
     }
 }

@@ -6,14 +6,14 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use pogo_core::{
     id::MemberId,
-    membership::{MembershipError, Storage},
+    membership::{ExpelOutcome, MembershipError, Storage},
     node::StateSummary,
     record::{Key, Stamp},
     store::{
         ConnectionId, Segment, StoredRecord, Write, encode,
         log_store::{
             DumpScan, Intent, LogPosition, Reread, SegmentWrite, SessionRequests, StoreError,
-            StoredClaim, is_removal, renew_once,
+            StoredClaim, is_removal, renew_once, session_id,
         },
     },
 };
@@ -30,8 +30,8 @@ use crate::{
     replication::{check_lease, replicated, shared_barrier},
     reply::{Reply, bytes, pairs},
     scripts::{
-        ACQUIRE, COLLECT, LOOKUP_MEMBER, PUBLISH, PUT, READ_STAMPS, REGISTER_CONNECTION, RELEASE,
-        REREAD, SET_STATUS,
+        ACQUIRE, COLLECT, EXPEL, LOOKUP_MEMBER, PUBLISH, PUT, READ_STAMPS, REGISTER_CONNECTION,
+        RELEASE, REREAD, SET_STATUS,
     },
     sentinel::wait_for_failover,
     session::{Shared, change, query, run},
@@ -115,6 +115,17 @@ impl SessionRequests for Store {
             free_claims(shared, &connection).await;
         }
         Ok(())
+    }
+
+    async fn expel(shared: &Shared, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        let arguments = vec![member.name.as_str().into(), session_id(member).into_bytes()];
+        let mut reply = run(shared, &EXPEL, arguments, 0, Intent::Write).await?;
+
+        Ok(match reply.number().map_err(write_error)? {
+            1 => ExpelOutcome::Expelled,
+            2 => ExpelOutcome::HoldsClaim,
+            _ => ExpelOutcome::Absent,
+        })
     }
 
     async fn append_segment(shared: &Shared, write: SegmentWrite) -> Result<(), MembershipError> {

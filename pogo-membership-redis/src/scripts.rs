@@ -26,6 +26,8 @@ scripts! {
     REGISTER_CONNECTION: "scripts/register_connection.lua",
     /// Updates a member's status, or removes the member when it leaves.
     SET_STATUS: "scripts/members.lua" "scripts/set_status.lua",
+    /// Ends another member's session.
+    EXPEL: "scripts/members.lua" "scripts/expel.lua",
     /// Appends to a member's log of owned records.
     PUBLISH: "scripts/publish.lua",
     /// Writes shared records.

@@ -60,9 +60,9 @@ pub(crate) async fn open(
     match timeout(within, Box::pin(connector.connect(name, stream))).await {
         Ok(stream) => Ok(Box::new(stream.map_err(failure)?)),
         // A plaintext server treats the handshake as an incomplete command and waits.
-        Err(_late) => Err(Failure::Broken(format!(
-            "no response within {within:?}: if the server does not speak TLS, use `redis://`"
-        ))),
+        Err(_late) => {
+            Err(Failure::Broken(format!("no response to the handshake within {within:?}")))
+        }
     }
 }
 

@@ -47,9 +47,11 @@ const BOOLEANS: &[(&str, bool)] = &[("yes", true), ("true", true), ("no", false)
 /// | `accept_best_effort_claims=yes` | Allows strict children, although a failover of Redis can lose their claims |
 /// | `replicas=N` | Number of replicas that must acknowledge each write and lease renewal. Defaults to 0 |
 /// | `quota=256MiB` | Largest key that the Redis Cluster can move. Members warn at 70 % of it |
-/// | `calls=HOST:PORT` | Listen address for calls from other members |
-/// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
-/// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
+/// | `calls=auto`, `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `calls_trust=store` | Authenticates calls with keys from the store. `calls=auto` implies it without a key file |
+/// | `expel=no` | Turns off the fast failover that `calls` enables: a killed member stays until its lease expires |
+/// | `psk=FILE` or `calls_key=FILE` | Pre-shared key for calls, the same on all members |
+/// | `advertise=HOST:PORT` or `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 /// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// If the sentinels require a password, set `POGO_REDIS_SENTINEL_PASSWORD`.

@@ -10,6 +10,8 @@ pub mod calls;
 #[doc(hidden)]
 pub mod local_address;
 #[doc(hidden)]
+pub mod parameter;
+#[doc(hidden)]
 pub mod stream;
 #[cfg(feature = "tls")]
 pub mod tls;

@@ -81,19 +81,33 @@ pub async fn accept_handshake(
     contexts: SecurityContexts<'_>,
 ) -> Result<(Authenticated, Purpose), Option<Refusal>> {
     tcp.set_nodelay(true).map_err(classify_io_error)?;
-    let mut hello = [0; HELLO_BYTES];
-    let (head, rest) = hello.split_first_chunk_mut::<HEAD_BYTES>().ok_or(None)?;
-    tcp.read_exact(head).await.map_err(classify_io_error)?;
-    if let Err(refused) = check_hello_head(*head) {
+    let mut head = [0; HEAD_BYTES];
+    tcp.read_exact(&mut head).await.map_err(classify_io_error)?;
+    accept_after_head(tcp, head, contexts).await
+}
+
+/// Continues [`accept_handshake`] on a connection whose first bytes have been read.
+pub(crate) async fn accept_after_head(
+    mut tcp: TcpStream,
+    head: [u8; HEAD_BYTES],
+    contexts: SecurityContexts<'_>,
+) -> Result<(Authenticated, Purpose), Option<Refusal>> {
+    if let Err(refused) = check_hello_head(head) {
         return Err(reject(tcp, refused).await);
     }
-    let purpose = if is_for_calls(*head) { Purpose::Calls } else { Purpose::Links };
+
+    let purpose = if is_for_calls(head) { Purpose::Calls } else { Purpose::Links };
     let security = match purpose {
         Purpose::Calls => Some(contexts.calls),
         Purpose::Links => contexts.links,
     };
     let security = security.ok_or(Some(Refusal::Foreign))?;
+
+    let mut hello = [0; HELLO_BYTES];
+    let (start, rest) = hello.split_first_chunk_mut().ok_or(None)?;
+    *start = head;
     tcp.read_exact(rest).await.map_err(classify_io_error)?;
+
     let authenticated = if noise::is_offered(security, &hello) {
         accept_noise(tcp, security, &hello).await?
     } else {

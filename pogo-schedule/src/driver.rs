@@ -70,6 +70,7 @@ where
     if let Some(warning) = &warning {
         tracing::warn!(target: LOG, child = %Escaped(cx.id()), "{warning}");
     }
+    let schedule = &schedule.for_child(cx.id());
     let start = Instant::now();
     let wall = || schedule.clock.as_ref().map_or_else(|| cx.now(), |clock| clock());
     // Times are stored in milliseconds.
@@ -104,7 +105,8 @@ where
         driver.machine.advance(now());
         driver.handle(wake);
         if let Some(due) = driver.machine.launch() {
-            let run = driver.run.insert(Run::new(due)).clone();
+            let run =
+                driver.run.insert(Run::new(due, driver.machine.attempt(), cx.clone())).clone();
             // The closure may panic before it returns its future.
             let future = catch_unwind(AssertUnwindSafe(|| job(run.clone())));
             let future = async { future.unwrap_or_else(|panic| resume_unwind(panic)).await };

@@ -1,7 +1,7 @@
 //! Scheduled jobs: an async function that runs once per due time in the whole cluster.
 //!
-//! The `pogo` crate offers this crate as `pogo::schedule` with its `schedule` feature. A child
-//! becomes a scheduled job by calling [`Schedule::run`]. Any member can then read its [`history`]
+//! The `pogo` crate offers this crate as `pogo::schedule` with its `schedule` feature. [`BuilderExt::cron`] declares a
+//! function as a job. A child with arguments becomes a scheduled job by calling [`Schedule::run`]. Any member can then read its [`history`]
 //! or [`trigger`] it.
 //!
 //! ```
@@ -37,6 +37,7 @@
 //! # }
 //! ```
 
+mod builder;
 mod client;
 mod cron;
 mod driver;
@@ -50,6 +51,7 @@ mod state;
 mod tests;
 
 pub use self::{
+    builder::BuilderExt,
     client::{JobError, Triggered, history, trigger},
     record::{Failure, History, Outcome, RunRecord},
     run::{Interrupted, Run},

@@ -12,10 +12,13 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
-use pogo_core::runtime::Exit;
+use pogo_core::{
+    id::FencingToken,
+    runtime::{ChildContext, Exit, Stopped, Supervisor},
+};
 use tokio::sync::SetOnce;
 
-use crate::{machine::End, record::shorten};
+use crate::{ScheduleState, machine::End, record::shorten};
 
 /// The number of lines of output that are kept.
 const OUTPUT_LINES: usize = 20;
@@ -33,6 +36,9 @@ pub struct Run(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     due: SystemTime,
+    attempt: u32,
+    /// Only immutable parts of the context are read.
+    cx: AssertUnwindSafe<ChildContext<ScheduleState>>,
     /// The wrapper keeps [`Run`] unwind safe. A panic cannot leave this flag half set.
     stop: AssertUnwindSafe<SetOnce<()>>,
     has_seen_stop: AtomicBool,
@@ -40,15 +46,40 @@ struct Shared {
 }
 
 impl Run {
-    pub(crate) fn new(due: SystemTime) -> Self {
+    pub(crate) fn new(due: SystemTime, attempt: u32, cx: ChildContext<ScheduleState>) -> Self {
         let (stop, has_seen_stop, output) = Default::default();
-        Self(Arc::new(Shared { due, stop, has_seen_stop, output }))
+        Self(Arc::new(Shared {
+            due,
+            attempt,
+            cx: AssertUnwindSafe(cx),
+            stop,
+            has_seen_stop,
+            output,
+        }))
     }
 
     /// Returns the due time, or the time of the trigger. A repeated run has the same value, so it
     /// can serve as an idempotency key.
     pub fn due(&self) -> SystemTime {
         self.0.due
+    }
+
+    /// Returns the number of this [attempt](crate::Schedule::attempts), starting at 1.
+    pub fn attempt(&self) -> u32 {
+        self.0.attempt
+    }
+
+    /// Returns the job's [fencing token](ChildContext::token), if it runs in strict mode.
+    pub fn token(&self) -> Option<FencingToken> {
+        self.0.cx.token()
+    }
+
+    /// Returns a handle to this member, for example to call an entity.
+    ///
+    /// # Errors
+    /// As [`ChildContext::supervisor`].
+    pub fn supervisor(&self) -> Result<Supervisor<()>, Stopped> {
+        self.0.cx.supervisor()
     }
 
     /// Waits until the time limit, the overlap policy or a stop of the child asks the run to end.

@@ -7,12 +7,18 @@ use std::{
 };
 
 use pogo_core::{
+    id::ChildId,
     runtime::{ChildContext, Exit},
     spec::{ChildSpec, Handover, Restart},
 };
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Run, RunRecord, ScheduleState, cron::CronSchedule, driver};
+
+const DEFAULT_BACKOFF: Duration = Duration::from_secs(10);
+/// The limit of the jitter, and of the delay between attempts.
+pub(crate) const LONGEST_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The policy for runs that could not start within 10 s.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +80,11 @@ pub struct Schedule {
     pub(crate) overlap: Overlap,
     pub(crate) time_limit: Option<Duration>,
     pub(crate) retry: bool,
+    pub(crate) attempts: u32,
+    pub(crate) backoff: Duration,
+    jitter: Duration,
+    /// The part of the jitter by which one child delays its runs.
+    pub(crate) offset: Duration,
     /// `None` stands for the member's clock.
     pub(crate) clock: Option<Arc<dyn Fn() -> SystemTime + Send + Sync>>,
     pub(crate) observer: Arc<dyn Fn(&RunRecord) + Send + Sync>,
@@ -106,6 +117,10 @@ impl Schedule {
             overlap: Overlap::default(),
             time_limit: None,
             retry: false,
+            attempts: 1,
+            backoff: DEFAULT_BACKOFF,
+            jitter: Duration::ZERO,
+            offset: Duration::ZERO,
             clock: None,
             observer: Arc::new(|_| {}),
         })
@@ -127,9 +142,41 @@ impl Schedule {
     }
 
     /// Sets whether a run is repeated if a crash or a stop of the child interrupts it. The default
-    /// is `false`. Failed runs are never repeated.
+    /// is `false`. Failed runs are repeated only with [`attempts`](Self::attempts).
     pub fn retry(self, retry: bool) -> Self {
         Self { retry, ..self }
+    }
+
+    /// Sets the total number of attempts for a run that fails, times out or is interrupted. The default and minimum is 1.
+    ///
+    /// The count survives moves and crashes, and each attempt has its own record in the history. With [`retry`](Self::retry), an
+    /// interrupted attempt is repeated at once and is not counted. A run that [`Overlap::Kill`] has stopped is not repeated.
+    ///
+    /// A run that waits for its next attempt delays neither other runs nor a move. If more than 20 runs wait, the one that has waited
+    /// longest gets no further attempt.
+    pub fn attempts(self, attempts: u32) -> Self {
+        Self { attempts, ..self }
+    }
+
+    /// Sets the delay before the second [attempt](Self::attempts). It then doubles, up to a day. The default is 10 s.
+    pub fn backoff(self, backoff: Duration) -> Self {
+        Self { backoff, ..self }
+    }
+
+    /// Delays each scheduled run by less than `jitter`, so that jobs with the same expression start at different times. The default is zero,
+    /// and the maximum is a day.
+    ///
+    /// The delay depends only on the child's id, so it is the same for every run and on every member. It does not change [`Run::due`] or
+    /// [`upcoming`](Self::upcoming), and does not apply to triggers.
+    pub fn jitter(self, jitter: Duration) -> Self {
+        Self { jitter: jitter.min(LONGEST_DELAY), ..self }
+    }
+
+    /// Returns the schedule with the offset of the child `id`.
+    pub(crate) fn for_child(&self, id: &ChildId) -> Self {
+        let range = u64::try_from(self.jitter.as_millis()).unwrap_or(u64::MAX);
+        let millis = xxh3_64(id.as_str().as_bytes()).checked_rem(range).unwrap_or(0);
+        Self { offset: Duration::from_millis(millis), ..self.clone() }
     }
 
     /// Sets a function that is called when a run is delayed, is skipped, starts or ends, for example

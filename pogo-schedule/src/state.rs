@@ -56,6 +56,9 @@ pub(crate) struct Progress {
     pub(crate) ready_since: u64,
     /// The run that may have started and is not known to have ended.
     pub(crate) active: Option<Pending>,
+    /// The runs that wait for their next attempt, in the order of their failures. Release 0.6.0 drops them.
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    pub(crate) repeats: VecDeque<Repeat>,
     pub(crate) started: Started,
     /// The numbers of the triggers that were handled recently, newest first.
     pub(crate) triggers: VecDeque<u64>,
@@ -67,6 +70,17 @@ pub(crate) struct Progress {
 pub(crate) struct Pending {
     pub(crate) run: RunRecord,
     pub(crate) origin: Origin,
+    /// The number of attempts that have been used up.
+    #[serde(default)]
+    pub(crate) failures: u32,
+}
+
+/// A run that returns to the queue after a delay.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Repeat {
+    pub(crate) pending: Pending,
+    /// The end of the delay, in Unix milliseconds.
+    pub(crate) at: u64,
 }
 
 /// The reason why a run was queued.
@@ -103,6 +117,7 @@ impl ScheduleState {
         let active = self.begun.map(|due| Pending {
             run: RunRecord { outcome: Outcome::Running, ..RunRecord::new(from_millis(due)) },
             origin: Origin::Due,
+            failures: 0,
         });
         let started = Started::all_until(self.until);
         let mut progress = Progress { cursor: self.until, active, started, ..Progress::default() };
@@ -139,7 +154,9 @@ impl Progress {
 
     /// Returns the history, including the runs that have no final outcome.
     pub(crate) fn into_history(self) -> History {
-        let pending = self.queue.into_iter().rev().chain(self.active).map(|it| it.run);
+        let repeats = self.repeats.into_iter().map(|it| it.pending);
+        let pending =
+            self.queue.into_iter().rev().chain(self.active).chain(repeats).map(|it| it.run);
         History { runs: pending.chain(self.history.runs).collect(), ..self.history }
     }
 }

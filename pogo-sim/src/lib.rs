@@ -41,6 +41,7 @@ pub mod shrink;
 pub mod steady_state;
 pub mod store;
 pub mod trace_event;
+mod transfer;
 #[cfg_attr(
     not(feature = "kit"),
     expect(dead_code, unused_imports, reason = "only the test kit runs real children")

@@ -37,6 +37,8 @@ pub struct Oracle {
     manual: BTreeSet<ChildId>,
     /// The children that an application's own list or restore has written.
     copies: BTreeSet<ChildId>,
+    /// The children that an outdated list of an application has written last. Members may undo that write (R34).
+    outdated: BTreeSet<ChildId>,
     /// The newest spec record of each child that a member has asked the backend to delete (R19).
     collected: BTreeMap<ChildId, Stamp>,
     partitions: Vec<(Timestamp, Timestamp)>,
@@ -234,6 +236,15 @@ impl Oracle {
         self.manual.insert(child.clone());
     }
 
+    /// Records that a list of an application writes or prunes the child.
+    pub(crate) fn note_listed(&mut self, child: &ChildId, is_outdated: bool) {
+        if is_outdated {
+            self.outdated.insert(child.clone());
+        } else {
+            self.outdated.remove(child);
+        }
+    }
+
     pub(crate) fn mark_copy(&mut self, child: &ChildId) {
         self.copies.insert(child.clone());
     }
@@ -393,6 +404,7 @@ impl Oracle {
             Some(_) if self.manual.contains(child) => return Expected::Open,
             Some(Some(plan)) if plan.may_complete() => return Expected::Open,
             Some(wanted) => return wanted.map_or(Expected::Absent, Expected::Present),
+            None if self.outdated.contains(child) => return Expected::Open,
             None => {}
         }
         let changes = self.changes(child);

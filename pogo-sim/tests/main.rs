@@ -14,4 +14,6 @@ mod mutants;
 #[cfg(test)]
 mod regressions;
 #[cfg(test)]
+mod rollouts;
+#[cfg(test)]
 mod scenarios;

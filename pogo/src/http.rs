@@ -9,14 +9,40 @@
 //!
 //! The server runs until the returned [`Server`] is dropped. To listen beyond loopback, set a token
 //! in [`Settings`] and call [`serve_with`]. To use an existing axum server instead, see [`router`].
+//!
+//! That API is for operators. To let your own clients call an entity, mount [`EntityRoutes`] behind your authentication:
+//!
+//! ```
+//! use axum::{Router, middleware::from_fn};
+//! use pogo::http::EntityRoutes;
+//!
+//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! struct Wallet(u64);
+//!
+//! #[pogo::entity(kind = "wallet")]
+//! impl Wallet {
+//!     pub fn deposit(&mut self, cents: u64) {
+//!         self.0 += cents;
+//!     }
+//! }
+//!
+//! # async fn authenticate(request: axum::extract::Request, next: axum::middleware::Next) -> axum::response::Response {
+//! #     next.run(request).await
+//! # }
+//! # fn example(supervisor: pogo::Supervisor) -> pogo::Exit {
+//! let wallets = EntityRoutes::<Wallet>::new(&supervisor, &["deposit"])?.into_router();
+//! let app: Router = Router::new().nest("/wallets", wallets).route_layer(from_fn(authenticate));
+//! # Ok(())
+//! # }
+//! ```
 
 use std::sync::Arc;
 
 #[cfg(feature = "tls")]
 pub use pogo_http::{Certificates, TlsError};
 pub use pogo_http::{
-    DEFAULT_ADDRESS, Figures, Interface, Line, Output, Pen, ServeError, Server, Settings, Token,
-    TokenError, Tokens,
+    DEFAULT_ADDRESS, EntityRoutes, EntityRoutesError, Figures, Interface, Line, Output, Pen,
+    ServeError, Server, Settings, Token, TokenError, Tokens,
 };
 
 use crate::SupervisorOver;

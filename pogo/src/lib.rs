@@ -209,6 +209,9 @@ pub mod memory {
 
 /// The most commonly used types, for `use pogo::prelude::*`.
 pub mod prelude {
+    #[cfg(feature = "schedule")]
+    #[doc(no_inline)]
+    pub use crate::schedule::BuilderExt as _;
     #[doc(no_inline)]
     pub use crate::{
         Args, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, FencingToken,

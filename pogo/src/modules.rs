@@ -5,7 +5,10 @@ pub mod child {
     pub use pogo_core::{
         id::{Generation, Kind, RunId},
         node::{AllowList, MissingState},
-        runtime::{BusyGuard, Calling, ChildError, ChildKinds, Replied, ReplyTo, StopDeadline},
+        runtime::{
+            BusyGuard, Calling, ChildError, ChildKinds, IntoExit, Replied, ReplyTo, StopDeadline,
+            Watchdog,
+        },
         spec::{AppStatus, Handover, Labels, PlacementRules},
     };
 }
@@ -38,7 +41,7 @@ pub mod monitor {
 pub mod snapshot {
     pub use pogo_core::runtime::{
         ChildState, ClusterSnapshot, ReplacedState, RestoreOptions, RestoreReport, SnapshotFile,
-        SnapshotStream, SnapshotSummary, StateChoice, StateVersion,
+        SnapshotStream, SnapshotSummary, StateChoice, StateVersion, UnfinishedRestore,
     };
 }
 

@@ -16,7 +16,7 @@ targets_of() {
         stores | load | versions) echo --test=stores --examples ;;
         faults | upgrade) echo --test=faults --examples ;;
         browser) echo --test=browser ;;
-        sim | counts | wan | api) echo --examples ;;
+        sim | counts | wan | api | kubernetes) echo --examples ;;
         latency) echo --tests --test=network --test=stores --examples ;;
     esac
 }

@@ -81,8 +81,8 @@ stage_rules() {
     none_match 'the system may reassign a released port: use pogo_conformance::free_address' \
         '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
 
-    # The excluded files sleep in virtual time, except for the benchmark of overload, whose handler sleeps as its work.
-    if source_files | grep -vE '/(paused|fencing|(tests|entities|benches)/overload|kit/on_demand|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    # The excluded files sleep in virtual time, except for the benchmark of overload and the cart's effect, which sleep as their work.
+    if source_files | grep -vE '/(paused|fencing|cart_member/cart|(tests|entities|benches)/overload|kit/on_demand|log_store/virtual_time|simulation/transfers|recipes/import)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The soak stages that check what a release promises: compilers, platforms, API and licences. Sourced by scripts/test.sh.
 
-# The commit of the last release, 0.5.0. The stages `semver` and `upgrade` compare this checkout with it.
-RELEASED=174ac2206fe454cb76da2b5009a57462a8fd5dee
+# The commit of the last release, 0.6.0. The stages `semver` and `upgrade` compare this checkout with it.
+RELEASED=aaefa544dd361df9acb9f0ca465abb23493233d2
 
 # Makes the toolchain that `find_toolchain $@` prints the current one. It gets its own target directory.
 use_toolchain() {

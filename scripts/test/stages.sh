@@ -189,7 +189,9 @@ export_store_images() {
 # These store tests run alone, because leases and time limits expire if they compete for CPU time.
 # The first has 50 members on one thread.
 LOAD_TESTS=(many_members_that_join_at_once with_large_states blocks_the_server)
-if is_soak; then LOAD_TESTS+=(garbage_collection:: jobs_due_together); fi
+if is_soak; then
+    LOAD_TESTS+=(garbage_collection:: jobs_due_together_restart_no_strict_child::{etcd,soak::redis,soak::postgres})
+fi
 
 stage_stores() {
     local options=("${LOAD_TESTS[@]/#/--skip=}")
@@ -233,7 +235,8 @@ stage_versions() {
     local server
     for server in "${CURRENT_SERVERS[@]}"; do
         "$(server_directory "$server")/bin/redis-server" --version
-        PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process run_store_tests redis:: | count_passed
+        PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process \
+            run_store_tests redis:: restart_of_the_only_server_evicts_no_member::redis | count_passed
     done
     current_postgres_works
     PATH=$(server_directory "$CURRENT_POSTGRES")/bin:$PATH POGO_POSTGRES=process \

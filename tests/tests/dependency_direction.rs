@@ -21,13 +21,16 @@ const BACKENDS: &[&str] = &[
 
 /// Every crate that the workspace may have, with the groups of crates that it may use. Highest first.
 const LAYERS: &[(&str, &[&[&str]])] = &[
-    ("pogo-tests", &[&["pogo-cli", "pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE]),
+    (
+        "pogo-tests",
+        &[&["pogo-examples", "pogo-cli", "pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE],
+    ),
     ("pogo-fault-tests", &[&["pogo"], CORE]),
     ("pogo-mistakes", &[&["pogo"]]),
-    ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE]),
+    ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, NET, CORE]),
     ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, CORE]),
     ("pogo", &[&["pogo-http", "pogo-schedule", "pogo-entity", "pogo-macros"], BACKENDS, CORE]),
-    ("pogo-http", &[&["pogo-schedule", "pogo-entity"], NET, CORE]),
+    ("pogo-http", &[&["pogo-schedule", "pogo-entity", "pogo-macros"], NET, CORE]),
     ("pogo-schedule", &[CORE]),
     ("pogo-sim", &[&["pogo-entity"], GOSSIP, CORE]),
     ("pogo-entity", &[&["pogo-macros"], CORE]),
@@ -119,10 +122,15 @@ fn layer_table_allows_no_upward_dependency() {
 }
 
 fn dependencies_without_default_features(package: &str) -> BTreeSet<String> {
+    dependencies(&["-p", package, "--no-default-features", "-e", "normal", "--target", "all"])
+}
+
+/// Returns the crates that Cargo compiles with these options.
+fn dependencies(options: &[&str]) -> BTreeSet<String> {
     // `cargo metadata` resolves the features of all members together; only `cargo tree -p` shows this build alone.
     let tree = Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "-p", package, "--no-default-features"])
-        .args(["-e", "normal", "--target", "all", "--prefix", "none", "--format", "{p}"])
+        .args(["tree", "--locked", "--prefix", "none", "--format", "{p}"])
+        .args(options)
         .current_dir(workspace().workspace_root)
         .output()
         .expect("cargo tree");
@@ -149,6 +157,17 @@ fn demo_compiles_only_what_it_runs() {
         ["etcd-client", "libp2p", "pogo-sim", "ratatui", "redis", "serde-saphyr", "tokio-postgres"]
     {
         assert!(!reached.contains(name), "the README's first command compiles {name}");
+    }
+}
+
+#[test]
+fn plain_cargo_test_and_hello_compile_no_optional_backend() {
+    for options in [&[][..], &["-p", "pogo-examples"]] {
+        let reached = dependencies(options);
+
+        for name in ["etcd-client", "libp2p", "redis", "rusqlite", "tokio-postgres"] {
+            assert!(!reached.contains(name), "a build with {options:?} compiles {name}");
+        }
     }
 }
 

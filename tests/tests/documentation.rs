@@ -121,9 +121,17 @@ fn readme_examples_are_doctests_of_the_pogo_crate() {
     for example in &examples {
         assert!(page("pogo/README.md").contains(example), "copy it to pogo/README.md: {example}");
     }
-    let task = examples.first().expect("a Rust example");
-    let (_, code) = task.split_once('\n').expect("several lines");
-    assert!(page("examples/quick_start.rs").ends_with(code), "copy it to examples/quick_start.rs");
+    let singleton = examples.first().expect("a Rust example");
+    let (_, code) = singleton.split_once('\n').expect("several lines");
+    let source = "examples/jobs/singleton.rs";
+    assert!(page(source).ends_with(code), "copy it from {source}");
+}
+
+#[test]
+fn crate_readme_shows_the_quick_start_example() {
+    let source = page("examples/quick_start.rs");
+    let (_header, code) = source.split_once(")]\n\n").expect("a header");
+    assert!(page("pogo/README.md").contains(code), "copy it to pogo/README.md: {code}");
 }
 
 #[test]
@@ -178,6 +186,7 @@ const LIMITS: &[(&str, &str, &[&str])] = &[
     ("State of an entity", "pogo-entity/src/space.rs", &["STATE_BYTES"]),
     ("Idempotency key", "pogo-entity/src/reference.rs", &["KEY_BYTES"]),
     ("Idempotency keys of an entity", "pogo-entity/src/entity.rs", &["MAX_KEYS"]),
+    ("Running sharded entities per member", "pogo-core/src/host/mod.rs", &["DEFAULT_MAX_RUNNING"]),
     ("Request or reply between members", CORE_LIMITS, &["CALL_BYTES"]),
     ("Pending requests of a child", CORE_LIMITS, &["CALLS_WAITING"]),
     ("Their size, if they come from other members", CORE_LIMITS, &["CALL_BYTES_WAITING"]),
@@ -317,6 +326,7 @@ fn every_log_statement_uses_a_documented_target() {
     let manual = page("docs/production/metrics.md");
     for target in [
         "pogo::supervisor",
+        "pogo::supervisor::join",
         "pogo::gossip",
         "pogo::libp2p",
         "pogo::etcd",
@@ -334,7 +344,9 @@ fn every_log_statement_uses_a_documented_target() {
             for level in ["error", "warn", "info", "debug", "trace"] {
                 for rest in text.split(&format!("tracing::{level}!(")).skip(1) {
                     assert!(
-                        rest.trim_start().starts_with("target: LOG,"),
+                        ["target: LOG,", "target: JOIN_LOG,"]
+                            .iter()
+                            .any(|it| rest.trim_start().starts_with(it)),
                         "{}: {level}!",
                         file.display()
                     );
@@ -355,7 +367,7 @@ fn every_rule_that_the_code_cites_is_explained() {
         .collect();
     let explained: BTreeSet<u32> =
         between(&algorithm, "## R", ' ').filter_map(|it| it.parse().ok()).collect();
-    assert_eq!(explained, (1..=42).collect(), "rules in design/algorithm");
+    assert_eq!(explained, (1..=46).collect(), "rules in design/algorithm");
 
     let mut files = Vec::new();
     for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {

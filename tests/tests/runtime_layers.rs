@@ -11,9 +11,10 @@ const LAYERS: &[&[&str]] = &[
     &["child"],
     &["calls"],
     &["handle"],
-    &["operations", "internal"],
+    &["operations"],
     &["driver"],
     &["builder", "simulation"],
+    &["internal"],
 ];
 
 /// The imports that point upwards, each with the importing module. `architecture.md` gives the reasons.

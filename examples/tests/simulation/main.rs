@@ -29,7 +29,7 @@ use std::{
 
 use pogo::{ChildKinds, ChildSpec, Exclusivity, entity::Entity};
 use pogo_sim::kit::{Entities, FaultReport, FaultTest};
-use pogo_test_support::{by_tier, first_seed};
+use pogo_test_support::{by_tier, seeds};
 use tokio::sync::mpsc;
 
 use self::{
@@ -99,19 +99,6 @@ fn run(seed: u64) -> Result<FaultReport, Box<dyn Error>> {
         return Err("an outdated clerk has overwritten its successor".into());
     }
     Ok(report)
-}
-
-fn seeds(count: u64) -> Vec<u64> {
-    let Ok(text) = env::var("POGO_SEEDS") else {
-        // Half of the seeds are fixed, so that an assertion about the whole sample holds for every commit.
-        return (0..count / 2).chain((count / 2..count).map(|it| first_seed() + it)).collect();
-    };
-    let number = |text: &str| text.parse::<u64>().expect("POGO_SEEDS has the form 7,100..200");
-    let range = |part: &str| match part.split_once("..") {
-        Some((first, end)) => number(first)..number(end),
-        None => number(part)..number(part) + 1,
-    };
-    text.split(',').flat_map(range).collect()
 }
 
 /// Runs `count` seeds, or those of `POGO_SEEDS`. All of them must pass.

@@ -6,6 +6,7 @@
 
 mod container_init;
 mod event_log;
+mod expulsion;
 mod lifecycle;
 mod log;
 mod metrics;
@@ -179,7 +180,13 @@ struct Ready<'a> {
 /// # Errors
 /// Returns [`AgentError`] if startup fails or the supervisor stops. Nothing is left running.
 pub async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
-    run_with(AgentCommand { args, wallets: false }).await
+    run_with(AgentCommand {
+        args,
+        wallets: false,
+        #[cfg(feature = "postgres")]
+        tallies: None,
+    })
+    .await
 }
 
 /// Like [`run`], with all flags of the command line.
@@ -203,7 +210,7 @@ struct Prepared {
 }
 
 async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
-    let AgentCommand { args, wallets } = command;
+    let AgentCommand { args, wallets, .. } = command;
     let shutdown = ShutdownSignal::listen(args.until_stdin_closes)?;
     let hangups = Hangups::listen()?;
     let prepared = tokio::select! {
@@ -222,6 +229,8 @@ async fn live(command: AgentCommand) -> Result<Departure, AgentError> {
 
     let builder = builder(&args, &settings, programs, spans, board);
     let builder = if wallets { builder.kind(Wallet::kind()) } else { builder };
+    #[cfg(feature = "postgres")]
+    let builder = command.tallies.into_iter().fold(builder, |builder, it| it.offer(builder));
     let outcome = tokio::select! {
         started = builder.http(format!("{scheme}://{}", advertised_address(address, &settings.backend))).start() => started,
         () = shutdown.first() => return Ok(Departure::Left),
@@ -348,7 +357,7 @@ fn builder(
 ) -> pogo::Builder {
     let monitor = ServiceMonitor { board, ..ServiceMonitor::default() };
     let mut builder = Supervisor::builder(args.scope.as_str())
-        .backend(settings.backend.as_str())
+        .backend(expulsion::backend_url(&settings.backend))
         .weight(settings.weight)
         .version(env!("CARGO_PKG_VERSION"))
         .children(settings.children.clone())

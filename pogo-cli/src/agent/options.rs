@@ -120,6 +120,10 @@ pub(crate) struct AgentCommand {
     /// Offer the `wallet` entity, which the demo and the benchmarks use; gossip and libp2p need a quorum
     #[arg(long, hide = true)]
     pub(super) wallets: bool,
+    /// Offer the kinds of the `sharded` benchmark
+    #[cfg(feature = "postgres")]
+    #[arg(long, hide = true)]
+    pub(super) tallies: Option<crate::kinds::tally::Tallies>,
 }
 
 /// The value of `--drain auto`. It exceeds every duration that can be written.

@@ -68,6 +68,9 @@ fn to_text(all: &Kinds, has_details: bool) -> String {
             parts.push(table(head, &kind.busiest.iter().map(entity_row).collect::<Vec<_>>()));
         }
     }
+    if all.kinds.iter().any(|it| it.is_sharded) {
+        parts.push("the entities of sharded kinds are not counted\n".to_owned());
+    }
     if !all.unreported.is_empty() {
         let members = printable(&all.unreported.join(", "));
         parts.push(format!("the rates lack these members, which did not report: {members}\n"));
@@ -81,13 +84,17 @@ fn kind_row(kind: &KindSummary) -> [String; 7] {
     };
     [
         printable_name(&kind.kind),
-        kind.running.to_string(),
-        kind.idle.to_string(),
-        kind.other.to_string(),
-        kind.unhealthy.to_string(),
+        child_count(kind, kind.running),
+        child_count(kind, kind.idle),
+        child_count(kind, kind.other),
+        child_count(kind, kind.unhealthy),
         total(|it| it.per_second),
         total(|it| it.errors_per_second),
     ]
+}
+
+pub(super) fn child_count(kind: &KindSummary, count: u64) -> String {
+    if kind.is_sharded { "-".to_owned() } else { count.to_string() }
 }
 
 fn handler_row(handler: &HandlerSummary) -> [String; 6] {

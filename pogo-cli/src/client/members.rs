@@ -54,13 +54,14 @@ fn degraded_note(listed: &Listed) -> Option<String> {
 
 fn row(Listed { member, gone, degraded }: &Listed) -> [String; 7] {
     let role = display::role_suffix(member);
+    let forgotten = if member.forgotten { ", forgotten" } else { "" };
     let status = match gone {
         None if degraded.is_some() => format!("{}, DEGRADED", display::member_status(member)),
         None => display::member_status(member),
         Some(Departure { since, reason: Some(DownReason::Left) }) => {
-            format!("left {}{role}", display::ago(since))
+            format!("left {}{role}{forgotten}", display::ago(since))
         }
-        Some(Departure { since, .. }) => format!("FAILED {}{role}", display::ago(since)),
+        Some(Departure { since, .. }) => format!("FAILED {}{role}{forgotten}", display::ago(since)),
     };
     let kinds: Vec<_> = member.kinds.iter().map(ToString::to_string).collect();
     let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();

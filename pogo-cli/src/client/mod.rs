@@ -29,6 +29,7 @@ mod paging;
 mod printing;
 mod queries;
 mod readiness;
+mod restore_report;
 mod rollout;
 mod scheduled_runs;
 pub(crate) mod snapshot;

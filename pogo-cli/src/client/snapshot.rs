@@ -13,7 +13,7 @@ use bytes::Bytes;
 use clap::Subcommand;
 use futures_util::stream;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::{Method, body::Incoming};
 use pogo::{RestoreReport, SnapshotFile, SnapshotSummary};
 use pogo_http::spool::Spool;
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,10 @@ use super::{
     connection::Upload,
     options::Target,
     outcome::{Answered, ClientError},
+    restore_report::{describe_restore, failures},
     table::printable,
 };
-use crate::text::{REPLICA_OF, exact_name, printable_name};
+use crate::text::{REPLICA_OF, exact_name};
 
 /// How long a transfer may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -45,8 +46,8 @@ pub(crate) enum SnapshotCommand {
     /// they hand over when they stop, save through an agent with --weight 0 after stopping all
     /// others. See docs/production/snapshots.md.
     ///
-    /// If the cluster has no children or checkpoints are missing, an existing backup is kept as
-    /// FILE.previous.
+    /// If the cluster has no children, checkpoints are missing or a restore is unfinished, an existing
+    /// backup is kept as FILE.previous.
     ///
     /// The file has a format version and a checksum, and names its scope. A save that is not exact fails if the
     /// fencing epoch rises while it runs, or if a child ends and its retention expires. Save again in that case.
@@ -68,7 +69,10 @@ pub(crate) enum SnapshotCommand {
     ///
     /// Newer changes are left alone, so restoring twice is safe. A running child restarts only if
     /// the saved state replaces its checkpoint. Nothing is changed if the file is damaged or the
-    /// cluster cannot run one of its children.
+    /// cluster cannot run one of its children. With `quorum=N`, the member must reach a quorum of voters.
+    ///
+    /// Until a restore of a whole file has finished, `pogo status` and `pogo wait` fail, and no save is exact. If it was
+    /// interrupted, run the command again, or give up with --abandon.
     ///
     /// A restore that changes no child says why, and exits with code 0. With --id, it omits the revisions of sets,
     /// and an id that is not in the file is an error. A revived scheduled job begins at its next due time, without
@@ -82,7 +86,8 @@ pub(crate) enum SnapshotCommand {
     /// member holds the specs and 16 states at a time in memory.
     Restore {
         /// File written by `pogo snapshot save`; - reads standard input
-        file: PathBuf,
+        #[arg(required_unless_present = "abandon")]
+        file: Option<PathBuf>,
         /// Also restore children that were stopped after the snapshot was saved
         #[arg(long)]
         revive: bool,
@@ -105,6 +110,9 @@ pub(crate) enum SnapshotCommand {
         /// Print what would be restored, without changing anything
         #[arg(long)]
         dry_run: bool,
+        /// Give up an interrupted restore instead, and keep the children as they are
+        #[arg(long, conflicts_with_all = ["file", "revive", "allow_pending", "ids", "overwrite", "paused", "other_scope", "dry_run"])]
+        abandon: bool,
         /// Connection and output options
         #[command(flatten)]
         target: Target,
@@ -117,6 +125,12 @@ struct Saved {
     #[serde(flatten)]
     summary: SnapshotSummary,
     scope: Option<String>,
+}
+
+/// The response to `--abandon`.
+#[derive(Debug, Serialize, Deserialize)]
+struct Abandoned {
+    abandoned: bool,
 }
 
 /// One line of the response to a restore.
@@ -133,8 +147,12 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
         SnapshotCommand::Save { file, target } => {
             save(&Client::of(&target)?.wait_for_startup(), &file).await?;
         }
+        SnapshotCommand::Restore { abandon: true, target, .. }
+        | SnapshotCommand::Restore { file: None, target, .. } => {
+            abandon(&Client::of(&target)?.wait_for_startup()).await?;
+        }
         SnapshotCommand::Restore {
-            file,
+            file: Some(file),
             revive,
             allow_pending,
             ids,
@@ -142,6 +160,7 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             paused,
             other_scope,
             dry_run,
+            abandon: false,
             target,
         } => {
             let client = Client::of(&target)?.wait_for_startup();
@@ -160,13 +179,37 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
                 ));
             }
             client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
-            if let Some(error) = failure(&report, overwrite) {
-                drop(writeln!(io::stderr(), "pogo: {error}"));
+            let errors = failures(&report, overwrite);
+            if !errors.is_empty() {
+                drop(writeln!(io::stderr(), "pogo: {}", errors.join("\npogo: ")));
                 return Ok(Answered::Refused);
             }
         }
     }
     Ok(Answered::Done)
+}
+
+async fn abandon(client: &Client) -> Result<(), ClientError> {
+    let response = client.agent.request(Method::POST, "/v1/snapshot/abandon", None).await;
+    let response: Abandoned = match response {
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
+            return Err(unsupported("abandon", code));
+        }
+        response => response?,
+    };
+
+    let text = if response.abandoned {
+        "the restore is abandoned; keep its file, because the next save may lack children\n"
+    } else {
+        "no restore is unfinished\n"
+    };
+    client.show(&response, |_| text.to_owned())
+}
+
+fn unsupported(flag: &str, code: String) -> ClientError {
+    let error =
+        format!("this agent does not support --{flag}, so nothing was changed: upgrade it first");
+    ClientError::Refused { error, code }
 }
 
 /// Verifies a snapshot file, and reduces it to the children called `names` if there are any.
@@ -236,15 +279,10 @@ async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
         io::copy(&mut spool, &mut io::stdout())?;
         return Ok(io::stdout().flush()?);
     }
-    if (summary.children == 0 || summary.missing_state > 0)
+    if let Some(loss) = possible_loss(&summary)
         && let Some(copy) = keep_earlier(file, &summary).map_err(|it| file_error(file, &it))?
     {
         let copy = printable(&copy.display().to_string());
-        let loss = if summary.children == 0 {
-            "the cluster has no children"
-        } else {
-            "checkpoints are missing"
-        };
         drop(writeln!(
             io::stderr(),
             "pogo: warning: {loss}, so the earlier backup is kept as {copy}"
@@ -268,11 +306,7 @@ async fn open(
         }
         Err(ClientError::Refused { code, .. }) if code == "bad_query" => {
             let option = NEWER_OPTIONS.into_iter().find(|it| path.contains(it));
-            let flag = option.unwrap_or_default().replace('_', "-");
-            let error = format!(
-                "this agent does not support --{flag}, so nothing was changed: upgrade it first"
-            );
-            Err(ClientError::Refused { error, code })
+            Err(unsupported(&option.unwrap_or_default().replace('_', "-"), code))
         }
         response => response,
     }
@@ -346,10 +380,26 @@ fn resolve(file: &Path) -> io::Result<PathBuf> {
     fs::canonicalize(file).or_else(|_absent| std::path::absolute(file))
 }
 
+/// Returns why a new snapshot may lack data that an earlier one has, if there is a reason.
+const fn possible_loss(summary: &SnapshotSummary) -> Option<&'static str> {
+    if summary.during_restore {
+        Some("a restore has not finished")
+    } else if summary.children == 0 {
+        Some("the cluster has no children")
+    } else if summary.missing_state > 0 {
+        Some("checkpoints are missing")
+    } else {
+        None
+    }
+}
+
 /// Returns whether the snapshot `new` shows a data loss that `earlier` does not.
 fn shows_loss(new: &SnapshotSummary, earlier: &SnapshotSummary) -> bool {
     let is_emptied = earlier.children > 0 || (earlier.ended > 0 && new.ended == 0);
-    (new.children == 0 && is_emptied) || new.missing_state > earlier.missing_state
+    // Scheduled saves must not add a copy each while one restore stays unfinished.
+    let is_partial =
+        new.during_restore && (!earlier.during_restore || new.children < earlier.children);
+    is_partial || (new.children == 0 && is_emptied) || new.missing_state > earlier.missing_state
 }
 
 /// Copies `file` if it has content that the snapshot `new` has lost. Returns the path of the copy, which
@@ -422,62 +472,4 @@ fn describe_save(Saved { summary, scope }: &Saved) -> String {
     format!(
         "{saved}{running} still running: the file has their checkpoints, but no state that they hand over later\n"
     )
-}
-
-/// Returns why the restore has not done what was asked, if there is a reason.
-fn failure(report: &RestoreReport, overwrite: bool) -> Option<String> {
-    let (ids, cause) = match &report.recreated {
-        ids if !ids.is_empty() => (
-            ids,
-            "it was created again before its state was back, for example by a client's write; to replace its new state, restore with --id ID --overwrite",
-        ),
-        _ if overwrite => (
-            &report.skipped,
-            "the snapshot has no state for it, or the child has finished or is still stopping",
-        ),
-        _ => return None,
-    };
-    let first = printable_name(ids.first()?.as_str());
-    let others =
-        if ids.len() > 1 { format!(" (and {} more)", ids.len() - 1) } else { String::new() };
-    Some(format!("{first}{others} was not restored: {cause}"))
-}
-
-fn describe_restore(report: &RestoreReport, dry_run: bool, overwrite: bool) -> String {
-    let RestoreReport { total, restored, unchanged, skipped, would_restore, .. } = report;
-    let (was, would) = if dry_run { ("would be", "would be ") } else { ("was", "") };
-    let mut text = String::new();
-    let recreated = (&report.recreated, "left without its saved state");
-    for (ids, what) in
-        [(would_restore, "restored"), (&report.paused, "paused"), (skipped, "skipped"), recreated]
-    {
-        text.extend(ids.iter().map(|id| format!("{} {would}{what}\n", printable(id.as_str()))));
-    }
-    if report.pending_effects > 0 {
-        let count = report.pending_effects;
-        let advice =
-            if dry_run && report.paused.is_empty() { "; --paused holds them back" } else { "" };
-        text.extend([format!(
-            "pending effects, which run even if they have run since the save: {count}{advice}\n"
-        )]);
-    }
-    if !skipped.is_empty() && !overwrite {
-        text += "skipped children are running, or were changed or stopped after the save; --revive restores those that are stopped now\n\
-            if a saved state lost to the child's own, `pogo state ID` shows it as a fork\n";
-    }
-    if *restored == 0 {
-        let reason = match (total, skipped.len()) {
-            (0, _) => "the snapshot has no children",
-            (_, 0) => "the cluster already has every child",
-            _ => "every child is skipped or unchanged",
-        };
-        text.extend([format!("no child {was} restored: {reason}\n")]);
-        if *total > 0 && !overwrite {
-            text += "--id ID --overwrite sets a child back to its saved state, and revives an entity that has deleted itself\n";
-        }
-    } else if overwrite && !dry_run {
-        text += "any replaced state is retained as a fork, which `pogo state ID` can bring back or delete\n";
-    }
-    let suffix = if dry_run { " (dry run: nothing was changed)" } else { "" };
-    format!("{text}{restored} restored, {unchanged} unchanged, {} skipped{suffix}\n", skipped.len())
 }

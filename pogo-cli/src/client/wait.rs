@@ -32,9 +32,9 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// Run it after each member of a rolling restart, against that member. It waits until all members are active, no
 /// child is starting or moving, and no replica group depends on one member because its other replicas are failing or
 /// have yet to move. It also waits for entities that are changing their mode.
-/// Routine wakes and idle stops do not count. Neither do other failing children; `pogo status` lists them.
+/// Routine wakes and idle stops do not count. Neither do other failing children, but the result mentions them.
 ///
-/// A member that has just joined must start its share of the children. If a member cannot run children that earlier
+/// A member that has just joined must start its share of the children. If a member cannot run children that other
 /// members run, the command does not succeed. A broken release thus stops at its first member.
 ///
 /// The queried member must be able to use its backend, and no member may be joining, draining, failed or on
@@ -61,12 +61,12 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
     let mut noted = Instant::now();
     loop {
         let polled = Instant::now();
-        let reason = match timeout_at(deadline.max(polled + MIN_POLL_TIME), obstacle(client)).await
-        {
-            Ok(Err(error)) if is_starting(&error) => Some(error.to_string()),
-            Ok(result) => result?,
-            Err(_) => Some("the agent does not respond".to_owned()),
-        };
+        let (reason, failing) =
+            match timeout_at(deadline.max(polled + MIN_POLL_TIME), poll(client)).await {
+                Ok(Err(error)) if is_starting(&error) => (Some(error.to_string()), None),
+                Ok(result) => result?,
+                Err(_) => (Some("the agent does not respond".to_owned()), None),
+            };
         if let Some(reason) = reason {
             settled = None;
             if Instant::now() >= deadline {
@@ -81,7 +81,14 @@ pub(crate) async fn run(args: WaitArgs) -> Result<Answered, ClientError> {
                 noted = polled;
             }
         } else if polled - *settled.get_or_insert(polled) >= args.healthy_for {
-            client.show(&json!({"settled": true}), |_| "the cluster is ready\n".to_owned())?;
+            let (result, text) = match failing {
+                None => (json!({"settled": true}), "the cluster is ready\n".to_owned()),
+                Some(warning) => (
+                    json!({"settled": true, "warning": warning}),
+                    format!("the cluster is ready, but {}\n", printable(&warning)),
+                ),
+            };
+            client.show(&result, |_| text)?;
             return Ok(Answered::Done);
         }
         pause_after(polled).await;
@@ -93,17 +100,36 @@ fn is_starting(error: &ClientError) -> bool {
         || matches!(error, ClientError::Refused { code, .. } if code == "not_ready")
 }
 
-/// Returns a reason why no member should be stopped now.
-async fn obstacle(client: &Client) -> Result<Option<String>, ClientError> {
+/// Returns the [`obstacle`] and the [`failing_children`].
+async fn poll(client: &Client) -> Result<(Option<String>, Option<String>), ClientError> {
     client.agent.text("/readyz").await?;
     let status: ClusterStatus = client.agent.request(Method::GET, "/v1/status", None).await?;
+
+    Ok((obstacle(client, &status).await?, failing_children(&status)))
+}
+
+/// Describes the children that need attention, if there are any.
+fn failing_children(status: &ClusterStatus) -> Option<String> {
+    let mut problems =
+        status.problems.iter().filter_map(|it| Some((it.child.as_ref()?, &it.reason)));
+    let (first, reason) = problems.next()?;
+
+    let subject = match problems.count() + status.omitted {
+        0 => format!("{first} needs"),
+        more => format!("{first} and {more} more need"),
+    };
+    Some(format!("{subject} attention: {reason}; see `pogo status`"))
+}
+
+/// Returns a reason why no member should be stopped now.
+async fn obstacle(client: &Client, status: &ClusterStatus) -> Result<Option<String>, ClientError> {
     let children = awaited_children(client).await?;
     let exposed = exposed_replicas(&children);
     let changing = children.iter().find(|it| is_disrupted(it) && problem(it).is_none());
     let unready = changing.or_else(|| exposed.iter().copied().find(|it| !is_ready(it)));
     // A change that some members do not name yet needs the rest of this rolling restart.
     let mode_change = status.mode_changes.iter().find(|it| it.is_agreed).map(ToString::to_string);
-    if let Some(reason) = member_obstacle(&status).or(mode_change).or_else(|| unready.map(describe))
+    if let Some(reason) = member_obstacle(status).or(mode_change).or_else(|| unready.map(describe))
     {
         return Ok(Some(reason));
     }
@@ -171,6 +197,20 @@ fn exposed_replicas(children: &[ChildInfo]) -> Vec<&ChildInfo> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failing_children_are_counted_and_one_is_named() {
+        let mention = |child: Option<&str>, omitted: usize| {
+            let problem =
+                json!({"child": child, "member": "a", "status": "backoff", "reason": "refused"});
+            let status = json!({"healthy": false, "members": {}, "children": {}, "problems": [problem], "omitted": omitted});
+            failing_children(&serde_json::from_value(status).unwrap())
+        };
+
+        assert_eq!(mention(None, 0), None);
+        assert_eq!(mention(Some("w"), 0).unwrap(), "w needs attention: refused; see `pogo status`");
+        assert!(mention(Some("w"), 2).unwrap().starts_with("w and 2 more need attention"));
+    }
 
     #[test]
     fn failing_replica_matters_only_if_its_group_depends_on_one_member() {

@@ -6,4 +6,6 @@ pub(crate) mod entity;
 pub(crate) mod entity_load;
 pub mod idle;
 pub mod service_monitor;
+#[cfg(feature = "postgres")]
+pub(crate) mod tally;
 pub(crate) mod wallet;

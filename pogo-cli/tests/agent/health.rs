@@ -59,8 +59,10 @@ fn status_fails_until_a_failed_member_is_forgotten() {
     b.kill();
     wait_for_status(&a, 1, "1 active, 1 failed");
     assert_waits(&a, "member b");
+    assert!(!a.done(&["members"]).contains("forgotten"));
     a.done(&["forget", "b"]);
     wait_for_status(&a, 0, "nothing needs attention");
+    assert!(a.done(&["members"]).contains(", forgotten"));
 }
 
 #[cfg(unix)]

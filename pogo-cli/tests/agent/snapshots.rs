@@ -1,12 +1,16 @@
 //! Tests of `pogo snapshot` and `/v1/snapshot`.
 
-use std::fs;
+use std::fs::{self, File};
 
-use pogo::{Supervisor, entity::Entity};
+use pogo::{
+    Supervisor,
+    entity::Entity,
+    snapshot::{RestoreOptions, SnapshotFile},
+};
 use serde_json::json;
 
 use super::{
-    embedded::{Account, Service},
+    embedded::{Account, Service, member},
     process::{Agent, pogo},
 };
 
@@ -64,6 +68,61 @@ fn restore_checks_the_scope_and_names_an_entity_that_was_created_anew() {
     let text = copy.expect(1, &restore[..3]);
     assert!(text.contains("account/ada was not restored") && text.contains("from the scope"));
     assert_eq!((copy.deposit("ada", 0), copy.deposit("bob", 0)), (1, 100));
+
+    assert!(!text.contains("--overwrite"), "{text}");
+    let advice = text.lines().find_map(|it| Some(it.split_once(": pogo ")?.1)).unwrap();
+    copy.expect(0, &advice.split(' ').collect::<Vec<_>>());
+    assert_eq!(copy.deposit("ada", 0), 100);
+}
+
+/// Begins a restore whose copy of `file` is emptied after the checks.
+fn interrupt_restore(service: &Service, file: &str) {
+    let copy = tempfile::NamedTempFile::new().unwrap();
+    fs::copy(file, &copy).unwrap();
+    let snapshot = SnapshotFile::open(File::open(&copy).unwrap()).unwrap();
+    copy.as_file().set_len(0).unwrap();
+
+    let mut options = RestoreOptions::default();
+    options.paused = true;
+    let restore = service.member.restore_snapshot_file(snapshot, options, |_| ());
+    service.runtime.block_on(restore).unwrap_err();
+}
+
+#[test]
+fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup").display().to_string();
+    let source = Service::start(member("before-restore", "a").kind(Account::kind(())));
+    source.deposit("ada", 100);
+    source.deposit("bob", 100);
+    source.expect(0, &["snapshot", "save", &file]);
+
+    let target = Service::start(member("interrupted-restore", "a").kind(Account::kind(())));
+    let is_reported = || target.run(&["status"]).1.contains("unfinished-restore");
+    interrupt_restore(&target, &file);
+    target.expect(0, &["snapshot", "restore", &file, "--dry-run"]);
+    target.expect(0, &["snapshot", "restore", &file, "--id", "account/ada"]);
+    for command in [&["status"][..], &["wait", "--timeout", "1ms"]] {
+        let text = target.expect(1, command);
+        assert!(text.contains("`pogo snapshot restore FILE --paused`"), "{text}");
+    }
+
+    for _ in 0..2 {
+        assert!(target.expect(0, &["snapshot", "save", &file]).contains("is not exact"));
+    }
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
+    let partial = target.run(&["snapshot", "restore", &file]);
+    assert!(is_reported(), "{partial:?}");
+    target.expect(0, &["snapshot", "restore", &format!("{file}.previous")]);
+    assert_eq!((is_reported(), target.deposit("bob", 0)), (false, 100));
+
+    interrupt_restore(&target, &file);
+    assert!(is_reported());
+    target.expect(2, &["snapshot", "restore", &file, "--abandon"]);
+    for expected in ["is abandoned", "no restore"] {
+        assert!(target.expect(0, &["snapshot", "restore", "--abandon"]).contains(expected));
+    }
+    assert!(!is_reported());
 }
 
 #[test]

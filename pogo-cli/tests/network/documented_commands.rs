@@ -46,7 +46,8 @@ pub(crate) fn fresh_shell(mut program: Command, dir: &Path, commands: &str) -> C
 /// Runs `commands` in a new namespace and returns their stdout. The first background job, the
 /// agent, is killed when the shell exits.
 fn shell_output(dir: &Path, commands: &str) -> String {
-    let commands = format!("trap 'kill -9 %1 2>/dev/null || :' EXIT\n{commands}wait %1\n");
+    // If the agent has already exited, bash has forgotten its job number but not its process id.
+    let commands = format!("trap 'kill -9 %1 2>/dev/null || :' EXIT\n{commands}wait $!\n");
     let machine = Namespace::new();
     let mut shell = fresh_shell(machine.program("bash"), dir, &commands);
     let output = machine.inside(move || shell.output()).expect("failed to run shell");

@@ -29,7 +29,12 @@ const fn token(outcome: &ClaimOutcome) -> Option<FencingToken> {
 }
 
 /// Checks that acquiring a held claim returns its holder and token.
-async fn is_refused(member: &Member, key: &str, holder: &Member, token: FencingToken) -> Outcome {
+pub(crate) async fn is_refused(
+    member: &Member,
+    key: &str,
+    holder: &Member,
+    token: FencingToken,
+) -> Outcome {
     let outcome = member.acquire(key).await?;
     let expected = ClaimOutcome::HeldBy { owner: holder.me.clone(), token };
     ensure!(outcome == expected, "{} gets {outcome:?}, not {expected:?}", member.me.name);
@@ -141,7 +146,7 @@ async fn isolate_holder(world: &World) -> Outcome<(Timestamp, Timestamp, Timesta
     Ok((connected, cut_off, granted))
 }
 
-fn deadline(member: &Member) -> Outcome<Timestamp> {
+pub(crate) fn deadline(member: &Member) -> Outcome<Timestamp> {
     member
         .presence
         .lease_deadline()

@@ -78,3 +78,25 @@ pub(crate) async fn collection_is_not_mistaken_for_data_loss(world: &World) -> O
     ensure!(two.view(|it| !it.resets.contains(&true)), "a rollback is reported after a collection");
     one.sees_up(&two).await
 }
+
+pub(crate) async fn collection_has_one_outcome_for_each_record(world: &World) -> Outcome {
+    let [one, two] = world.members(["one", "two"]).await?;
+    let tombstone = world.tombstone(&two);
+    let newer = world.record(&two, b"newer");
+    for (key, record) in [("spec/a", &tombstone), ("spec/b", &newer)] {
+        two.writes(key, record).await?;
+        one.sees_record(key, record).await?;
+    }
+
+    let batch = ["spec/a", "spec/absent", "spec/b"].map(|key| (Key::new(key), tombstone.stamp));
+    let attempt = async || {
+        let remaining = one.bounded("collect", one.records.collect(batch.to_vec())).await??;
+        let is_postponed = remaining.iter().flatten().any(|record| *record == tombstone);
+        Ok((!is_postponed).then_some(remaining))
+    };
+    let remaining = world.eventually("the tombstone is collected", attempt).await?;
+    ensure!(remaining == [None, None, Some(newer)], "a collection returns {remaining:?}");
+
+    // The collector must receive the event too.
+    sees_gone(&one, "spec/a").await
+}

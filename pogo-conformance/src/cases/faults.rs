@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::claims::{acquire_eventually, holds};
 use crate::{
-    case_environment::{World, new_boot},
+    case_environment::{World, new_boot, put},
     failure::{Failure, Outcome, ensure},
     ground_truth::Fate,
     member::Member,
@@ -77,7 +77,7 @@ async fn is_refused(member: &Member) -> Outcome {
 }
 
 /// Waits for the member to detect data loss. If it was evicted, rejoins as a supervisor would.
-async fn rejoin_after_loss(world: &World, member: Member) -> Outcome<Member> {
+pub(crate) async fn rejoin_after_loss(world: &World, member: Member) -> Outcome<Member> {
     let is_told = |model: &Model| {
         model.evicted || model.ended || (model.resets.iter().any(|it| *it) && model.is_synced())
     };
@@ -206,4 +206,31 @@ pub(crate) async fn works_encrypted_and_plain(world: &World) -> Outcome {
         two.sees_down(&one.me, pogo_core::membership::DownReason::Left).await?;
     }
     Ok(())
+}
+
+pub(crate) async fn full_store_serves_reads_and_recovers(world: &World) -> Outcome {
+    let members = world.members(["one", "two"]).await?;
+    let [one, two] = &members;
+    let before = world.record(one, b"before");
+    one.writes("spec/a", &before).await?;
+
+    let record = world.record(one, b"needs space");
+    let write = async || {
+        let outcomes = world.attempt(one.records.put(vec![put("spec/b", record.clone())])).await?;
+        Ok(outcomes.filter(|outcomes| *outcomes == [PutOutcome::Applied]))
+    };
+    world.cluster.set_full(true).await?;
+    let refused: Outcome<_> = write().await;
+    ensure!(refused?.is_none(), "a full store acknowledges a write");
+
+    let keys = [Key::new("spec/a")];
+    let read = async || world.attempt(one.records.get(&keys)).await;
+    let read = world.eventually("a full store serves a read", read).await?;
+    ensure!(read == [Some(before)], "a full store returns {read:?}");
+
+    world.cluster.set_full(false).await?;
+    let is_writable = |model: &Model| !model.is_read_only && !model.is_degraded();
+    all_see(&members, "that the store is writable again", is_writable).await?;
+    world.eventually("a write succeeds again", write).await?;
+    two.sees_record("spec/b", &record).await
 }

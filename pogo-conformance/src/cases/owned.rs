@@ -1,11 +1,9 @@
 //! Cases for owned records, which are removed when their member's session ends.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use pogo_core::{
     id::MemberId,
-    membership::{DownReason, OwnedUpdate},
+    membership::{CALLS_ADDRESS, DownReason, OwnedUpdate},
     record::Key,
 };
 
@@ -17,16 +15,24 @@ use crate::{
     member::Member,
 };
 
-fn update(key: impl AsRef<str>, value: &[u8]) -> OwnedUpdate {
+pub(crate) fn update(key: impl AsRef<str>, value: &[u8]) -> OwnedUpdate {
     OwnedUpdate { key: Key::new(key.as_ref()), value: Some(Bytes::copy_from_slice(value)) }
+}
+
+/// Returns `false` for the one owned record that a backend may add.
+fn is_of_the_suite(key: &Key) -> bool {
+    key.as_str() != CALLS_ADDRESS
 }
 
 async fn sees_many(reader: &Member, owner: &MemberId, count: u32) -> Outcome {
     reader
         .sees(&format!("{count} records of {}", owner.name), |model| {
             model.owned.get(&owner.boot).is_some_and(|records| {
-                records.len() == count as usize
-                    && records.iter().all(|(key, value)| {
+                let published = || records.iter().filter(|(key, _)| is_of_the_suite(key));
+                // This runs for every event, so compare the length before scanning.
+                records.len() >= count as usize
+                    && published().count() == count as usize
+                    && published().all(|(key, value)| {
                         key.as_str().strip_prefix("r/").is_some_and(|it| it.as_bytes() == value)
                     })
             })
@@ -48,22 +54,22 @@ pub(crate) async fn ten_thousand_records_are_seen_by_all(world: &World) -> Outco
 
 pub(crate) async fn change_sets_and_removes_and_leaves_the_rest(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    one.publish_all(vec![update("a", b"1"), update("b", b"1"), update("c", b"1")]).await??;
-    two.sees_owned(&one.me, "c", Some(b"1")).await?;
+    one.publish_all(vec![update("a", b"1"), update("b", b"1"), update("e", b"1")]).await??;
+    two.sees_owned(&one.me, "e", Some(b"1")).await?;
     let gone = |key: &str| OwnedUpdate { key: Key::new(key), value: None };
     one.publish_all(vec![update("a", b"2"), gone("b"), gone("never"), update("d", b"1")]).await??;
     two.sees_owned(&one.me, "d", Some(b"1")).await?;
     let three = world.join("three").await?;
     for reader in [&two, &three] {
         for (key, value) in
-            [("a", Some(b"2")), ("b", None), ("c", Some(b"1")), ("d", Some(b"1")), ("never", None)]
+            [("a", Some(b"2")), ("b", None), ("e", Some(b"1")), ("d", Some(b"1")), ("never", None)]
         {
             reader.sees_owned(&one.me, key, value.map(<[u8; 1]>::as_slice)).await?;
         }
     }
     // Within a batch, the last update of a key wins.
-    one.publish_all(vec![update("a", b"3"), gone("a"), gone("c"), update("c", b"4")]).await??;
-    two.sees_owned(&one.me, "c", Some(b"4")).await?;
+    one.publish_all(vec![update("a", b"3"), gone("a"), gone("e"), update("e", b"4")]).await??;
+    two.sees_owned(&one.me, "e", Some(b"4")).await?;
     two.sees_owned(&one.me, "a", None).await
 }
 
@@ -185,11 +191,11 @@ fn key_of(nth: usize) -> String {
 
 pub(crate) async fn direct_read_equals_the_feed(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    let keys = ["a", "b", "c", "never"].map(Key::new);
+    let keys = ["a", "b", "e", "never"].map(Key::new);
     for round in 0..20_u8 {
         let mut batch = vec![update("a", &[round]), update("b", &[round; 100])];
         let value = round.is_multiple_of(2).then(|| Bytes::from_static(b"even"));
-        batch.push(OwnedUpdate { key: Key::new("c"), value });
+        batch.push(OwnedUpdate { key: Key::new("e"), value });
         one.publish_all(batch).await??;
         two.sees_owned(&one.me, "a", Some(&[round])).await?;
         let received: Vec<Option<Bytes>> =
@@ -230,7 +236,8 @@ pub(crate) async fn many_small_publications_take_bounded_room(world: &World) -> 
     // A new member must receive the current records, not their history.
     let two = world.join("two").await?;
     let (entries, owned) = two.view(|model| {
-        (model.snapshot_entries, model.owned.get(&one.me.boot).map_or(0, BTreeMap::len))
+        let owned = model.owned.get(&one.me.boot).into_iter().flatten();
+        (model.snapshot_entries, owned.filter(|(key, _)| is_of_the_suite(key)).count())
     });
     ensure!(owned == 20, "{owned} of 20 records are in the snapshot");
     ensure!(entries <= 200, "a snapshot of 20 records has {entries} entries");

@@ -384,3 +384,30 @@ pub(crate) async fn stamps_are_those_of_the_latest_writes(world: &World) -> Outc
     }
     Ok(())
 }
+
+pub(crate) async fn precondition_compares_the_whole_stamp(world: &World) -> Outcome {
+    let [one, two] = world.members(["one", "two"]).await?;
+    let older = world.record(&two, b"older");
+    let live = world.record(&one, b"job");
+    let mut done = live.clone();
+    done.stamp.stage = Stage::Done;
+    let tombstone = world.tombstone(&one);
+    one.writes("spec/done", &done).await?;
+    one.writes("spec/deleted", &tombstone).await?;
+
+    let newer = world.record(&two, b"newer");
+    for (what, key, record, expect, stored) in [
+        ("an earlier stage", "spec/done", &newer, Expect::Exactly(live.stamp), &done),
+        ("a newer record", "spec/done", &older, Expect::Exactly(done.stamp), &done),
+        ("no tombstone", "spec/deleted", &newer, Expect::Absent, &tombstone),
+    ] {
+        let outcome = two.put_expecting(key, record, expect).await?;
+        let stale = PutOutcome::Stale { current: Some(stored.clone()) };
+        ensure!(outcome == stale, "a write that expects {what} gets {outcome:?}");
+    }
+
+    let outcome =
+        two.put_expecting("spec/deleted", &newer, Expect::Exactly(tombstone.stamp)).await?;
+    ensure!(outcome == PutOutcome::Applied, "a write that expects the tombstone gets {outcome:?}");
+    Ok(())
+}

@@ -1,19 +1,17 @@
 //! Injects bugs into a session's event stream.
 
 use std::{
+    collections::BTreeMap,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use futures_util::{Stream, StreamExt, stream};
 use pogo_core::{
-    id::{Incarnation, MemberId},
+    id::{Incarnation, MemberId, MemberName},
     membership::{DownReason, Event, Health, MemberInfo, MemberMetadata, OwnedUpdate},
-    record::Key,
+    record::{Key, Record},
 };
 use tokio::time::Instant;
 
@@ -21,20 +19,47 @@ use super::Flaw;
 
 type Events = Pin<Box<dyn Stream<Item = Event> + Send>>;
 
+/// What a session has read from its feed.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    pub(super) records: BTreeMap<Key, Record>,
+    pub(super) members: BTreeMap<MemberName, MemberId>,
+    pub(super) has_seen_a_failure: bool,
+    pub(super) is_evicted: bool,
+}
+
+impl Cache {
+    fn apply(&mut self, event: &Event) {
+        self.has_seen_a_failure |= matches!(event, Event::MemberDown(_, DownReason::Failed));
+        self.is_evicted |= *event == Event::Evicted;
+
+        if let Event::Shared(records) = event {
+            self.records.extend(records.iter().cloned());
+        } else if let Event::MemberUp(info) = event {
+            self.members.insert(info.id.name.clone(), info.id.clone());
+        }
+    }
+}
+
 /// Wraps the events of `me` so that they exhibit `flaw`.
 pub(super) fn with(
     flaw: Option<Flaw>,
     me: MemberId,
     events: Events,
-    deaths: Arc<AtomicU64>,
+    cache: Arc<Mutex<Cache>>,
 ) -> Events {
-    let mut teller =
-        Spoiler { flaw, me, told: 0, snapshots: 0, in_snapshot: false, others: vec![] };
+    let mut teller = Spoiler {
+        flaw,
+        me,
+        told: 0,
+        snapshots: 0,
+        in_snapshot: false,
+        others: vec![],
+        joined: Instant::now(),
+    };
     let told = events
         .map(move |event| {
-            if matches!(event, Event::MemberDown(_, DownReason::Failed)) {
-                deaths.fetch_add(1, Ordering::Relaxed);
-            }
+            cache.lock().unwrap().apply(&event);
             stream::iter(teller.spoil(event))
         })
         .flatten();
@@ -64,6 +89,7 @@ struct Spoiler {
     snapshots: usize,
     in_snapshot: bool,
     others: Vec<MemberInfo>,
+    joined: Instant,
 }
 
 impl Spoiler {
@@ -79,9 +105,20 @@ impl Spoiler {
         {
             self.others.push(info.clone());
         }
-        match self.flaw {
-            Some(flaw) => self.spoil_by(flaw, event),
-            None => vec![event],
+        match (self.flaw, event) {
+            (Some(Flaw::SplitsBatches), Event::Owned(id, updates)) => {
+                updates.into_iter().map(|update| Event::Owned(id.clone(), vec![update])).collect()
+            }
+            (Some(Flaw::SubscribesAfterItsSnapshot), Event::Shared(_))
+                if !self.in_snapshot && Instant::now() == self.joined =>
+            {
+                vec![]
+            }
+            (Some(Flaw::StaysReadOnly), Event::Synced) => {
+                vec![Event::Synced, Event::ReadOnly(true)]
+            }
+            (Some(flaw), event) => self.spoil_by(flaw, event),
+            (None, event) => vec![event],
         }
     }
 
@@ -106,6 +143,7 @@ impl Spoiler {
             }
             (Flaw::HidesEvictions, Event::Evicted)
             | (Flaw::HidesFreedClaims, Event::ClaimFree(_))
+            | (Flaw::HidesCollections, Event::SharedGone(_))
             | (Flaw::HidesOutages, Event::Health(_))
             | (Flaw::StartsWithoutReset, Event::Reset { .. }) => return vec![],
             (Flaw::SnapshotsNoReports, Event::Owned(..)) if self.in_snapshot => return vec![],

@@ -1,21 +1,26 @@
 //! Checks that the suite detects bugs: each injected bug must fail the expected case with the
 //! expected message.
 
+mod claims;
 mod feed;
+mod paused;
+mod presence;
+mod records;
 mod session;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use pogo_conformance::{
-    Case, Cluster, Harness, HarnessError, Means, Process, Time, Verdict, cases, run, run_case,
+    Case, Cluster, Harness, HarnessError, Means, Process, Time, Verdict, cases, check_skips, run,
+    run_case,
 };
 use pogo_core::{
     id::{ClusterName, MemberName, Scope},
     membership::{Capabilities, Membership},
 };
 
-use self::session::Flawed;
+use self::{paused::Server, session::Flawed};
 use crate::memory::Memory;
 
 /// A bug to inject into a correct backend.
@@ -66,6 +71,36 @@ enum Flaw {
     EchoesOwnRecords,
     EmitsAfterEviction,
     Panics,
+    ReadsItsCache,
+    ReadsItsCacheOnErrors,
+    ReadsCachedStampsOnErrors,
+    AcknowledgesFailedWrites,
+    DumpsOnePage,
+    DumpsEachPageAnew,
+    DumpsInTwoReads,
+    WritesUntilItReadsEvicted,
+    EndsWithoutItsFeed,
+    LeaksAbandonedJoins,
+    NeverReusesSuffixes,
+    TakesIncarnationsFromTheClock,
+    CountsTheLeaseFromTheReply,
+    CallsALostReplyUnavailable,
+    LosesClaimsWithTheData,
+    NeverRenewsClaims,
+    IgnoresEpochs,
+    AcceptsNoStreams,
+    OpensNoStreams,
+    RoutesStreamsByName,
+    LivesOnInItsStreams,
+    ReadsWithoutAQuorum,
+    WritesWithoutAQuorum,
+    NeedsPeersForAQuorumOfOne,
+    SplitsBatches,
+    PublishesInTheBackground,
+    SubscribesAfterItsSnapshot,
+    TakesTombstonesForAbsent,
+    HidesCollections,
+    StaysReadOnly,
 }
 
 /// Each bug, the case that must detect it, and a fragment of the expected failure message.
@@ -144,6 +179,76 @@ const CAUGHT: &[(Flaw, &str, &str)] = &[
         "follows Evicted",
     ),
     (Flaw::Panics, "two_members_see_each_other", "a panic: on purpose"),
+    (Flaw::ReadsItsCache, "overwritten_record_is_read_at_once", "after the write of"),
+    (Flaw::ReadsItsCacheOnErrors, "isolated_member_cannot_read_or_write", "reads the record"),
+    (
+        Flaw::ReadsItsCacheOnErrors,
+        "replaced_session_fails_every_request",
+        "get succeeds after Evicted",
+    ),
+    (Flaw::ReadsCachedStampsOnErrors, "isolated_member_cannot_read_or_write", "reads the stamps"),
+    (Flaw::AcknowledgesFailedWrites, "isolated_member_cannot_read_or_write", "is acknowledged"),
+    (
+        Flaw::AcknowledgesFailedWrites,
+        "full_store_serves_reads_and_recovers",
+        "acknowledges a write",
+    ),
+    (Flaw::DumpsOnePage, "dump_has_every_acknowledged_record", "has 500 of"),
+    (Flaw::DumpsEachPageAnew, "dump_during_writes_is_of_one_instant", "not of one instant"),
+    (Flaw::DumpsInTwoReads, "dump_during_writes_is_of_one_instant", "not of one instant"),
+    (Flaw::WritesUntilItReadsEvicted, "expired_session_cannot_write", "writes a record"),
+    (Flaw::WritesUntilItReadsEvicted, "replaced_session_fails_every_request", "writes a record"),
+    (Flaw::EndsWithoutItsFeed, "any_part_keeps_a_session_alive", "Left, and is Unharmed"),
+    (Flaw::LeaksAbandonedJoins, "abandoned_join_frees_its_name", "never held"),
+    (Flaw::SharesNames, "race_for_a_name_has_one_winner", "4 of 4"),
+    (Flaw::NeverReusesSuffixes, "suffix_of_a_failed_member_is_reused", "lowest free name"),
+    (Flaw::TakesIncarnationsFromTheClock, "incarnation_grows_if_the_clock_goes_back", "follows"),
+    (
+        Flaw::CountsTheLeaseFromTheReply,
+        "lease_deadline_counts_from_sending",
+        "does not count from sending",
+    ),
+    (
+        Flaw::CallsALostReplyUnavailable,
+        "write_without_a_reply_is_ambiguous",
+        "instead of Ambiguous",
+    ),
+    (
+        Flaw::CallsALostReplyUnavailable,
+        "grant_without_a_reply_is_ambiguous",
+        "instead of Ambiguous",
+    ),
+    (Flaw::LosesClaimsWithTheData, "isolated_holder_keeps_its_claim_after_a_wipe", "two holders"),
+    (
+        Flaw::LosesClaimsWithTheData,
+        "isolated_holder_keeps_its_claim_after_a_restore",
+        "two holders",
+    ),
+    (Flaw::NeverRenewsClaims, "claim_lasts_as_long_as_its_session", "not HeldBy"),
+    (Flaw::MixesScopes, "claims_of_other_clusters_and_scopes_do_not_conflict", "is free and"),
+    (Flaw::IgnoresEpochs, "raised_epoch_applies_to_later_tokens", "was raised"),
+    (Flaw::AcceptsNoStreams, "stream_reaches_the_requested_member", "accepts no streams"),
+    (Flaw::OpensNoStreams, "stream_reaches_the_requested_member", "does not support calls"),
+    (Flaw::RoutesStreamsByName, "streams_do_not_keep_a_session_alive", "to a failed member"),
+    (Flaw::LivesOnInItsStreams, "streams_do_not_keep_a_session_alive", "does not see two Failed"),
+    (Flaw::ReadsWithoutAQuorum, "only_a_majority_serves_quorum_requests", "serves a quorum read"),
+    (
+        Flaw::WritesWithoutAQuorum,
+        "only_a_majority_serves_quorum_requests",
+        "acknowledges a quorum write",
+    ),
+    (Flaw::NeedsPeersForAQuorumOfOne, "quorum_of_one_reads_the_local_replica", "reads None"),
+    (Flaw::RenewsWithoutContact, "contacts_advance_only_while_peers_respond", "no new contact"),
+    (Flaw::SplitsBatches, "owned_batch_arrives_in_one_event", "1 of 2"),
+    (
+        Flaw::PublishesInTheBackground,
+        "status_does_not_overtake_owned_records",
+        "a status arrives before",
+    ),
+    (Flaw::SubscribesAfterItsSnapshot, "joiner_misses_no_concurrent_write", "during its join"),
+    (Flaw::TakesTombstonesForAbsent, "precondition_compares_the_whole_stamp", "no tombstone"),
+    (Flaw::HidesCollections, "collection_has_one_outcome_for_each_record", "removed"),
+    (Flaw::StaysReadOnly, "full_store_serves_reads_and_recovers", "writable again"),
 ];
 
 /// A harness for the in-memory backend with an optional injected bug.
@@ -153,6 +258,7 @@ struct Broken(Option<Flaw>);
 struct BrokenCluster {
     sound: Box<dyn Cluster>,
     flaw: Option<Flaw>,
+    server: Server,
 }
 
 #[async_trait]
@@ -163,11 +269,13 @@ impl Harness for Broken {
         scope: &Scope,
     ) -> Result<Box<dyn Cluster>, HarnessError> {
         let sound = Memory::default().cluster(cluster, scope).await?;
-        Ok(Box::new(BrokenCluster { sound, flaw: self.0 }))
+        Ok(Box::new(BrokenCluster { sound, flaw: self.0, server: Server::default() }))
     }
 
     fn means(&self) -> BTreeSet<Means> {
-        Memory::default().means()
+        let mut means = Memory::default().means();
+        means.extend([Means::DelayReplies, Means::DropReplies, Means::Fill]);
+        means
     }
 
     fn time(&self) -> Time {
@@ -183,7 +291,7 @@ impl Cluster for BrokenCluster {
 
     async fn backend(&self, process: &Process) -> Result<Arc<dyn Membership>, HarnessError> {
         let sound = self.sound.backend(process).await?;
-        Ok(Arc::new(Flawed { sound, flaw: self.flaw }))
+        Ok(Arc::new(Flawed { sound, flaw: self.flaw, server: self.server.clone() }))
     }
 
     async fn cut_off(&self, member: &MemberName) -> Result<(), HarnessError> {
@@ -199,6 +307,7 @@ impl Cluster for BrokenCluster {
     }
 
     async fn wipe(&self) -> Result<(), HarnessError> {
+        self.server.state().has_lost_data = true;
         self.sound.wipe().await
     }
 
@@ -207,11 +316,40 @@ impl Cluster for BrokenCluster {
     }
 
     async fn restore(&self) -> Result<(), HarnessError> {
+        self.server.state().has_lost_data = true;
         self.sound.restore().await
     }
 
     async fn lose_feed(&self, member: &MemberName) -> Result<(), HarnessError> {
         self.sound.lose_feed(member).await
+    }
+
+    async fn delay_replies(
+        &self,
+        member: &MemberName,
+        delay: Duration,
+    ) -> Result<(), HarnessError> {
+        self.server.state().reply_delays.insert(member.clone(), delay);
+        Ok(())
+    }
+
+    async fn drop_replies(
+        &self,
+        member: &MemberName,
+        is_dropping: bool,
+    ) -> Result<(), HarnessError> {
+        let members = &mut self.server.state().without_replies;
+        if is_dropping {
+            members.insert(member.clone());
+        } else {
+            members.remove(member);
+        }
+        Ok(())
+    }
+
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {
+        self.server.state().is_full = is_full;
+        Ok(())
     }
 }
 
@@ -234,7 +372,7 @@ fn each_injected_bug_is_caught_by_its_case() {
 #[test]
 fn wrapper_without_an_injected_bug_passes_the_same_cases() {
     let names: BTreeSet<&str> = CAUGHT.iter().map(|(_, name, _)| *name).collect();
-    assert!(names.len() >= 30, "only {} cases are shown to fail", names.len());
+    assert!(names.len() >= 70, "only {} cases are shown to fail", names.len());
     let report = run(&Broken(None), |case| names.contains(case.name));
     assert_eq!(report.failed().collect::<Vec<_>>(), Vec::<&str>::new(), "\n{report}");
     assert_eq!(report.rows().count(), names.len());
@@ -275,3 +413,28 @@ fn untestable_guarantee_fails_instead_of_being_skipped() {
     ];
     assert_eq!(report.skipped().collect::<Vec<_>>(), skipped, "\n{report}");
 }
+
+#[test]
+fn harness_for_0_6_skips_the_cases_that_need_more_hooks() {
+    let report = run(&NoFaults, |case| case.number > 58);
+    assert_eq!(report.failed().collect::<Vec<_>>(), Vec::<&str>::new(), "\n{report}");
+    assert!(
+        report.skipped().any(|name| name == "lease_deadline_counts_from_sending"),
+        "\n{report}"
+    );
+    check_skips(&Memory::default(), &SKIPS_OF_0_6);
+}
+
+#[test]
+#[should_panic(expected = "skipped and not listed")]
+fn list_that_names_one_newer_case_must_name_all() {
+    let skips = [SKIPS_OF_0_6.as_slice(), &["lease_deadline_counts_from_sending"]].concat();
+    check_skips(&Memory::default(), &skips);
+}
+
+const SKIPS_OF_0_6: [&str; 4] = [
+    "record_survives_a_restart_of_everything",
+    "backend_without_claims_says_so",
+    "wrong_credentials_are_denied",
+    "works_encrypted_and_plain",
+];

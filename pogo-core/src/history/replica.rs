@@ -54,6 +54,8 @@ pub(crate) struct Replica {
     waived: u64,
     /// The highest sequence number seen or issued.
     pub(super) highest: u64,
+    /// The highest rank of an operator's choice that was seen. The backend may have lost that entry.
+    pub(crate) highest_decision: u32,
     /// The last entry that this member issued.
     pub(super) own: Option<(Branch, u64)>,
     /// The number of holders that have crashed since `head` was written.
@@ -131,6 +133,7 @@ impl Replica {
     /// Makes the better of `entry` and the head the new head. `is_stored` means that the backend has `entry`.
     fn contest(&mut self, entry: Entry, observer: Observer, is_stored: bool) -> Option<Entry> {
         self.highest = self.highest.max(entry.history.position.sequence);
+        self.highest_decision = self.highest_decision.max(entry.history.position.decisions);
         let is_current = |it: &Entry| !observer.life.excludes(it.history.life);
         let Some(mut head) = self.head.take().filter(is_current) else {
             self.adopt(entry, observer);
@@ -308,6 +311,15 @@ impl Replica {
     pub(crate) fn is_lost(&self, life: Life, kind: &Kind) -> bool {
         let marker = self.head(life).filter(|it| it.content == Content::Missing);
         self.lost(life).into_iter().chain(marker).any(|it| it.kind == *kind)
+    }
+
+    /// Returns the sequence number of a lost checkpoint of this kind, if the backend has gone back to one of its ancestors.
+    /// The stored record then shows no loss.
+    pub(crate) fn rolled_back_from(&self, life: Life, kind: &Kind) -> Option<StateSequence> {
+        let lost = self.lost(life).filter(|it| it.kind == *kind)?;
+        let head = self.head(life).filter(|it| it.content != Content::Missing)?;
+
+        lost.history.contains(&head.history).then(|| lost.history.sequence())
     }
 
     /// Returns what a start of `kind` would inherit now.

@@ -64,8 +64,12 @@ pub struct Capabilities {
     pub drain_timeout: Duration,
     /// Whether the backend implements [`SharedRecords::collect`](super::SharedRecords::collect).
     pub collects: bool,
+    /// Whether the backend implements [`SharedRecords::rows`](super::SharedRecords::rows).
+    pub rows: bool,
     /// Whether the backend implements [`SharedRecords::dump`](super::SharedRecords::dump).
     pub dumps: bool,
+    /// Whether the backend implements [`Presence::expel`](super::Presence::expel).
+    pub expels: bool,
     /// Whether the backend implements [`put_to_quorum`](super::SharedRecords::put_to_quorum) and
     /// [`get_from_quorum`](super::SharedRecords::get_from_quorum).
     pub quorum_records: bool,
@@ -93,7 +97,9 @@ impl Capabilities {
             request_timeout: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(10),
             collects: false,
+            rows: false,
             dumps: false,
+            expels: false,
             quorum_records: false,
             quorum: None,
             primary_side: None,

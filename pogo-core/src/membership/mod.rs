@@ -10,9 +10,13 @@ mod capabilities;
 mod dump;
 mod error;
 mod event;
+mod expulsion;
+mod missing_setting;
 mod quorum_health;
 mod requests;
 mod role;
+#[doc(hidden)]
+pub mod rows;
 #[cfg(feature = "runtime")]
 mod streams;
 mod view_diff;
@@ -26,18 +30,23 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 #[cfg(feature = "runtime")]
 use tokio::sync::mpsc;
 
-#[cfg(feature = "runtime")]
-pub use self::streams::{Duplex, Incoming, Stream, Switchboard, ask_for};
 pub use self::{
     backoff::Backoff,
     capabilities::{Capabilities, Durability, Guarantee, Storage},
     dump::{DumpCursor, DumpPage},
     error::MembershipError,
     event::{DownReason, Event, Health, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate},
+    expulsion::{CHALLENGE_RECORD, ExpelOutcome},
+    missing_setting::MissingSetting,
     quorum_health::QuorumHealth,
     requests::{Answer, Answers, MembershipRequest},
     role::Role,
     view_diff::{Gone, ViewDiff},
+};
+#[cfg(feature = "runtime")]
+pub use self::{
+    expulsion::ChallengeRecords,
+    streams::{Duplex, Incoming, Stream, Switchboard, ask_for},
 };
 use crate::{
     id::{BootId, ClusterName, FencingToken, IdError, MemberId, MemberName, Scope},
@@ -77,7 +86,8 @@ pub trait Membership: Debug + Send + Sync + 'static {
     }
 
     /// Returns whether a pending `join` is making progress, for example by receiving a large
-    /// snapshot. The supervisor waits beyond [`Join::within`] for as long as this is true.
+    /// snapshot or by waiting for a previous lease. The supervisor waits beyond [`Join::within`]
+    /// for as long as this is true.
     fn is_join_progressing(&self) -> bool {
         false
     }
@@ -91,6 +101,15 @@ pub trait Membership: Debug + Send + Sync + 'static {
     /// Dropping the future abandons the attempt. Any partial state is cleaned up as for a crashed
     /// member.
     async fn join(&self, join: Join) -> Result<Session, MembershipError>;
+
+    /// Returns the settings that this backend lacks, without joining. If a start fails because of one setting, the
+    /// supervisor calls this, so that its error lists the others too.
+    ///
+    /// # Cancel safety
+    /// The supervisor drops the future after [`Join::within`].
+    async fn missing_settings(&self, _join: &Join) -> Vec<MissingSetting> {
+        Vec::new()
+    }
 
     /// Waits for background work that dropped sessions have started, such as sending their last
     /// messages. A supervisor calls this before it reports its shutdown, because the process may
@@ -229,7 +248,7 @@ pub trait Presence: Debug + Send + Sync + 'static {
     }
 
     /// Enables or disables probing every member four times per detection window, which quorum mode
-    /// needs. Does nothing on backends with leases.
+    /// needs. A backend with leases sends no probes, but stops [expelling](Self::expel) members.
     fn probe_all(&self, _on: bool) {}
 
     /// Returns the latest known size and quota of the store, if the backend tracks them.
@@ -266,6 +285,30 @@ pub trait Presence: Debug + Send + Sync + 'static {
     /// streams. The streams do not keep the session alive.
     #[cfg(feature = "runtime")]
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
+        None
+    }
+
+    /// Ends exactly the given session of another member, unless it holds a claim. The check and the removal are atomic.
+    ///
+    /// The effect is that of an expired lease: the session's writes and renewals fail, its name is free, and the other members
+    /// receive [`DownReason::Failed`]. They may receive `Replaced` if a process is waiting for the name.
+    ///
+    /// Set [`Capabilities::expels`] if this method and `challenge_records` are implemented.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError`] on failure, or `Unsupported` if the store cannot do this. The request is idempotent.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the session may still be ended.
+    async fn expel(&self, _member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        Err(MembershipError::Unsupported { backend: "this backend", what: "expelling members" })
+    }
+
+    /// Returns the other members' [`CHALLENGE_RECORD`]s, or `None` if the backend cannot [expel](Self::expel) members.
+    ///
+    /// These records are omitted from [`Session::events`], and do not wait behind unread events.
+    #[cfg(feature = "runtime")]
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
         None
     }
 
@@ -365,6 +408,13 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     ) -> Result<DumpPage, MembershipError> {
         let what = "reading all records as of one instant";
         Err(MembershipError::Unsupported { backend: "this backend", what })
+    }
+
+    /// Returns the rows of sharded entities, if the backend has them. Otherwise, those entities run as children.
+    ///
+    /// A backend outside this workspace keeps the default. A wrapper forwards the call.
+    fn rows(&self) -> Option<&dyn rows::Rows> {
+        None
     }
 }
 

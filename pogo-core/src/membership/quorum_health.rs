@@ -1,10 +1,14 @@
 //! The state of the voters of a cluster with `quorum=N` (R42).
 
-use std::{collections::BTreeMap, fmt, num::NonZeroU32};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    num::NonZeroU32,
+};
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::MemberName;
+use crate::{id::MemberName, record::Key};
 
 /// The number of usable voters, and the number that a quorum needs. Connected members have the same value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +28,14 @@ pub struct QuorumHealth {
     pub is_admitting: bool,
     /// Whether a live voter was admitted although a whole quorum of disks was gone.
     pub may_have_lost_writes: bool,
+    /// The names of the listed voters, and of the former voters that a candidate may wait for.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub names: BTreeSet<MemberName>,
+    /// The key of the shared record that seals the list, if there is a list.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub seal_key: Option<Key>,
 }
 
 impl QuorumHealth {
@@ -37,6 +49,8 @@ impl QuorumHealth {
             has_list: false,
             is_admitting: false,
             may_have_lost_writes: false,
+            names: BTreeSet::new(),
+            seal_key: None,
         }
     }
 

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use super::{
     ClaimOutcome, Claims, DumpCursor, DumpPage, MemberStatus, MembershipError, OwnedUpdate, Put,
     PutOutcome, SharedRecords, TokenEpoch,
+    rows::{RowRequest, RowResponse, Rows},
 };
 use crate::record::{Key, Record, Stamp};
 
@@ -41,6 +42,9 @@ pub enum MembershipRequest {
     Stamps(Vec<Key>),
     /// [`SharedRecords::dump`].
     Dump(Option<DumpCursor>, Option<NonZeroU32>),
+    /// A request to [`SharedRecords::rows`].
+    #[doc(hidden)]
+    Rows(RowRequest),
 }
 
 /// The response to a [`MembershipRequest`].
@@ -64,9 +68,18 @@ pub enum Answer {
     Stamps(Vec<Option<Stamp>>),
     /// The response to `Dump`.
     Dump(DumpPage),
+    /// The response to `Rows`.
+    #[doc(hidden)]
+    Rows(RowResponse),
 }
 
 impl Answer {
+    /// Returns the result of a request for rows.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn into_rows(self) -> Result<RowResponse, MembershipError> {
+        if let Self::Rows(response) = self { Ok(response) } else { Err(self.into_error()) }
+    }
+
     /// Returns the error for a response that is not the expected variant.
     pub(crate) fn into_error(self) -> MembershipError {
         if let Self::Failed(error) = self { error } else { UNEXPECTED_RESPONSE }
@@ -87,6 +100,12 @@ pub trait Answers: Debug + Send + Sync + 'static {
     async fn done(&self, request: MembershipRequest) -> Result<(), MembershipError> {
         let answer = self.answer(request).await;
         if let Answer::Done = answer { Ok(()) } else { Err(answer.into_error()) }
+    }
+
+    /// Implements [`SharedRecords::rows`].
+    #[doc(hidden)]
+    fn as_rows(&self) -> Option<&dyn Rows> {
+        None
     }
 }
 
@@ -139,6 +158,10 @@ impl<T: Answers> SharedRecords for T {
     ) -> Result<DumpPage, MembershipError> {
         let answer = self.answer(MembershipRequest::Dump(cursor, quorum)).await;
         if let Answer::Dump(page) = answer { Ok(page) } else { Err(answer.into_error()) }
+    }
+
+    fn rows(&self) -> Option<&dyn Rows> {
+        self.as_rows()
     }
 }
 

@@ -22,6 +22,7 @@ use crate::{
     membership::{
         Answer, Answers, Capabilities, Claims, Event, Incoming, Join, MemberStatus, Membership,
         MembershipError, MembershipRequest, OwnedUpdate, Presence, Session, Stream, Switchboard,
+        rows::{RowRequest, RowResponse, Rows},
     },
     record::Key,
     time::{Clock, Now, Timestamp, WallTime},
@@ -214,6 +215,22 @@ impl Answers for SessionHandle {
         let SessionGuard { shared_hub, session } = &*self.guard;
         let wall = self.clock.now().wall;
         shared_hub.with(wall, |hub, now| hub.request(now, *session, &request))
+    }
+
+    fn as_rows(&self) -> Option<&dyn Rows> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl Rows for SessionHandle {
+    async fn execute(&self, request: RowRequest) -> Result<RowResponse, MembershipError> {
+        let SessionGuard { shared_hub, session } = &*self.guard;
+        let wall = self.clock.now().wall;
+
+        // Rows cause no events, so the readers are not woken.
+        let mut hub = lock(&shared_hub.hub);
+        hub.row_request(Now { mono: shared_hub.now(), wall }, *session, &request)
     }
 }
 

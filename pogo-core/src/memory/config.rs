@@ -59,6 +59,7 @@ impl HubConfig {
             // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             collects: true,
+            rows: true,
             dumps: true,
             quorum_records: true,
             every_member: Some(EVERY_MEMBER),

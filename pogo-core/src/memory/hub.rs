@@ -7,6 +7,7 @@ use super::{
     config::HubConfig,
     feed::Network,
     partition::Sides,
+    row_table::RowTable,
     session::{Ended, Session, SessionId},
 };
 use crate::{
@@ -32,6 +33,7 @@ pub struct Hub {
     pub(super) incarnations: BTreeMap<MemberName, Incarnation>,
     pub(super) sides: Sides,
     pub(super) claims: Claims,
+    pub(super) rows: RowTable,
     /// The lease expiry times of disconnected sessions.
     pub(super) leases: BTreeMap<SessionId, Timestamp>,
     /// The number of data losses that each process has been notified of.
@@ -58,6 +60,7 @@ impl Hub {
             incarnations: BTreeMap::new(),
             sides: Sides::default(),
             claims: Claims::default(),
+            rows: RowTable::default(),
             leases: BTreeMap::new(),
             boots: BTreeMap::new(),
             losses: 0,

@@ -25,12 +25,16 @@ mod joining;
 mod liveness;
 mod partition;
 mod requests;
+mod row_table;
+mod rows;
 mod session;
 #[cfg(feature = "runtime")]
 mod streams;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use self::row_table::RowTable;
 #[cfg(feature = "runtime")]
 pub use self::{backend::MemoryBackend, fault_handle::Faults};
 pub use self::{

@@ -59,6 +59,7 @@ impl Hub {
                 Ok(Answer::Epoch(Some(self.claims.raise_epoch(*at_least))))
             }
             MembershipRequest::Leave => self.leave(at, session),
+            MembershipRequest::Rows(it) => self.row_request(now, session, it).map(Answer::Rows),
         });
         answer.unwrap_or_else(Answer::Failed)
     }
@@ -87,7 +88,7 @@ impl Hub {
         Ok(keys.iter().map(value).collect())
     }
 
-    fn check_open(&self, session: SessionId) -> Result<(), MembershipError> {
+    pub(super) fn check_open(&self, session: SessionId) -> Result<(), MembershipError> {
         let open = self.sessions.get(&session).filter(|state| !state.dead);
         let ended = self.ended.get(&session);
         let name = open.map(|state| &state.id.name).or_else(|| ended.map(|state| &state.id.name));
@@ -101,7 +102,7 @@ impl Hub {
         }
     }
 
-    fn open_session(&self, session: SessionId) -> Result<&Session, MembershipError> {
+    pub(super) fn open_session(&self, session: SessionId) -> Result<&Session, MembershipError> {
         self.sessions.get(&session).ok_or(MembershipError::SessionEnded)
     }
 

@@ -81,7 +81,10 @@ pub enum Consistency {
     Deployment,
     /// Like `Deployment`, but a member on which the state could fork refuses to start.
     Linearizable,
-    /// An isolated instance keeps answering from its own state, which can fork. This suits presence and rate limits.
+    /// Reads can be outdated. On gossip and libp2p, an isolated instance also accepts writes, and its state can fork.
+    ///
+    /// This suits presence, but not rate limits. On a store, writes and wakes still need the store. If the builder sets
+    /// [`Exclusivity::Singleton`], an isolated instance stops like any other singleton.
     Available,
 }
 

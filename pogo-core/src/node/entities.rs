@@ -5,15 +5,13 @@ use std::{
     num::NonZeroU32,
 };
 
-use super::{Config, Inspect, Node, cluster::Session, takeover::Voters};
+use super::{Config, Inspect, Node, child::Child, cluster::Session, takeover::Voters};
 #[cfg(feature = "runtime")]
+use crate::{history::Entry, node::EntityMode, record::Record};
 use crate::{
-    history::Entry,
-    id::ChildId,
-    node::{EntityMode, child::Child},
-    record::Record,
+    id::{ChildId, Kind},
+    spec::{ChildSpec, Exclusivity, Resolution},
 };
-use crate::{id::Kind, spec::Exclusivity};
 
 /// Returns the kinds of this member that can fork, although their code does not ask for that.
 pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind> {
@@ -29,6 +27,43 @@ pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind
 pub(super) fn own_modes(config: &Config, session: &Session) -> BTreeMap<Kind, Exclusivity> {
     let mode = |entity| config.mode_of(entity, session.configured_quorum());
     config.entities.iter().filter_map(|(kind, it)| Some((kind.clone(), mode(*it)?))).collect()
+}
+
+/// Gives a spec that names no mode the mode of its kind of entity, if there is one.
+pub(super) fn resolve(node: &Node, mut spec: ChildSpec) -> ChildSpec {
+    if spec.exclusivity.is_none() {
+        spec.resolution = Resolution(implied_mode(node, &spec));
+    }
+    spec
+}
+
+/// Returns the mode of a child whose `spec` names none, or `None` for the scope's default.
+pub(super) fn implied_mode(node: &Node, spec: &ChildSpec) -> Option<Exclusivity> {
+    let of_kind = mode_of_kind(node, &spec.kind);
+    let live = node.children.get(&spec.id).and_then(Child::live_spec);
+
+    // A replacement must not change the mode, because it does not copy the state to all voters (R39).
+    match live.filter(|(live, _)| live.kind == spec.kind) {
+        Some((live, _)) if of_kind.is_some() || live.exclusivity.is_none() => {
+            live.resolved_exclusivity()
+        }
+        Some(_) | None => of_kind,
+    }
+}
+
+/// Returns the mode of a new entity of `kind`. If this member lacks the kind, the members that run it decide.
+fn mode_of_kind(node: &Node, kind: &Kind) -> Option<Exclusivity> {
+    if let Some(entity) = node.config.entities.get(kind) {
+        return node.config.mode_of(*entity, cluster_quorum(node));
+    }
+
+    let mut records = node.members.iter().filter_map(|it| it.record.as_deref());
+    let (mode, configured) = records.find_map(|it| Some((*it.modes.get(kind)?, it.quorum)))?;
+
+    // A member publishes the size in its URL, which may not apply yet.
+    let quorum = |size| Exclusivity::Quorum { size };
+    let is_from_url = configured.map(quorum) == Some(mode);
+    Some(cluster_quorum(node).filter(|_| is_from_url).map_or(mode, quorum))
 }
 
 /// Returns the quorum size of new entities. A larger size applies once all voters have it, and a smaller one once the
@@ -64,10 +99,7 @@ impl Inspect<'_> {
             )
         })
     }
-}
 
-#[cfg(feature = "runtime")]
-impl Inspect<'_> {
     /// Returns the kinds that this member or another one runs as entities.
     pub(crate) fn entity_kinds(self) -> BTreeSet<Kind> {
         let records = self.node().members.iter().filter_map(|it| it.record.as_deref());
@@ -87,6 +119,18 @@ impl Inspect<'_> {
         })
     }
 
+    /// Returns whether the child is an entity, or a call has created it and no live member runs its kind.
+    pub(super) fn may_be_entity(self, id: &ChildId) -> bool {
+        let node = self.node();
+        let on_demand = node.children.get(id).filter(|it| it.activation().is_on_demand);
+        let is_unknown = |spec: &ChildSpec| !node.members.iter().any(|it| it.offers(&spec.kind));
+        self.is_entity(id)
+            || on_demand.and_then(Child::live_spec).is_some_and(|it| is_unknown(it.0))
+    }
+}
+
+#[cfg(feature = "runtime")]
+impl Inspect<'_> {
     /// Returns whether this member has read the settings of the others, if they can affect the mode of an entity.
     pub(crate) fn knows_entity_modes(self) -> bool {
         self.has_store() || self.node().session.is_live()

@@ -71,6 +71,8 @@ features! {
     Singletons => "singletons",
     /// The callers of `apply_set` can agree on another list under the same revision.
     ListAmendments => "list-amendments",
+    /// An entity whose spec names no mode follows the mode of its kind, even if no call has created it.
+    EntityModes => "entity-modes",
 }
 
 impl Feature {

@@ -30,6 +30,9 @@ const BATCH: usize = 1_000;
 /// How long other members get to return, restore lost records and declare their initial children
 /// before collection begins or resumes. A shorter retention replaces it.
 const WARM_UP: Duration = Duration::from_secs(10 * 60);
+/// How long an expired record must remain before collection counts as blocked. Live peers sync sooner.
+#[cfg(feature = "runtime")]
+const BLOCKED_AFTER: Duration = Duration::from_secs(60);
 
 /// The progress of garbage collection.
 #[derive(Debug, Clone, Default)]
@@ -46,6 +49,10 @@ pub(super) struct Collector {
     possible_since: Option<Timestamp>,
     /// The keys of the request in flight whose removal the feed has not reported yet.
     in_flight: Option<BTreeSet<Key>>,
+    /// One expired record that could not be removed, and the time of the first attempt.
+    retained: Option<(Key, Timestamp)>,
+    /// The last pass in which that record could not be removed.
+    retained_in: u64,
 }
 
 /// When a child was first seen to have ended.
@@ -71,8 +78,16 @@ impl Collector {
         }
     }
 
+    fn note_retained(&mut self, key: Key, now: Timestamp) {
+        if self.retained.as_ref().is_none_or(|(known, _)| *known == key) {
+            self.retained.get_or_insert((key, now));
+            self.retained_in = self.passes;
+        }
+    }
+
     fn begin_pass(&mut self, rows: usize) {
         self.sightings.retain(|_, it| it.pass == self.passes);
+        self.retained.take_if(|_| self.retained_in != self.passes);
         self.passes += 1;
         self.unscanned = rows;
     }
@@ -194,14 +209,16 @@ impl Node {
     /// Ends the life of a completed child, whose other branches have had the retention to arrive (R9). Returns whether its
     /// records can be collected.
     fn finalize_completion(&mut self, id: &ChildId) -> bool {
-        if self.children.get(id).and_then(Child::desired).and_then(Desired::completion).is_none() {
-            return true;
-        }
+        let desired = self.children.get(id).and_then(Child::desired);
+        let Some(desired) = desired.filter(|it| it.completion().is_some()) else { return true };
+
         // The other side of a partition may still use the child.
-        let lost = self.takeover.lost().names(self.now.mono);
-        let lost = lost.filter(|it| self.members.by_name(it).is_none());
-        let lost: BTreeSet<_> = lost.filter(|it| !self.members.forgotten().contains(*it)).collect();
-        lost.len() < self.members.iter().count() && !self.with_child(id, state::delete_completed)
+        let absent = self.absent_members(desired.written_spec().map(AsRef::as_ref));
+        if absent.len() >= self.members.iter().count() {
+            self.collector.note_retained(spec_key(id), self.now.mono);
+            return false;
+        }
+        !self.with_child(id, state::delete_completed)
     }
 
     /// Appends the records of an ended child.
@@ -237,6 +254,8 @@ impl Node {
         for ((key, stamp), record) in batch.into_iter().zip(remaining) {
             if record.is_none() && unreported.contains(&key) {
                 self.drop_if_unchanged(&key, stamp);
+            } else if record.is_some_and(|it| it.stamp == stamp) {
+                self.collector.note_retained(key, self.now.mono);
             }
         }
         if has_progressed && self.collector.unscanned > 0 {
@@ -290,6 +309,28 @@ impl Node {
         };
         let child = self.children.get(&id)?;
         Some((child, (*stamps(child).get(index)?)?))
+    }
+}
+
+#[cfg(feature = "runtime")]
+impl super::Inspect<'_> {
+    /// Returns a notice for operators if this member cannot remove expired records.
+    pub(crate) fn collection_notice(self) -> Option<String> {
+        let node = self.node();
+        let (_, since) = node.collector.retained.as_ref()?;
+        if node.now.mono.since(*since) < BLOCKED_AFTER {
+            return None;
+        }
+
+        let absent: Vec<_> = node.absent_members(None).iter().map(ToString::to_string).collect();
+        let cause = if absent.is_empty() {
+            "a peer has not confirmed the deletions".to_owned()
+        } else {
+            format!("restart these failed members, or use `pogo forget`: {}", absent.join(", "))
+        };
+        Some(format!(
+            "garbage collection is blocked, which delays the erasure of ended children for up to 7 days; {cause}"
+        ))
     }
 }
 

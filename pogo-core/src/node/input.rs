@@ -233,6 +233,9 @@ pub enum Input {
         /// The change, which replaces the previous alarm.
         change: AlarmChange,
     },
+    /// The driver has work outside any child, with this grace period, or no longer has any. A departure waits for it.
+    #[doc(hidden)]
+    DelayDeparture(Option<Duration>),
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.
@@ -309,7 +312,9 @@ impl std::fmt::Display for ExitReason {
             Self::Normal => f.write_str("ended normally"),
             Self::Failed(error) => write!(f, "failed: {error}"),
             Self::Panicked(message) => write!(f, "panicked: {message}"),
-            Self::StartTimeout => f.write_str("not ready in time"),
+            Self::StartTimeout => {
+                f.write_str("not ready in time: a child written in Rust must call `cx.ready()`")
+            }
             Self::Aborted => f.write_str("aborted"),
             Self::Unstartable(why) => write!(f, "cannot be started: {why}"),
         }

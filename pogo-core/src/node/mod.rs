@@ -39,6 +39,7 @@ mod invariants;
 pub(crate) mod mode_changes;
 mod register;
 mod requests;
+mod rollbacks;
 pub(crate) mod rollout;
 mod saved_child;
 mod send_queue;
@@ -220,6 +221,7 @@ impl Node {
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.send_queue.set_time(self.now.mono);
         self.fire_timers();
+        let is_timeout = matches!(input, Input::Timeout);
         self.on_input(input);
         self.update_failures();
         self.fill_window();
@@ -228,6 +230,9 @@ impl Node {
         self.continue_departure();
         self.flush();
         self.note_gates();
+        if !is_timeout {
+            rollout::request_review(self);
+        }
     }
 
     /// Returns the next effect to execute. After each `handle`, call this until it returns `None`.
@@ -327,6 +332,7 @@ impl Node {
             Input::AllowLists(lists) => self.on_allow_lists(lists),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
+            Input::DelayDeparture(grace) => self.departure.delay = grace,
         }
     }
 
@@ -354,6 +360,7 @@ impl Node {
                 Timer::Validity => self.on_validity_due(),
                 Timer::Moves => self.on_moves_due(),
                 Timer::Recheck => self.on_recheck_due(),
+                Timer::Review => rollout::review(self),
                 Timer::Rebalance => self.on_rebalance_due(),
                 // `confirm_stops` runs after every input.
                 Timer::Stops => {}

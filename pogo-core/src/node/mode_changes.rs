@@ -8,7 +8,11 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feature, Inspect, Node, Signal, child::Child, table::modes::follows_quorum};
+use super::{
+    Feature, Inspect, Node, Signal,
+    child::Child,
+    table::modes::{follows_kind, follows_quorum},
+};
 use crate::{
     id::{ChildId, Kind},
     membership::{MemberStatus, Role},
@@ -44,7 +48,7 @@ pub struct ModeChange {
 /// Which children of a kind change their mode.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// Those that calls have created. The members publish their mode.
+    /// Those that calls have created, and those whose specs name no mode. The members publish their mode.
     #[default]
     Entities,
     /// The singletons. They follow the quorum in the voters' URLs.
@@ -98,20 +102,22 @@ impl Inspect<'_> {
             .ids_where(|_, child| outdated_spec(self.node(), child, change).is_some())
     }
 
-    /// Returns the specs of those `ids` that this member can still change.
+    /// Returns the specs of those `ids` that this member can still change. The flag is set if a call has created the child.
     pub(crate) fn specs_to_change(
         self,
         change: &ModeChange,
         ids: &[ChildId],
-    ) -> Vec<Arc<ChildSpec>> {
+    ) -> Vec<(Arc<ChildSpec>, bool)> {
         let node = self.node();
         let current = change_of(node, &change.kind, change.subject, change.mode, &[]);
         if current.is_none_or(|it| it.waits_for.is_some()) {
             return Vec::new();
         }
-        ids.iter()
-            .filter_map(|id| outdated_spec(node, node.children.get(id)?, change))
-            .cloned()
+        let children = ids.iter().filter_map(|id| node.children.get(id));
+        children
+            .filter_map(|it| {
+                Some((Arc::clone(outdated_spec(node, it, change)?), it.activation().is_on_demand))
+            })
             .collect()
     }
 
@@ -142,7 +148,10 @@ fn outdated_spec<'a>(
 ) -> Option<&'a Arc<ChildSpec>> {
     let (spec, _) = child.live_spec()?;
     let is_subject = match change.subject {
-        Subject::Entities => child.activation().is_on_demand,
+        Subject::Entities => {
+            follows_kind(child)
+                && (child.activation().is_on_demand || spec.fits(change.mode).is_ok())
+        }
         Subject::Singletons => follows_quorum(spec),
     };
     let is_outdated =
@@ -164,7 +173,7 @@ fn change_of(
     let in_progress: u64 =
         signals.iter().filter(|it| it.child == varies.child).map(|it| it.number).sum();
     let counts = match subject {
-        Subject::Entities => node.children.modes.on_demand(kind),
+        Subject::Entities => node.children.modes.entities(kind),
         Subject::Singletons => node.children.modes.singletons().remove(kind)?,
     };
     let outdated = || counts.iter().filter(|(it, _)| *it != Some(mode));
@@ -193,7 +202,13 @@ fn change_of(
 
 /// Returns which member is not ready for `mode`, if there is one.
 fn dissent(node: &Node, kind: &Kind, mode: Exclusivity) -> Option<String> {
-    if let Some(name) = node.members.lacking(Feature::Voters).min() {
+    // 0.6.0 changes only the entities that calls have created.
+    let modes = &node.children.modes;
+    let [on_demand, all] = [modes.on_demand(kind), modes.entities(kind)]
+        .map(|counts| counts.iter().filter(|(it, _)| *it != Some(mode)).count());
+    let feature = if on_demand == 0 && all > 0 { Feature::EntityModes } else { Feature::Voters };
+
+    if let Some(name) = node.members.lacking(feature).min() {
         return Some(format!("the member {name} must be upgraded first"));
     }
     let mut runners =

@@ -70,7 +70,7 @@ pub enum Request {
     /// Asks the peers that run this kind to echo a barrier. The reply is [`Reply::Member`], and does not wait for them.
     #[doc(hidden)]
     Barrier(crate::id::Kind),
-    /// Restarts a singleton in this mode, with its current spec. The reply is [`Reply::Restarted`].
+    /// Restarts a singleton or entity in this mode, with its current spec. The reply is [`Reply::Restarted`].
     #[doc(hidden)]
     SwitchMode(ChildId, crate::spec::Exclusivity),
 }

@@ -31,6 +31,8 @@ pub(super) enum Timer {
     Moves,
     /// Repeats the checks of the children that this member has rejected (R31).
     Recheck,
+    /// Advances this process's trial and the retries of its rejections (R31).
+    Review,
     /// Checks the groups and the load bound (R21).
     Rebalance,
     /// Ends the wait for the holder of a stopped child (R3).

@@ -155,6 +155,47 @@ pub enum StartError {
         /// The backend's name.
         backend: &'static str,
     },
+    /// [`configure`](crate::runtime::Builder::configure) names a kind whose children the builder does not declare.
+    #[error(
+        "`configure` names the kind {kind:?}, which this builder does not declare: use the name that you have passed to \
+         `singleton`, `tasks`, `tasks_from` or `cron`"
+    )]
+    NothingToConfigure {
+        /// The argument of `configure`.
+        kind: String,
+    },
+    /// [`configure`](crate::runtime::Builder::configure) gives a polled list invalid settings.
+    #[error("`configure` gives the kind {kind:?} invalid settings: {source}")]
+    ListSettings {
+        /// The kind of the polled list.
+        kind: Kind,
+        /// The validation error.
+        source: SpecError,
+    },
+    /// A set has both a fixed and a polled list, which would undo each other.
+    #[error("the set {kind:?} has both a fixed and a polled list: give them different names")]
+    TwoLists {
+        /// The kind of the polled list, which names its set.
+        kind: Kind,
+    },
+    /// Several settings of the backend are missing or wrong. A single one has its own variant.
+    #[error("{} settings of {backend} are missing or wrong: {}", problems.len(), numbered(problems))]
+    #[non_exhaustive]
+    MissingSettings {
+        /// The backend's name.
+        backend: &'static str,
+        /// The problem and the remedy of each setting.
+        problems: Vec<String>,
+    },
+    /// A kind of entity cannot be sharded, or must be.
+    #[error("cannot run the kind {kind:?}: {reason}")]
+    #[non_exhaustive]
+    Sharding {
+        /// The kind.
+        kind: Kind,
+        /// The cause and its remedy.
+        reason: String,
+    },
 }
 
 impl fmt::Debug for StartError {
@@ -175,6 +216,12 @@ const fn claims_remedy(claims: Guarantee) -> &'static str {
     } else {
         "use quorum mode, etcd or PostgreSQL"
     }
+}
+
+fn numbered(items: &[String]) -> String {
+    let items: Vec<_> =
+        items.iter().zip(1..).map(|(item, number)| format!("({number}) {item}")).collect();
+    items.join("; ")
 }
 
 fn last_text(last: Option<&MembershipError>) -> String {

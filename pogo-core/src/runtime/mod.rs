@@ -36,9 +36,10 @@ pub mod entity_metrics {
     pub use super::metrics::entities::{
         RunMeter,
         activity::{EntityLoad, KindActivity, Rates, STEP, STEPS, WINDOW},
-        totals::{LARGE_STATE_BYTES, LARGE_STATE_REASON},
+        totals::LARGE_STATE_BYTES,
         turn::{HandlerIndex, TurnOutcome, TurnTime},
     };
+    pub use crate::node::rollout::condition::LARGE_STATE_REASON;
 }
 
 #[doc(hidden)]
@@ -70,7 +71,9 @@ pub use self::{
         busy::BusyGuard,
         context::{CheckpointError, ChildContext, HandOverError, StateError},
         definition::{Callable, Child, ChildError, Exit},
+        function::IntoExit,
         mailbox::reply::ReplyTo,
+        watchdog::Watchdog,
     },
     error::{StartError, Stopped, WaitError},
     handle::{
@@ -91,6 +94,7 @@ pub use self::{
         snapshot::{
             SnapshotError,
             file::SnapshotFile,
+            marker::UnfinishedRestore,
             replacement::ReplacedState,
             restore::{RestoreOptions, RestoreReport},
             state::ChildStateError,

@@ -16,8 +16,11 @@ use std::{
 use futures_core::Stream;
 use tokio::sync::{Notify, mpsc};
 
-use super::value_sizes::ValueSizes;
-use crate::{LOG, membership::Event};
+use super::{challenge_records, value_sizes::ValueSizes};
+use crate::{
+    LOG,
+    membership::{ChallengeRecords, Event},
+};
 
 /// The backpressure limit. With more unread items, the backend stops reading its watch, and the
 /// server holds the backlog.
@@ -38,6 +41,7 @@ pub struct Sender {
     items: mpsc::UnboundedSender<FeedItem>,
     unread: Arc<Unread>,
     sizes: Arc<ValueSizes>,
+    challenges: challenge_records::Records,
 }
 
 #[derive(Debug, Default)]
@@ -48,8 +52,11 @@ struct Unread {
 
 impl Sender {
     /// Queues an item. It never waits, so cancelling the task cannot leave a change partly sent.
-    pub fn send(&self, item: FeedItem) {
-        if let FeedItem::Event(event) = &item {
+    pub fn send(&self, mut item: FeedItem) {
+        if let FeedItem::Event(event) = &mut item {
+            if challenge_records::divert(event, &self.challenges) {
+                return;
+            }
             self.sizes.observe(event);
         }
         self.unread.count.fetch_add(1, Ordering::AcqRel);
@@ -61,6 +68,11 @@ impl Sender {
     /// Returns the sizes of the large values in the events, which stay up to date.
     pub fn value_sizes(&self) -> Arc<ValueSizes> {
         Arc::clone(&self.sizes)
+    }
+
+    /// Returns the challenge records, which [`send`](Self::send) takes out of the events.
+    pub fn challenge_records(&self) -> ChallengeRecords {
+        self.challenges.subscribe()
     }
 
     /// Waits until the number of unread items is within the backpressure limit.
@@ -83,7 +95,12 @@ pub fn channel() -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let unread = Arc::<Unread>::default();
     (
-        Sender { items: sender, unread: Arc::clone(&unread), sizes: Arc::default() },
+        Sender {
+            items: sender,
+            unread: Arc::clone(&unread),
+            sizes: Arc::default(),
+            challenges: challenge_records::Records::default(),
+        },
         Receiver { receiver, unread },
     )
 }

@@ -3,6 +3,10 @@
 //! They cover value encoding, the owned-record log, data loss detection, event ordering,
 //! compare-and-set writes, flow control, lease timing and reconnection. The backend performs all I/O.
 
+#[cfg(feature = "runtime")]
+mod advice;
+#[cfg(feature = "runtime")]
+mod challenge_records;
 mod codec;
 #[cfg(feature = "runtime")]
 mod connection;
@@ -46,17 +50,18 @@ pub use self::{
     value_sizes::ValueSizes,
 };
 // Shared by Pogo's own backends.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::{
+    advice::{TlsAdvice, missing_settings},
+    generation::random_u64,
+    lease::{capabilities, fallback_delay, renewal_interval},
+    paging::{JoinProgress, PageSize},
+};
 #[doc(hidden)]
 pub use self::{
     feed_records::{FeedRecord, SnapshotRecords, latest_values},
     records::{MAX_VALUE_BYTES, check_size},
-};
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use self::{
-    generation::random_u64,
-    lease::{capabilities, fallback_delay, renewal_interval},
-    paging::{JoinProgress, PageSize},
 };
 
 // Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used

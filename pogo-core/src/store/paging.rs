@@ -1,10 +1,11 @@
 //! Sizes the pages of a long read, and tracks its progress.
 
-use std::{sync::Mutex, time::Duration};
+use std::{pin::pin, sync::Mutex, time::Duration};
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::connection::lock;
+use crate::{JOIN_LOG, id::MemberName, invisible::Escaped};
 
 /// The size in bytes that a page should not exceed.
 const PAGE_BYTES: usize = 1024 * 1024;
@@ -13,6 +14,8 @@ const GROWTH: usize = 4;
 const SHRINK: usize = 8;
 /// A join counts as progressing for this long after a page. It exceeds the timeout of a request.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// A wait for a lease counts as progress for this many seconds. It exceeds the longest `ttl` of a store.
+const MAX_LEASE_WAIT_SECONDS: u32 = 660;
 
 /// The number of items to request next. A store cannot limit a response by bytes, so this follows the earlier responses.
 #[derive(Debug, Clone, Copy)]
@@ -49,7 +52,7 @@ impl PageSize {
     }
 }
 
-/// Lets a join exceed its timeout while data is arriving.
+/// Lets a join exceed its timeout while data is arriving, or while it waits for a previous lease.
 #[derive(Debug, Default)]
 pub struct JoinProgress(Mutex<Option<Instant>>);
 
@@ -64,7 +67,29 @@ impl JoinProgress {
         *lock(&self.0) = Some(Instant::now());
     }
 
-    /// Returns whether a page has arrived recently.
+    /// Awaits `expiry`, the end of the lease that holds `name`, and counts that as progress. Logs the wait after a second.
+    pub async fn wait_for_lease<T>(&self, name: &MemberName, expiry: impl Future<Output = T>) -> T {
+        let mut expiry = pin!(expiry);
+
+        for second in 0..MAX_LEASE_WAIT_SECONDS {
+            self.note();
+            if let Ok(outcome) = timeout(Duration::from_secs(1), &mut expiry).await {
+                return outcome;
+            }
+
+            if second == 0 {
+                tracing::info!(
+                    target: JOIN_LOG,
+                    name = %Escaped(name),
+                    "waiting for the lease of the previous process with this name to expire, which can take its whole `ttl`"
+                );
+            }
+        }
+
+        expiry.await
+    }
+
+    /// Returns whether the join has made progress recently.
     pub fn is_progressing(&self) -> bool {
         lock(&self.0).is_some_and(|at| at.elapsed() < STALLED_AFTER)
     }

@@ -128,7 +128,7 @@ async fn child_that_hangs_during_startup_fails_to_start() {
     start(&supervisor, "sibling", "sibling").await;
     let hanging = child("bad", "bad", &()).shutdown(Shutdown::Immediate);
     supervisor.start_child(hanging).await.unwrap();
-    let last = "not ready in time".to_owned();
+    let last = "not ready in time: a child written in Rust must call `cx.ready()`".to_owned();
     let failed = Status::Backoff { last };
     shows(&supervisor, "in back-off", |status| *status == failed).await;
     assert!(dropped.now() >= 1);

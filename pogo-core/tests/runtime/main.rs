@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod allow_lists;
+mod altered_backend;
 mod blocking;
 mod call_failures;
 mod calls;
@@ -15,6 +16,7 @@ mod forks;
 mod handles;
 mod harmless_moves;
 mod health;
+mod jobs;
 mod logging;
 mod moving;
 mod observing;
@@ -28,4 +30,5 @@ mod snapshots;
 mod starting;
 mod state;
 mod tasks;
+mod unreachable;
 mod waits;

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     cluster::{Builder, Count, Supervisor, WITHIN, alone, child, id, ready},
-    logging::{lines, wait_for_line},
+    logging::{lines, listen, wait_for_line},
 };
 
 /// Starts a member and one child of the kind `k`.
@@ -60,7 +60,7 @@ async fn start_timeout_of_a_temporary_child_is_logged() {
     }
     let builder = alone().start_timeout(Duration::from_millis(10)).kind(Hanging);
     let _supervisor = start(builder, "never-ready", Restart::Temporary).await;
-    wait_for_line(r#"a run failed child=never-ready reason="not ready in time""#).await;
+    wait_for_line(r#"a run failed child=never-ready reason="not ready in time: a child written in Rust must call `cx.ready()`"#).await;
 }
 
 #[tokio::test]
@@ -155,4 +155,20 @@ async fn linked_task_does_not_interrupt_a_handover() {
     supervisor.wait_running(&id("handing-over"), WITHIN).await.unwrap();
     supervisor.restart_child(&id("handing-over")).await.unwrap();
     wait_for_line("handover test state=7").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_handle_is_logged_unless_the_member_has_stopped() {
+    listen();
+    let start = |scope| {
+        let builder = Supervisor::builder(scope).backend("memory://handles");
+        ready(builder.singleton("relay", |_: ChildContext| pending::<()>()))
+    };
+    start("has-left").await.leave().await;
+    start("has-shut-down").await.shutdown().await;
+    drop(start("was-forgotten").await);
+
+    let warnings = lines("handle was dropped").concat();
+    assert!(warnings.contains("was-forgotten"), "{warnings}");
+    assert!(!warnings.contains("has-left") && !warnings.contains("has-shut-down"), "{warnings}");
 }

@@ -2,68 +2,24 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
-use futures_util::StreamExt;
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
-    membership::{Capabilities, Join, Membership, MembershipError, Session},
+    membership::{Membership, MembershipError},
     memory::MemoryBackend,
     node::{RequestError, Status},
     runtime::ChildContext,
 };
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::{
+    altered_backend::AlteredBackend,
     cluster::{Count, Supervisor, WITHIN, child, eventually, id, ready},
     logging,
 };
 
-/// A backend whose event streams can be closed without an `Evicted` event.
-#[derive(Debug)]
-struct Cutting {
-    backend: MemoryBackend,
-    cut: Arc<Notify>,
-}
-
-#[async_trait]
-impl Membership for Cutting {
-    fn name(&self) -> &'static str {
-        self.backend.name()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.backend.capabilities()
-    }
-
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        let session = self.backend.join(join).await?;
-        let cut = Arc::clone(&self.cut).notified_owned();
-        let events = session.events.take_until(Box::pin(cut)).boxed();
-        Ok(Session { events, ..session })
-    }
-}
-
-/// A backend whose joins wait for a permit.
-#[derive(Debug)]
-struct Gate {
-    backend: Arc<MemoryBackend>,
-    joins: Semaphore,
-}
-
-#[async_trait]
-impl Membership for Gate {
-    fn name(&self) -> &'static str {
-        self.backend.name()
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        self.backend.capabilities()
-    }
-
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        self.joins.acquire().await.expect("the semaphore is never closed").forget();
-        self.backend.join(join).await
-    }
+/// Wraps `backend`, so that each join after the first waits for a permit.
+fn gated(backend: &MemoryBackend) -> Arc<AlteredBackend> {
+    Arc::new(AlteredBackend { joins: Semaphore::new(1), ..AlteredBackend::new(backend.clone()) })
 }
 
 async fn incarnation(supervisor: &Supervisor) -> Option<Incarnation> {
@@ -112,8 +68,8 @@ async fn children_keep_running_while_their_evicted_member_rejoins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closed_event_stream_is_treated_as_an_eviction() {
-    let cut = Arc::new(Notify::new());
-    let backend = Cutting { backend: MemoryBackend::isolated(), cut: Arc::clone(&cut) };
+    let backend = AlteredBackend::new(MemoryBackend::isolated());
+    let cut = Arc::clone(&backend.cut);
     run_through(Arc::new(backend), || cut.notify_waiters()).await;
 }
 
@@ -137,10 +93,10 @@ async fn counting(backend: Arc<dyn Membership>, starts: &Count, ends: &Count) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn member_runs_no_children_while_another_process_has_its_name() {
     let backend = Arc::new(MemoryBackend::isolated());
-    let gate = Arc::new(Gate { backend: Arc::clone(&backend), joins: Semaphore::new(1) });
+    let gate = gated(&backend);
     let starts = Count::default();
     let ends = Count::default();
-    let old = counting(Arc::<Gate>::clone(&gate), &starts, &ends).await;
+    let old = counting(Arc::<AlteredBackend>::clone(&gate), &starts, &ends).await;
     old.start_child(child("idle", "x", &())).await.unwrap();
     old.wait_running(&id("x"), WITHIN).await.unwrap();
 
@@ -169,8 +125,9 @@ async fn member_runs_no_children_while_another_process_has_its_name() {
 async fn name_conflict_is_logged_under_the_supervisor_target() {
     logging::listen();
     let backend = Arc::new(MemoryBackend::isolated());
-    let gate = Arc::new(Gate { backend: Arc::clone(&backend), joins: Semaphore::new(1) });
-    let _old = counting(Arc::<Gate>::clone(&gate), &Count::default(), &Count::default()).await;
+    let gate = gated(&backend);
+    let _old =
+        counting(Arc::<AlteredBackend>::clone(&gate), &Count::default(), &Count::default()).await;
     let cluster = ClusterName::new("pogo").unwrap();
     let faults = backend.faults(&cluster, &Scope::new("test").unwrap());
     faults.evict(&MemberName::new("a").unwrap());

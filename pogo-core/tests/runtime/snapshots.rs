@@ -3,13 +3,15 @@
 use std::{io::Cursor, sync::Arc};
 
 use pogo_core::{
-    membership::{Capabilities, Join, Membership, MembershipError, Session},
     memory::{HubConfig, MemoryBackend},
     runtime::{ChildContext, ClusterSnapshot, Exit, RestoreOptions, SnapshotError, SnapshotFile},
     spec::Exclusivity,
 };
 
-use crate::cluster::{Builder, Cluster, Supervisor, WITHIN, alone, child, eventually, id, ready};
+use crate::{
+    altered_backend::AlteredBackend,
+    cluster::{Builder, Cluster, Supervisor, WITHIN, alone, child, eventually, id, ready},
+};
 
 /// Counts its runs in a checkpoint, and publishes the count as its endpoint.
 async fn count_runs((): (), cx: ChildContext<u32>) -> Exit {
@@ -169,30 +171,10 @@ async fn state_that_changes_in_the_file_after_the_check_is_not_restored() {
     assert_eq!(target.save_snapshot().await.unwrap().summary().children, 0);
 }
 
-/// A backend that was written before `SharedRecords::dump` existed.
-#[derive(Debug)]
-struct WithoutDumps(MemoryBackend);
-
-#[async_trait::async_trait]
-impl Membership for WithoutDumps {
-    fn name(&self) -> &'static str {
-        "custom"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = self.0.capabilities();
-        capabilities.dumps = false;
-        capabilities
-    }
-
-    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        self.0.join(join).await
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn backend_without_dumps_saves_a_snapshot_that_is_not_exact() {
-    let backend = WithoutDumps(MemoryBackend::with_config(HubConfig::default()));
+    let mut backend = AlteredBackend::new(MemoryBackend::with_config(HubConfig::default()));
+    backend.capabilities.dumps = false;
     let source = member(alone().membership(Arc::new(backend))).await;
     source.start_child(child("k", "x", &())).await.unwrap();
     reaches(&source, 1).await;
@@ -210,4 +192,22 @@ async fn backend_without_dumps_saves_a_snapshot_that_is_not_exact() {
     reaches(&target, 2).await;
     let exact = target.save_snapshot().await.unwrap();
     assert_eq!((exact.scope(), exact.summary().exact), (Some("test"), true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_stays_unfinished_if_the_store_loses_its_writes() {
+    let source = member(alone()).await;
+    source.start_child(child("k", "x", &())).await.unwrap();
+    let snapshot = source.save_snapshot().await.unwrap();
+
+    let cluster = Cluster::new();
+    let target = member(cluster.member("a")).await;
+    let restore = target.restore_snapshot(&snapshot, RestoreOptions::default(), |report| {
+        if report.restored == 1 {
+            cluster.faults().wipe();
+        }
+    });
+
+    assert!(restore.await.unwrap_err().to_string().contains("lost data"));
+    assert!(target.unfinished_restore().await.unwrap().is_some());
 }

@@ -14,7 +14,7 @@ use super::{
 
 /// An upper bound on the stored size of a row without results.
 pub(crate) const ROW_BYTES: usize = 84;
-/// The stored size of a start marker.
+/// The stored size of a start marker. The mark of a harmless channel is smaller.
 pub(crate) const MARKER_BYTES: usize = 48;
 
 /// Returns an upper bound on the stored size of a row's sender. Escapes can double the size of an id.
@@ -61,6 +61,9 @@ pub(crate) struct Row<R> {
     /// The start marker: the process that has begun to handle the message after the results. Release 0.5.0 drops it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     started_by: Option<BootId>,
+    /// Whether no run has begun a message after the results without finishing it. Release 0.6.0 drops this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_harmless: bool,
 }
 
 impl<R> Row<R> {
@@ -126,7 +129,13 @@ impl<R> Inbox<R> {
     }
 
     fn row_mut(&mut self, &Header { channel, confirmed, .. }: &Header) -> &mut Row<R> {
-        let empty = || Row { confirmed, results: Vec::new(), sender: None, started_by: None };
+        let empty = || Row {
+            confirmed,
+            results: Vec::new(),
+            sender: None,
+            started_by: None,
+            is_harmless: false,
+        };
         self.0.entry(channel).or_insert_with(empty)
     }
 
@@ -149,6 +158,23 @@ impl<R> Inbox<R> {
         if row.is_empty() {
             self.0.remove(&header.channel);
         }
+    }
+
+    /// Marks a channel as harmless for the next run. Returns `false` if it has no row, or has a start marker.
+    pub(crate) fn mark_harmless(&mut self, channel: UniqueId) -> bool {
+        let row = self.0.get_mut(&channel).filter(|it| it.started_by.is_none());
+        row.map(|it| it.is_harmless = true).is_some()
+    }
+
+    pub(crate) fn is_harmless(&self, channel: UniqueId) -> bool {
+        self.0.get(&channel).is_some_and(|it| it.is_harmless)
+    }
+
+    /// Removes the marks of all harmless channels, and returns those channels.
+    pub(crate) fn take_harmless(&mut self) -> Vec<UniqueId> {
+        let rows = self.0.iter_mut();
+        rows.filter_map(|(channel, row)| std::mem::take(&mut row.is_harmless).then_some(*channel))
+            .collect()
     }
 
     pub(crate) fn rows(&self) -> impl Iterator<Item = (UniqueId, &Row<R>)> {
@@ -175,7 +201,8 @@ impl<R> Inbox<R> {
     pub(crate) fn bytes(&self, result_bytes: impl Fn(&R) -> usize) -> usize {
         let results = self.0.values().flat_map(|it| &it.results);
         let senders = self.0.values().filter_map(|it| it.sender.as_ref()).map(sender_bytes);
-        let markers = self.0.values().filter(|it| it.started_by.is_some()).count();
+        let markers =
+            self.0.values().filter(|it| it.started_by.is_some() || it.is_harmless).count();
         self.0.len() * ROW_BYTES
             + markers * MARKER_BYTES
             + results.map(result_bytes).chain(senders).sum::<usize>()

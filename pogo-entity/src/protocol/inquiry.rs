@@ -38,7 +38,7 @@ impl OpenTickets {
 }
 
 /// What one attempt has revealed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Observation {
     /// The outcome of the whole call, such as a reply or a rejection.
     Settled,
@@ -53,7 +53,7 @@ pub(crate) enum Observation {
 }
 
 /// What has prevented an attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Obstacle {
     /// The entity is changing its member.
     Failover,

@@ -6,7 +6,10 @@ use futures_util::{
     FutureExt,
     future::{AbortRegistration, Abortable, Aborted},
 };
-use pogo_core::{invisible::Escaped, runtime::CallError};
+use pogo_core::{
+    invisible::Escaped,
+    runtime::{CallError, internal::sharding},
+};
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{sleep, timeout};
 use tracing::Instrument;
@@ -103,7 +106,7 @@ impl Attempt {
         is_unanswered: &mut bool,
     ) -> Result<Receipt, String> {
         let to = crate::json::decode(settings).map_err(describe)?;
-        let generation = match self.generation {
+        let generation = match self.generation.filter(|_| !self.may_have_been_evicted(&to)) {
             Some(known) => known,
             None => receipt(self.call(&to, Relayed::Probe).await)?.generation,
         };
@@ -131,6 +134,12 @@ impl Attempt {
         receipt(response)
     }
 
+    /// Returns whether the receiver may have stopped during this attempt's delay. Its next run has another generation.
+    fn may_have_been_evicted(&self, to: &ReceiverSettings) -> bool {
+        let is_row = |member| sharding::placed_child(&member, &to.spec.id) != to.spec.id;
+        self.earlier_attempts > 0 && self.child.supervisor().is_ok_and(is_row)
+    }
+
     async fn call(&self, to: &ReceiverSettings, body: Relayed) -> Result<Box<RawValue>, CallError> {
         let request = to_raw_value(&Request::relayed(body)).map_err(|it| CallError::Illegible {
             id: to.spec.id.clone(),
@@ -139,7 +148,15 @@ impl Attempt {
         let member = self.child.supervisor()?;
         let consistency =
             if to.is_available { Consistency::Available } else { Consistency::Deployment };
-        Ok(member.call_json_on_demand(&to.spec, consistency, &request, CALL_TIMEOUT).await?.reply)
+        sharding::call_receiver(
+            &member,
+            &to.spec,
+            consistency,
+            to.is_sharded,
+            &request,
+            CALL_TIMEOUT,
+        )
+        .await
     }
 
     /// Returns the single item of the channel, once this instance is known to be current.

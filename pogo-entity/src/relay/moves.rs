@@ -2,7 +2,10 @@
 
 use std::{future::pending, time::Duration};
 
-use pogo_core::{node::StopDelay, runtime::BusyGuard};
+use pogo_core::{
+    node::StopDelay,
+    runtime::{BusyGuard, internal::sharding::placed_child},
+};
 use tokio::time::sleep;
 
 use crate::kind::EntityChild;
@@ -42,5 +45,6 @@ async fn take_guard(child: &EntityChild) -> BusyGuard {
 
 /// Returns why the entity's move has not begun, or `None` if no move is waiting.
 async fn stop_delay(child: &EntityChild) -> Option<StopDelay> {
-    child.supervisor().ok()?.explain(child.id()).await.ok()??.stop_delay
+    let member = child.supervisor().ok()?;
+    member.explain(&placed_child(&member, child.id())).await.ok()??.stop_delay
 }

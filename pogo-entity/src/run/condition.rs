@@ -5,7 +5,10 @@
 
 use std::{mem, time::Duration};
 
-use pogo_core::runtime::entity_metrics::{LARGE_STATE_BYTES, LARGE_STATE_REASON};
+use pogo_core::runtime::{
+    entity_metrics::{LARGE_STATE_BYTES, LARGE_STATE_REASON},
+    internal::sharding::is_hosted,
+};
 use tokio::time::Instant;
 
 use super::Runner;
@@ -207,13 +210,17 @@ impl Runner<'_> {
         {
             return Duration::MAX;
         }
-        let timeout = if self.commits.draft.is_vacant(|| self.now()) {
+
+        let is_watched = self.commits.waiters.as_ref().is_some_and(|it| it.is_watched());
+        // No event announces a new row, so only a run can report the creation to a watch.
+        let awaits_creation = is_watched && is_hosted(self.child);
+        let timeout = if self.commits.draft.is_vacant(|| self.now()) && !awaits_creation {
             VACANT_TIMEOUT
-        } else if self.commits.waiters.as_ref().is_some_and(|it| it.is_watched()) {
+        } else if is_watched {
             self.settings.idle_timeout.max(RENEWAL * 2)
         } else {
             self.settings.idle_timeout
         };
-        if self.generations.is_some() { timeout.max(RECEIVER_TIMEOUT) } else { timeout }
+        if self.senders.is_some() { timeout.max(RECEIVER_TIMEOUT) } else { timeout }
     }
 }

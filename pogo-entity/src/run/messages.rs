@@ -1,7 +1,14 @@
 //! The turns for the messages that an entity receives.
 
-use pogo_core::runtime::{
-    ChildError, Exit, ReplyTo, entity_metrics::TurnOutcome, internal::is_live,
+use std::{collections::BTreeSet, pin::pin};
+
+use pogo_core::{
+    mutant::is_mutated,
+    runtime::{
+        ChildError, Exit, ReplyTo,
+        entity_metrics::TurnOutcome,
+        internal::{is_live, sharding::is_hosted},
+    },
 };
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
@@ -12,13 +19,13 @@ use super::{
     turn::{Room, Turn},
 };
 use crate::{
-    Cause, Delivery, DeliveryError, Response,
+    Cause, Consistency, Delivery, DeliveryError, Response,
     commits::{Basis, Origin},
     error::Failure,
     json::Raw,
     meter::Stopwatch,
     protocol::{
-        channel::Header,
+        channel::{Header, UniqueId},
         inbox::{Generations, MARKER_BYTES, ROW_BYTES, sender_bytes},
     },
     relay::CALL_TIMEOUT,
@@ -30,6 +37,32 @@ use crate::{
 /// The number of confirmations after which a generation is outdated for all senders.
 const RECENT_CONFIRMATIONS: usize = 2_048;
 const REASON_CHARS: usize = 500;
+/// The most channels that a run remembers as harmless. A stopped sender never closes its channel.
+const HARMLESS_CHANNELS: usize = 2_048;
+
+/// What one run knows about its senders.
+pub(super) struct Senders {
+    pub(super) generations: Generations,
+    /// The open channels from which this run has received a message that was no suspect. Messages are handled in order, so
+    /// no earlier run has begun a later one. A run that moves passes them on.
+    harmless: BTreeSet<UniqueId>,
+}
+
+impl Senders {
+    fn note_batch(&mut self, batch: &Batch) {
+        let Some(first) = batch.messages.first() else {
+            self.harmless.remove(&batch.header.channel);
+            return;
+        };
+
+        if !first.is_suspect {
+            if self.harmless.len() >= HARMLESS_CHANNELS {
+                self.harmless.pop_first();
+            }
+            self.harmless.insert(batch.header.channel);
+        }
+    }
+}
 
 impl Runner<'_> {
     pub(super) async fn on_relayed(&mut self, relayed: &Relayed, to: ReplyTo<Response>) -> Exit {
@@ -37,9 +70,25 @@ impl Runner<'_> {
             self.on_drop(*place, to);
             return Ok(());
         }
-        let create =
-            || Box::new(Generations::new(self.ids.issue(self.child), RECENT_CONFIRMATIONS));
-        let generations = self.generations.get_or_insert_with(create);
+        if let Err(refusal) = self.gate_confirmation(relayed).await? {
+            to.send(Response::NotApplied(refusal));
+            return Ok(());
+        }
+        let inherited = match self.inherit_harmless(relayed).await? {
+            Ok(channels) => channels,
+            Err(refusal) => {
+                to.send(Response::NotApplied(refusal));
+                return Ok(());
+            }
+        };
+
+        let create = || {
+            let generations = Generations::new(self.ids.issue(self.child), RECENT_CONFIRMATIONS);
+            Box::new(Senders { generations, harmless: BTreeSet::new() })
+        };
+        let senders = self.senders.get_or_insert_with(create);
+        senders.harmless.extend(inherited);
+        let generations = &mut senders.generations;
         let Relayed::Batch(batch) = relayed else {
             // This needs no gate, because no other instance accepts this generation.
             to.send(Response::Receipt(Box::new(Receipt::new(generations.current()))));
@@ -47,6 +96,9 @@ impl Runner<'_> {
         };
         let admission = self.commits.draft.inbox.admit(&batch.header, generations);
         let mut receipt = Box::new(Receipt::new(generations.current()));
+        if admission.is_current {
+            senders.note_batch(batch);
+        }
         self.commits.draft.expire(self.now());
         if admission.has_forgotten {
             self.commits.mark_dirty(Origin::Entity);
@@ -61,6 +113,55 @@ impl Runner<'_> {
         }
         self.commits.reply(to, Response::Receipt(receipt), Basis::Draft, None);
         Ok(())
+    }
+
+    /// Makes a sender's confirmation pass the gate even if the kind is available. Otherwise an outdated run would acknowledge it,
+    /// and the row would keep the results for ever.
+    async fn gate_confirmation(
+        &mut self,
+        relayed: &Relayed,
+    ) -> Result<Result<(), Failure>, ChildError> {
+        let is_ungated =
+            self.settings.consistency == Consistency::Available && is_hosted(self.child);
+        if !is_ungated
+            || is_mutated("confirmation is ungated")
+            || !matches!(relayed, Relayed::Batch(it) if it.messages.is_empty())
+        {
+            return Ok(Ok(()));
+        }
+
+        let confirmed = self.commits.during(pin!(self.child.confirm())).await?;
+        Ok(confirmed.map_err(|it| Failure::temporary(Cause::Unavailable, it.to_string())))
+    }
+
+    /// Marks the harmless channels in the draft, because this run has taken its last turn.
+    pub(super) fn hand_over_harmless(&mut self) {
+        let Some(senders) = &self.senders else { return };
+        let draft = &mut self.commits.draft;
+        let room = space::TOTAL_BYTES.saturating_sub(draft.state_bytes() + draft.record_bytes());
+
+        let marked = senders.harmless.iter().filter(|it| draft.inbox.mark_harmless(**it));
+        if marked.take(room / MARKER_BYTES).count() > 0 {
+            self.commits.mark_dirty(Origin::Entity);
+        }
+    }
+
+    /// Returns the channels that the previous run has marked as harmless, if `relayed` has messages of one.
+    ///
+    /// The marks are removed from the checkpoint first. They would otherwise hide a crash of this run.
+    async fn inherit_harmless(
+        &mut self,
+        relayed: &Relayed,
+    ) -> Result<Result<Vec<UniqueId>, Failure>, ChildError> {
+        let is_marked = matches!(relayed, Relayed::Batch(batch)
+            if !batch.messages.is_empty() && self.commits.stored.inbox.is_harmless(batch.header.channel));
+        if !is_marked {
+            return Ok(Ok(Vec::new()));
+        }
+
+        let channels = self.commits.draft.inbox.take_harmless();
+        self.commits.mark_dirty(Origin::Entity);
+        Ok(self.store_draft().await?.map(|()| channels))
     }
 
     /// Handles the new messages of a current attempt in order, until one cannot get a result yet.
@@ -78,7 +179,7 @@ impl Runner<'_> {
                 break;
             }
             let mut outcome = self.receive_one(batch, index, message).await?;
-            if message.is_suspect {
+            if self.is_suspect(header, message) {
                 // A stored start marker would blame this message for a crash in the next turn.
                 outcome = outcome.and(self.store_draft().await?);
             }
@@ -109,7 +210,7 @@ impl Runner<'_> {
             self.refuse(DeliveryError::Failed { reason, cause: Cause::Cancelled })
         } else if self.has_crashed(&batch.header)? {
             self.refuse_after_crash(message)
-        } else if message.is_suspect {
+        } else if self.is_suspect(&batch.header, message) {
             self.take_marked_turn(batch, message).await?
         } else {
             self.take_message_turn(message).await?
@@ -119,6 +220,12 @@ impl Runner<'_> {
             self.record_sender(batch);
             self.commits.mark_dirty(Origin::Client);
         }))
+    }
+
+    /// Returns whether the message may have crashed a member. Its sender cannot tell that from a timeout or its own move.
+    fn is_suspect(&self, header: &Header, message: &Message) -> bool {
+        message.is_suspect
+            && !self.senders.as_ref().is_some_and(|it| it.harmless.contains(&header.channel))
     }
 
     /// Returns whether a process has begun to handle the first new message, and is gone.

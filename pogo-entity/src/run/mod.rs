@@ -17,7 +17,7 @@ use pogo_core::{
     id::ChildId,
     mutant::is_mutated,
     node::StopReason,
-    runtime::{ChildError, Exit, ReplyTo, StateError},
+    runtime::{ChildError, Exit, ReplyTo, StateError, internal::sharding},
     spec::{ChildSpec, Handover, Restart},
 };
 use xxhash_rust::xxh3::Xxh3Default;
@@ -25,6 +25,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use self::{
     condition::Condition,
     events::{Event, Events},
+    messages::Senders,
 };
 use crate::{
     Response, Stored,
@@ -32,7 +33,7 @@ use crate::{
     json::dropped_fields,
     kind::{EntityChild, Instance, Kind, Settings},
     meter::Meter,
-    protocol::{channel::UniqueId, inbox::Generations},
+    protocol::channel::UniqueId,
     relay::Relay,
     stored::Contents,
     time::Time,
@@ -56,7 +57,7 @@ struct Runner<'a> {
     decoded: Option<Box<dyn Instance>>,
     ids: Ids,
     /// `None` until a sender contacts this run.
-    generations: Option<Box<Generations>>,
+    senders: Option<Box<Senders>>,
     condition: Condition,
 }
 
@@ -71,7 +72,8 @@ impl Ids {
         let mut hasher = Xxh3Default::new();
         // The boot id is random, and the id of a run is unique within its process.
         let boot = child.supervisor().ok().and_then(|it| it.boot());
-        (boot, child.run(), self.issued).hash(&mut hasher);
+        let mask = if is_mutated("homes share run ids") { u64::MAX >> 1 } else { u64::MAX };
+        (boot, child.run().get() & mask, self.issued).hash(&mut hasher);
         UniqueId(hasher.digest128())
     }
 }
@@ -102,9 +104,15 @@ async fn run(kind: Arc<dyn Kind>, child: EntityChild, stored: Inherited) -> Exit
         // The watching members then turn to the next run.
         waiters.wake();
     }
-    if child.stopping().await == StopReason::Idle
-        && runner.commits.stored.is_vacant(|| runner.now())
-    {
+
+    let reason = child.stopping().await;
+    if matches!(
+        reason,
+        StopReason::Moving { .. } | StopReason::Draining | StopReason::SupervisorStopped
+    ) {
+        runner.hand_over_harmless();
+        runner.commits.flush().await?;
+    } else if reason == StopReason::Idle && runner.commits.stored.is_vacant(|| runner.now()) {
         child.finished();
     }
     Ok(())
@@ -123,7 +131,11 @@ impl<'a> Runner<'a> {
                 "an entity cannot be start-first or temporary, because it would lose writes".into(),
             );
         }
-        let wake = if stored.is_some() { child.alarm_time().await?.map(Time::from) } else { None };
+        let wake = if stored.is_some() {
+            sharding::first_alarm(child).await?.map(Time::from)
+        } else {
+            None
+        };
         let mut stored = stored.map_or_else(|| Stored::new(Contents::EMPTY), |it| *it);
         if stored.is_bare {
             // A handover would be deleted as soon as this run is ready.
@@ -146,13 +158,17 @@ impl<'a> Runner<'a> {
             commits: Commits::new(child.clone(), settings, stored.contents, wake, relay, meter),
             decoded: None,
             ids: Ids { issued: 0 },
-            generations: None,
+            senders: None,
             condition: Condition::new(),
         })
     }
 
     /// Warns if this release would create the entity with other labels or another placement.
     fn check_spec(&self) {
+        if sharding::is_hosted(self.child) {
+            return;
+        }
+
         let actual = self.child.spec();
         let plain = ChildSpec::of_kind(actual.id.clone(), actual.kind.clone(), actual.args.clone());
         let configure = self.settings.configure;
@@ -228,6 +244,7 @@ impl<'a> Runner<'a> {
     }
 
     fn on_wait(&mut self, wait: Wait, to: ReplyTo<Response>) {
+        sharding::report_watch(self.child);
         let new = || Box::new(Waiters::new(self.ids.issue(self.child)));
         self.commits.waiters.get_or_insert_with(new).add(wait, to);
     }

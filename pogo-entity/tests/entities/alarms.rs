@@ -4,7 +4,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use pogo_core::{node::Status, spec::Exclusivity};
 
-use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, id};
+use crate::{
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, id},
+    homes,
+};
 
 fn child_alarm(cluster: &mut Cluster) -> Option<u64> {
     let member = cluster.member();
@@ -88,3 +91,8 @@ fn alarm_takes_effect_once_if_its_write_is_refused() {
     assert_eq!(cluster.get().unwrap().alarms, 1);
     assert!((2..8).contains(&cluster.outside.attempts.load(Relaxed)));
 }
+
+homes::also_in_rows!(
+    alarm_can_be_advanced_or_cancelled,
+    failed_alarm_changes_nothing_and_is_retried_while_requests_are_served,
+);

@@ -11,12 +11,12 @@ use pogo_entity::{
     Cause, Consistency, Context, Delivery, EffectId, Entity, EntityError, EntityKind, Handlers,
     Reply,
 };
-use pogo_sim::kit::SimCluster;
+use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     fixture::{MINUTE, SECOND},
-    pogo,
+    homes, pogo,
 };
 
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl Log {
 }
 
 fn cluster() -> (SimCluster, LogRef) {
-    let cluster = SimCluster::new(3, 1, || ChildKinds::default().kind(Log::kind(9))).unwrap();
+    let cluster = homes::cluster(BackendKind::Hub, 3, || ChildKinds::default().kind(Log::kind(9)));
     let log = Log::named(&cluster.supervisor("m0").unwrap(), "a").unwrap();
     (cluster, log)
 }
@@ -204,7 +204,7 @@ fn cfg_attributes_select_the_alarm_handler_and_the_configuration() {
     let spec = ChildSpec::new::<EntityKind<Conditional>>("a", &()).unwrap();
     assert_eq!(Conditional::configure(spec.clone()), spec);
     let mut sim =
-        SimCluster::new(1, 1, || ChildKinds::default().kind(Conditional::kind())).unwrap();
+        homes::cluster(BackendKind::Hub, 1, || ChildKinds::default().kind(Conditional::kind()));
     let entity = Conditional::named(&sim.supervisor("m0").unwrap(), "a").unwrap();
     sim.block_on(entity.arm()).unwrap().unwrap();
     sim.run_for(SECOND * 2).unwrap();
@@ -326,3 +326,12 @@ async fn releases_call_each_other_during_rolling_updates() {
     extended.add_product(2, 2, Some(4)).await.unwrap();
     assert_eq!(extended.sum(Some(100)).await, Ok(2));
 }
+
+homes::also_in_rows!(
+    methods_have_ordinary_signatures,
+    calls_outlive_their_reference,
+    results_of_messages_and_effects_reach_methods_of_every_shape,
+    write_resets_a_skipped_field,
+    settings_are_safe_unless_an_option_changes_them,
+    cfg_attributes_select_the_alarm_handler_and_the_configuration,
+);

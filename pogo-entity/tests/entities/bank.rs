@@ -9,16 +9,22 @@ use std::{
 };
 
 use pogo_core::{
-    id::ChildId,
+    id::{ChildId, IdError},
     node::ChildInfo,
     runtime::{ChildKinds, Supervisor},
 };
 use pogo_entity::{Context, Delivery, EffectId, Entity, EntityError, EntityRef, Handlers, Reply};
-use pogo_sim::{kit::SimCluster, plan::BackendKind};
+use pogo_sim::{
+    kit::SimCluster,
+    plan::{BackendKind, Plan},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::to_raw_value};
 
-use crate::fixture::{MINUTE, SECOND};
+use crate::{
+    fixture::{MINUTE, SECOND},
+    homes,
+};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Purse {
@@ -171,14 +177,20 @@ impl Bank {
     }
 
     pub(crate) fn over(backend: BackendKind) -> Self {
+        Self::start(|kinds| homes::cluster(backend, 3, kinds))
+    }
+
+    pub(crate) fn of_plan(plan: &Plan) -> Self {
+        Self::start(|kinds| SimCluster::of_plan(plan, kinds).unwrap())
+    }
+
+    fn start(
+        cluster: impl FnOnce(Box<dyn Fn() -> Result<ChildKinds, IdError>>) -> SimCluster,
+    ) -> Self {
         let provider = Arc::<Provider>::default();
         let shared = Arc::clone(&provider);
         let kinds = move || ChildKinds::default().kind(Purse::kind(Arc::clone(&shared)));
-        Self {
-            sim: SimCluster::over(backend, 3, 1, kinds).unwrap(),
-            provider,
-            via: "m0".to_owned(),
-        }
+        Self { sim: cluster(Box::new(kinds)), provider, via: "m0".to_owned() }
     }
 
     pub(crate) fn member(&self) -> Supervisor<()> {
@@ -253,7 +265,9 @@ impl Bank {
     }
 
     pub(crate) fn lookup(&mut self, name: &str) -> Option<ChildInfo> {
-        self.on_child(name, async |it, id| it.lookup(&id).await).unwrap()
+        let member = self.member();
+        let purse = self.purse(name);
+        homes::lookup(&mut self.sim, member, purse.id())
     }
 
     pub(crate) fn problem(&mut self, name: &str) -> String {

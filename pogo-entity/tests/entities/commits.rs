@@ -7,7 +7,10 @@ use pogo_entity::EntityError;
 use pogo_sim::plan::{BackendKind, StoreOp};
 use tokio::time::Instant;
 
-use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, not_applied};
+use crate::{
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, not_applied},
+    homes,
+};
 
 /// Returns a cluster in which the entity exists, and is called on its own member.
 fn local() -> Cluster {
@@ -22,13 +25,16 @@ fn waiting_requests_share_a_write() {
     let mut cluster = local();
     cluster.store(StoreOp::Slow(20));
     let began = cluster.sim.now();
-    cluster.add(Then::Reply).unwrap();
-    let one_write = cluster.sim.now().checked_sub(began).unwrap();
+    // The latency is random, so a single write can be much faster than the next ones.
+    for _ in 0..10 {
+        cluster.add(Then::Reply).unwrap();
+    }
+    let one_write = cluster.sim.now().checked_sub(began).unwrap() / 10;
     assert!(one_write > Duration::from_millis(5));
     let calls: Vec<_> = (0..200).map(|_| cluster.begin_add(Then::Reply, None)).collect();
     cluster.run_for(one_write * 10);
     assert!(calls.into_iter().all(|it| cluster.sim.finished(it).is_some_and(|it| it.is_ok())));
-    assert_eq!(cluster.sum(), 202);
+    assert_eq!(cluster.sum(), 211);
 }
 
 #[test]
@@ -130,3 +136,11 @@ fn unknown_outcome_is_reported_and_its_key_settles_it() {
     cluster.run_for(MINUTE);
     assert_eq!((cluster.add_with("key", Then::Reply), cluster.sum()), (Ok(2), 2));
 }
+
+homes::also_in_rows!(
+    waiting_requests_share_a_write,
+    write_of_a_large_state_waits_for_the_turns_that_are_ready_but_not_for_a_slow_one,
+    nothing_that_saw_a_draft_is_answered_before_the_draft_is_stored,
+    finished_turns_do_not_wait_for_a_slow_later_one,
+    outdated_instance_applies_nothing,
+);

@@ -171,6 +171,25 @@ impl Cluster {
         }
     }
 
+    /// Drains the members of the sender and the receiver while `input` waits behind a slow message. Returns when its
+    /// first attempt has begun.
+    fn move_both_before(&mut self, input: Input) {
+        self.forward("safe", vec![Input::Slow, input]);
+        self.sim.run_for(SECOND).unwrap();
+        let holder = self.holder();
+        self.sim.drain(&holder, SECOND * 30).unwrap();
+        self.sim.drain("m0", SECOND).unwrap();
+
+        while self.runs() < 3 {
+            assert!(self.sim.now() < SECOND * 100, "the second message was not delivered");
+            self.sim.run_for(SECOND).unwrap();
+        }
+        self.sim.run_for(SECOND).unwrap();
+        for member in ["m0", &holder] {
+            self.sim.boot(member).unwrap();
+        }
+    }
+
     /// Sends more writes at once than fit into a mailbox, and returns the causes of those that fail.
     fn burst(&mut self) -> Vec<Option<Cause>> {
         let parser = self.parser("a");
@@ -294,6 +313,49 @@ fn fatal_message_fails_after_two_crashes_and_spares_its_neighbours() {
         );
         assert_eq!(cluster.crashes(), 2);
     }
+}
+
+#[test]
+fn one_crash_fails_no_message_after_its_sender_has_moved() {
+    let mut cluster = Cluster::new(BackendKind::Store);
+    cluster.forward("safe", vec![Input::Slow, Input::Slow]);
+    cluster.sim.run_for(SECOND).unwrap();
+
+    // The sender moves to the only member without a cordon.
+    let holder = cluster.holder();
+    let spare = if holder == "m1" { "m2" } else { "m1" };
+    cluster.cordon_only(&["m0", "m1", "m2", "m3"].map(|it| if it == spare { "m0" } else { it }));
+    cluster.sim.drain("m0", SECOND).unwrap();
+    cluster.sim.run_for(SECOND * 3).unwrap();
+    assert_eq!(cluster.sim.holders("parser/safe").unwrap()[0].as_str(), spare);
+    assert_eq!(cluster.runs(), 3, "the second message is in its first attempt");
+
+    cluster.sim.crash(&holder).unwrap();
+    cluster.sim.boot("m0").unwrap();
+    assert_eq!(cluster.results_after_a_minute("safe"), [Ok(2), Ok(3)]);
+}
+
+#[test]
+fn one_crash_fails_no_message_after_its_sender_and_receiver_have_moved() {
+    let mut cluster = Cluster::new(BackendKind::Store);
+    cluster.move_both_before(Input::Slow);
+
+    cluster.sim.crash(&cluster.holder()).unwrap();
+    assert_eq!(cluster.results_after_a_minute("safe"), [Ok(2), Ok(3)]);
+    assert_eq!(cluster.runs(), 4);
+}
+
+#[test]
+fn fatal_message_still_crashes_two_members_after_such_moves() {
+    let mut cluster = Cluster::new(BackendKind::Store);
+    cluster.move_both_before(Input::Fatal);
+
+    let results = cluster.results_after_a_minute("safe");
+    assert!(
+        matches!(results[..], [Ok(2), Err(DeliveryError::Failed { cause: Cause::Crashed, .. })]),
+        "{results:?}"
+    );
+    assert_eq!(cluster.crashes(), 2);
 }
 
 #[test]

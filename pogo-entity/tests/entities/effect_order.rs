@@ -14,14 +14,14 @@ use pogo_core::{
     spec::ChildSpec,
 };
 use pogo_entity::{Context, EffectContext, EffectId, EntityKind, pending};
-use pogo_sim::kit::SimCluster;
+use pogo_sim::{kit::SimCluster, plan::BackendKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{json, value::RawValue};
 
 use crate::{
     bank::work,
     fixture::{MINUTE, SECOND},
-    pogo,
+    homes, pogo,
 };
 
 /// The number, id and age of each attempt.
@@ -68,7 +68,7 @@ fn cluster() -> (SimCluster, Attempts) {
     let attempts = Attempts::default();
     let shared = Arc::clone(&attempts);
     let kinds = move || ChildKinds::default().kind(Feed::kind(Arc::clone(&shared)));
-    (SimCluster::new(1, 1, kinds).unwrap(), attempts)
+    (homes::cluster(BackendKind::Hub, 1, kinds), attempts)
 }
 
 fn feed(sim: &SimCluster) -> FeedRef {
@@ -139,7 +139,7 @@ fn effect_of_release_0_5_gets_a_start_time_that_outlasts_a_restart() {
             }
         })
     };
-    let mut sim = SimCluster::new(1, 1, kinds).unwrap();
+    let mut sim = homes::cluster(BackendKind::Hub, 1, kinds);
     let member = sim.supervisor("m0").unwrap();
     let spec = ChildSpec::new::<EntityKind<Feed>>("a/b", &()).unwrap();
     sim.block_on(async move { member.start_child(spec).await }).unwrap().unwrap();
@@ -149,3 +149,8 @@ fn effect_of_release_0_5_gets_a_start_time_that_outlasts_a_restart() {
     restart(&mut sim);
     assert!(attempts.lock().unwrap().last().unwrap().2 > MINUTE);
 }
+
+homes::also_in_rows!(
+    effects_keep_their_order_id_and_age_through_retries_and_a_crash,
+    dropped_effect_leaves_its_place_to_the_next,
+);

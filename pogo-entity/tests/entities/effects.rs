@@ -8,6 +8,7 @@ use pogo_sim::plan::{BackendKind, Op, StoreOp};
 use crate::{
     bank::{Act, Bank},
     fixture::{MINUTE, SECOND},
+    homes,
 };
 
 /// Returns the number of attempts, and of their distinct ids.
@@ -138,3 +139,13 @@ fn drain_reports_the_entity_whose_effect_it_cuts_off() {
     assert_eq!(result.interrupted, ["purse/a".parse().unwrap()]);
     assert_eq!(attempts(&bank), (2, 1));
 }
+
+homes::also_in_rows!(
+    slow_effect_blocks_no_request_and_no_other_effect,
+    effect_keeps_its_id_through_failures_and_restarts_and_has_one_result,
+    hung_effect_is_cancelled_and_retried,
+    instance_that_cannot_pass_the_gate_starts_no_attempt,
+    rolling_restart_repeats_no_effect,
+    overlapping_effects_postpone_neither_a_drain_nor_a_rebalancing,
+    effect_that_waits_for_its_retry_delays_no_move,
+);

@@ -4,7 +4,10 @@ use pogo_core::node::Status;
 use pogo_entity::Entity;
 use serde_json::{Value, json};
 
-use crate::fixture::{Account, Cluster, Then, id};
+use crate::{
+    fixture::{Account, Cluster, Then, id},
+    homes,
+};
 
 #[test]
 fn replies_from_before_a_deletion_are_erased_if_the_entity_is_created_again() {
@@ -27,3 +30,5 @@ fn replies_from_before_a_deletion_are_erased_if_the_entity_is_created_again() {
     assert_eq!(cluster.lookup().unwrap().status, Status::Idle);
     assert_eq!(cluster.sum(), 1);
 }
+
+homes::also_in_rows!(replies_from_before_a_deletion_are_erased_if_the_entity_is_created_again,);

@@ -5,12 +5,13 @@ use std::{convert::Infallible, time::Duration};
 use futures_util::future::join_all;
 use pogo_core::runtime::{ChildKinds, Exit};
 use pogo_entity::{Context, Delivery, EffectId, Entity, EntityRef, Handlers, Reply};
-use pogo_sim::{kit::SimCluster, plan::BackendKind};
+use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     bank::work,
     fixture::{MINUTE, SECOND},
+    homes,
 };
 
 const STEP: Duration = Duration::from_millis(100);
@@ -97,7 +98,7 @@ where
     F: Future<Output: Send> + Send + 'static,
 {
     let kinds = || ChildKinds::default().kind(Job::kind(()));
-    let mut sim = SimCluster::over(BackendKind::Store, 1, 1, kinds).unwrap();
+    let mut sim = homes::cluster(BackendKind::Store, 1, kinds);
     let job = Job::named(&sim.supervisor("m0").unwrap(), "a").unwrap();
     sim.block_on(test(job)).unwrap()
 }
@@ -142,3 +143,9 @@ fn request_does_not_wait_for_all_results_of_a_batch() {
     assert!((1..=12).contains(&during.results), "{during:?}");
     assert_eq!(after.results, 60);
 }
+
+homes::also_in_rows!(
+    waiting_requests_are_served_between_two_due_alarms,
+    alarms_results_and_requests_all_progress,
+    request_does_not_wait_for_all_results_of_a_batch,
+);

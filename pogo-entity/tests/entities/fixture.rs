@@ -23,6 +23,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 use tokio::sync::Notify;
 
+use crate::homes;
+
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) const ID: &str = "account/a";
@@ -136,7 +138,7 @@ impl Cluster {
         let outside = Arc::<Outside>::default();
         let shared = Arc::clone(&outside);
         let kinds = move || ChildKinds::default().kind(Account::kind(Arc::clone(&shared)));
-        Self { sim: SimCluster::over(backend, 3, 1, kinds).unwrap(), outside, via: "m0".to_owned() }
+        Self { sim: homes::cluster(backend, 3, kinds), outside, via: "m0".to_owned() }
     }
 
     pub(crate) fn start_with(&mut self, exclusivity: Exclusivity) {
@@ -206,7 +208,7 @@ impl Cluster {
 
     pub(crate) fn lookup(&mut self) -> Option<ChildInfo> {
         let member = self.member();
-        self.sim.block_on(async move { member.lookup(&id()).await }).unwrap().unwrap()
+        homes::lookup(&mut self.sim, member, &id())
     }
 
     pub(crate) fn holder(&self) -> String {

@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::{
     bank::{Act, Bank, Purse},
     fixture::{Account, Cluster, SECOND, Then, not_applied},
+    homes,
 };
 
 #[test]
@@ -111,3 +112,15 @@ fn largest_state_waits_until_the_keys_have_expired() {
     bank.run_for(Purse::KEY_LIFETIME);
     assert_eq!(bank.act("a", Act::Grow(1_047_900)).unwrap(), "30");
 }
+
+homes::also_in_rows!(
+    repeated_key_returns_the_first_reply_even_after_a_crash,
+    key_of_another_request_is_reported_as_used,
+    no_key_is_forgotten_before_it_expires,
+    repeated_key_renews_its_lifetime,
+    amounts_beyond_64_bits_are_different_requests,
+    delayed_attempt_is_not_applied_after_its_key_was_rejected,
+    caller_that_cannot_resend_may_still_use_a_rejected_key,
+    full_keys_refuse_only_keyed_writes_and_leave_the_state_its_room,
+    largest_state_waits_until_the_keys_have_expired,
+);

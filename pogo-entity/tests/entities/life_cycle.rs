@@ -9,7 +9,10 @@ use pogo_core::{
 use pogo_entity::{Entity, EntityError, EntityKind};
 use serde_json::{Value, json};
 
-use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, id, not_applied};
+use crate::{
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, id, not_applied},
+    homes,
+};
 
 #[test]
 fn empty_name_is_rejected() {
@@ -157,3 +160,10 @@ async fn panic_is_counted_as_a_failed_task() {
     }
     assert_eq!(member.metrics().await.unwrap().tasks_failed, 1);
 }
+
+homes::also_in_rows!(
+    read_does_not_create,
+    child_finishes_if_its_first_write_fails_even_after_a_crash,
+    deleted_entity_starts_from_the_default_state,
+    child_of_a_deleted_entity_finishes_when_its_keys_have_expired,
+);

@@ -23,6 +23,8 @@ mod fairness;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod homes;
+#[cfg(test)]
 mod keys;
 #[cfg(test)]
 mod life_cycle;
@@ -41,6 +43,8 @@ mod parking;
 #[cfg(test)]
 mod pending;
 #[cfg(test)]
+mod recovery;
+#[cfg(test)]
 mod refusals;
 #[cfg(test)]
 mod replacement;
@@ -48,6 +52,8 @@ mod replacement;
 mod rollbacks;
 #[cfg(test)]
 mod scans;
+#[cfg(test)]
+mod sharded;
 #[cfg(test)]
 mod snapshots;
 #[cfg(test)]

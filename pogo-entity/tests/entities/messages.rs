@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use crate::{
     bank::{Act, Bank, Purse, notify, send, transfer},
     fixture::{MINUTE, SECOND},
+    homes,
 };
 
 fn cargo(kilobytes: usize) -> Act {
@@ -341,3 +342,18 @@ async fn receiver_forgets_thousands_of_senders() {
     stream::iter(0..senders).for_each_concurrent(64, &pay).await;
     assert!(settled_size(&member, "shop", senders).await < 1_000);
 }
+
+homes::also_in_rows!(
+    messages_and_results_arrive_in_order_also_at_the_sender_itself,
+    turn_that_is_not_stored_sends_nothing,
+    accounts_that_pay_each_other_never_wait,
+    credited_transfer_is_not_repeated_after_an_outage_of_a_day,
+    message_and_result_take_effect_once_if_the_store_refuses_a_step,
+    sender_goes_idle_if_the_store_has_refused_its_message,
+    attempt_of_a_frozen_sender_is_refused_after_the_confirmation,
+    sender_that_cannot_pass_the_gate_delivers_nothing,
+    full_inbox_refuses_messages_and_admits_confirmations,
+    stopped_senders_block_only_large_results_and_make_the_receiver_unhealthy,
+    message_that_always_panics_fails_and_unblocks_the_next,
+    full_entities_that_answer_each_other_do_not_deadlock,
+);

@@ -9,6 +9,7 @@ use pogo_sim::kit::SimCluster;
 use crate::{
     bank::{Act, Bank, send},
     fixture::{Cluster, MINUTE, SECOND, Then},
+    homes,
 };
 
 /// Returns the sum of the series on a page of metrics that begin with `prefix`, rounded down.
@@ -204,3 +205,14 @@ fn large_state_is_reported_while_its_entity_runs() {
     assert!(!is_large(&mut bank));
     assert_eq!(bank.lookup("a").unwrap().status, Status::Running);
 }
+
+homes::also_in_rows!(
+    requests_and_alarms_are_counted_by_their_outcome,
+    messages_and_results_are_counted_with_their_time,
+    attempts_of_effects_are_counted_and_occupy_no_time,
+    series_of_a_kind_exist_before_its_first_entity,
+    entity_that_keeps_panicking_is_unhealthy_until_a_minute_after_the_last_panic,
+    receiver_that_keeps_panicking_is_unhealthy,
+    entity_that_is_out_of_keys_is_unhealthy_and_still_moves,
+    large_state_is_reported_while_its_entity_runs,
+);

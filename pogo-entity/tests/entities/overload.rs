@@ -11,7 +11,7 @@ use pogo_sim::{
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::fixture::SECOND;
+use crate::{fixture::SECOND, homes};
 
 /// The duration of one handler.
 const WORK: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ type Outcome = Result<usize, EntityError>;
 
 fn cluster() -> SimCluster {
     let kinds = || ChildKinds::default().kind(Counter::kind(()));
-    SimCluster::over(BackendKind::Store, 3, 1, kinds).unwrap()
+    homes::cluster(BackendKind::Store, 3, kinds)
 }
 
 /// Sends `count` writes through all members, one per `interval`, and waits for their outcomes.
@@ -80,3 +80,5 @@ fn burst_that_waits_for_the_start_and_for_slow_commits_is_not_refused() {
     let outcomes = write(&mut sim, 70, Duration::ZERO);
     assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
 }
+
+homes::also_in_rows!(burst_that_waits_for_the_start_and_for_slow_commits_is_not_refused,);

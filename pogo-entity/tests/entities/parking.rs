@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Cause, Context, Delivery};
-use pogo_sim::kit::SimCluster;
+use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
     bank::{Act, Bank, send},
     fixture::{MINUTE, SECOND},
-    pogo,
+    homes, pogo,
 };
 
 fn with_broken_handlers() -> Bank {
@@ -137,7 +137,7 @@ impl Payer {
 #[test]
 fn undecodable_reply_blocks_no_later_message_and_becomes_no_error() {
     let kinds = || ChildKinds::default().kind(Payee::kind())?.kind(Payer::kind());
-    let mut sim = SimCluster::new(2, 1, kinds).unwrap();
+    let mut sim = homes::cluster(BackendKind::Hub, 2, kinds);
     let member = sim.supervisor("m0").unwrap();
     let sender = Payer::named(&member, "a").unwrap();
     for _ in 0..80 {
@@ -147,3 +147,12 @@ fn undecodable_reply_blocks_no_later_message_and_becomes_no_error() {
     assert_eq!(sim.block_on(Payee::named(&member, "b").unwrap().balance()).unwrap(), Ok(80));
     assert_eq!(sim.block_on(sender.settled()).unwrap(), Ok(0));
 }
+
+homes::also_in_rows!(
+    failing_result_handler_delays_no_message_and_leaves_nothing_in_the_receiver,
+    failing_result_handler_does_not_repeat_its_effect,
+    parked_result_has_only_the_fields_of_an_effect_of_release_0_5,
+    parked_results_fill_the_outbox_and_then_hold_up_their_channel,
+    new_result_does_not_wait_for_every_parked_one_that_hangs,
+    undecodable_reply_blocks_no_later_message_and_becomes_no_error,
+);

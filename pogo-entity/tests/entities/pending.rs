@@ -21,6 +21,7 @@ use serde_json::{Value, json, value::RawValue};
 use crate::{
     bank::{Act, Bank, send},
     fixture::{MINUTE, SECOND},
+    homes,
     messages::{attempt, generation},
 };
 
@@ -285,3 +286,14 @@ fn entity_on_release_0_5_is_listed_and_asks_for_an_upgrade() {
     let error = sim.block_on(dropping).unwrap().unwrap_err().to_string();
     assert!(error.contains("upgrade that member"), "{error}");
 }
+
+homes::also_in_rows!(
+    dropped_effect_is_not_retried_and_has_no_result,
+    deleted_entity_ends_once_its_last_item_is_dropped,
+    dropping_a_hung_effect_lets_a_move_continue_and_disturbs_no_other_effect,
+    effect_that_finishes_during_its_drop_is_either_dropped_or_handled,
+    effect_continues_if_the_store_refuses_its_drop,
+    dropped_parked_result_is_returned_and_never_handled,
+    message_that_is_cancelled_too_late_gets_its_true_result,
+    dropped_row_makes_room_and_its_delayed_attempt_is_refused,
+);

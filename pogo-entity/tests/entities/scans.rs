@@ -10,7 +10,10 @@ use pogo_core::{
 use pogo_entity::{Entity, Scan, ScanError};
 use pogo_sim::plan::{BackendKind, StoreOp};
 
-use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then};
+use crate::{
+    fixture::{Account, Cluster, MINUTE, SECOND, Then},
+    homes,
+};
 
 impl Cluster {
     fn add_to(&mut self, name: &str, then: Then) {
@@ -112,3 +115,9 @@ async fn client_scans_several_batches_and_skips_an_entity_that_is_stopped_meanwh
     member.terminate_child(&"account/49".parse().unwrap()).await.unwrap();
     assert_eq!(scan.collect::<Vec<_>>().await, names[1..39]);
 }
+
+homes::also_in_rows!(
+    scan_has_the_existing_entities_in_order_and_wakes_none,
+    outage_ends_the_scan_with_an_error,
+    undecodable_state_is_an_error_with_the_name_and_without_the_value,
+);

@@ -20,12 +20,12 @@ use crate::{
 /// More than two batches of a restore.
 const COUNT: usize = 40;
 
-fn save(sim: &mut SimCluster) -> ClusterSnapshot {
+pub(crate) fn save(sim: &mut SimCluster) -> ClusterSnapshot {
     let member = sim.supervisor("m0").unwrap();
     sim.block_on(async move { member.save_snapshot().await }).unwrap().unwrap()
 }
 
-fn restore(
+pub(crate) fn restore(
     sim: &mut SimCluster,
     snapshot: &ClusterSnapshot,
     set: impl FnOnce(&mut RestoreOptions),
@@ -38,7 +38,7 @@ fn restore(
     sim.block_on(restore).unwrap().unwrap()
 }
 
-fn id(name: &str) -> ChildId {
+pub(crate) fn id(name: &str) -> ChildId {
     format!("purse/{name}").parse().unwrap()
 }
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     bank::{Act, Bank},
     fixture::{Cluster, MINUTE, SECOND, Then},
+    homes,
 };
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -137,3 +138,14 @@ fn caller_whose_clock_is_behind_the_horizon_is_served() {
         assert_eq!(bank.act("a", Act::Add(1)).unwrap(), balance);
     }
 }
+
+homes::also_in_rows!(
+    caller_learns_the_outcome_of_every_write_that_a_crash_interrupts,
+    crash_or_freeze_fails_no_call_of_a_repeatable_kind,
+    tickets_do_not_accumulate,
+    delayed_attempt_is_not_applied_after_its_cancellation,
+    late_copy_does_not_create_a_deleted_entity_again,
+    large_reply_is_not_stored_with_its_ticket,
+    write_that_outlasts_its_timeout_is_unknown,
+    caller_whose_clock_is_behind_the_horizon_is_served,
+);

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     bank::{Act, Bank, send, work},
     fixture::{Cluster, MINUTE, SECOND, Then},
+    homes,
 };
 
 #[test]
@@ -124,7 +125,7 @@ impl Setup {
         let hangs = Arc::new(AtomicBool::new(true));
         let shared = Arc::clone(&hangs);
         let kinds = move || ChildKinds::default().kind(Impatient::kind(Arc::clone(&shared)));
-        let sim = SimCluster::over(BackendKind::Store, 1, 1, kinds).unwrap();
+        let sim = homes::cluster(BackendKind::Store, 1, kinds);
         let entity = Impatient::named(&sim.supervisor("m0").unwrap(), "a").unwrap();
         Self { sim, hangs, entity }
     }
@@ -145,7 +146,7 @@ impl Setup {
         self.sim.run_for(SECOND * 15).unwrap();
         assert_eq!(self.count(), 0);
         let member = self.sim.supervisor("m0").unwrap();
-        let child = self.call(async move |it| member.lookup(it.id()).await).unwrap().unwrap();
+        let child = homes::lookup(&mut self.sim, member, self.entity.id()).unwrap();
         let problem = child.unhealthy.unwrap();
         assert!(problem.contains(&format!("the handler {handler:?} was cancelled")), "{problem}");
         self.hangs.store(false, Relaxed);
@@ -195,3 +196,11 @@ async fn cancelled_handler_is_counted_as_a_failed_task_and_does_not_end_the_run(
     }
     panic!("the cancellation was not counted");
 }
+
+homes::also_in_rows!(
+    hung_request_handler_is_cancelled_a_minute_after_its_deadline,
+    message_whose_handler_hangs_fails_and_unblocks_the_next,
+    kind_sets_the_limit_for_its_requests_including_stale_reads,
+    hung_alarm_handler_is_cancelled_and_retried_if_its_kind_sets_a_limit,
+    hung_result_handler_is_cancelled_and_retried,
+);

@@ -15,7 +15,7 @@ use opentelemetry_sdk::{
 };
 use pogo_core::runtime::ChildKinds;
 use pogo_entity::{Context, Entity, Handlers, Reply};
-use pogo_sim::{kit::SimCluster, plan::BackendKind};
+use pogo_sim::plan::BackendKind;
 use serde::{Deserialize, Serialize};
 use tracing::{
     Event, Id, Instrument, Level, Subscriber,
@@ -27,7 +27,10 @@ use tracing_subscriber::{
     layer::{self, Layer, SubscriberExt},
 };
 
-use crate::fixture::{Account, Cluster, SECOND, Then};
+use crate::{
+    fixture::{Account, Cluster, SECOND, Then},
+    homes,
+};
 
 #[derive(Debug, Clone, Default)]
 struct Spans(Arc<Mutex<Vec<SpanData>>>);
@@ -104,7 +107,7 @@ fn trace_stays_connected_if_a_filter_hides_the_handlers_span() {
             )
         };
         let kinds = || ChildKinds::default().kind(Chain::kind(()));
-        let mut sim = SimCluster::over(BackendKind::Store, 3, 1, kinds).unwrap();
+        let mut sim = homes::cluster(BackendKind::Store, 3, kinds);
         for via in ["m0", "m1", "m2"] {
             let first = Chain::named(&sim.supervisor(via).unwrap(), "first").unwrap();
             let call = async move { first.write(Chain::pass, 3).await };
@@ -177,3 +180,10 @@ fn many_failing_alarms_cause_one_warning_a_second_on_each_member() {
     assert!(cluster.outside.attempts.load(Relaxed) >= 30);
     assert!((1..=6).contains(&warnings.0.load(Relaxed)));
 }
+
+homes::also_in_rows!(
+    handler_span_is_a_child_of_its_callers_on_every_member,
+    trace_stays_connected_if_a_filter_hides_the_handlers_span,
+    direction_mark_in_a_name_is_escaped_in_the_log,
+    many_failing_alarms_cause_one_warning_a_second_on_each_member,
+);

@@ -4,7 +4,10 @@ use pogo_entity::{Cause, Context, EntityError, Reply};
 use pogo_sim::plan::BackendKind;
 use serde_json::json;
 
-use crate::fixture::{Account, Cluster, MINUTE, SECOND, Then, not_applied};
+use crate::{
+    fixture::{Account, Cluster, MINUTE, SECOND, Then, not_applied},
+    homes,
+};
 
 #[test]
 fn acknowledged_state_and_alarm_survive_a_crash() {
@@ -107,3 +110,13 @@ fn each_mistake_has_its_own_cause() {
         assert_eq!(cluster.add_with(key, then).unwrap_err().cause(), Some(cause));
     }
 }
+
+homes::also_in_rows!(
+    acknowledged_state_and_alarm_survive_a_crash,
+    rejected_request_changes_nothing,
+    state_or_reply_that_cannot_be_stored_fails_only_its_own_request,
+    handler_can_call_another_entity_but_not_its_own,
+    unknown_name_or_invalid_arguments_are_not_applied,
+    invalid_request_fails_on_the_entitys_own_member_too,
+    each_mistake_has_its_own_cause,
+);

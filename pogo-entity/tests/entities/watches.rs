@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fixture::{MINUTE, SECOND},
-    pogo,
+    homes, pogo,
 };
 
 const MOMENT: Duration = Duration::from_millis(200);
@@ -82,7 +82,7 @@ impl Chat {
         let reads = Arc::<AtomicU32>::default();
         let shared = Arc::clone(&reads);
         let kinds = move || ChildKinds::default().kind(Room::kind(Arc::clone(&shared)));
-        Self { sim: SimCluster::over(backend, members, 1, kinds).unwrap(), reads }
+        Self { sim: homes::cluster(backend, members, kinds), reads }
     }
 
     fn room(&self, via: &str) -> RoomRef {
@@ -116,8 +116,7 @@ impl Chat {
 
     fn status(&mut self) -> Option<Status> {
         let member = self.sim.supervisor("m0").unwrap();
-        let lookup = async move { member.lookup(&"room/a".parse().unwrap()).await };
-        self.sim.block_on(lookup).unwrap().unwrap().map(|it| it.status)
+        homes::lookup(&mut self.sim, member, &"room/a".parse().unwrap()).map(|it| it.status)
     }
 }
 
@@ -399,3 +398,16 @@ fn thousand_watchers_follow_a_room_through_a_rolling_restart_and_a_kill() {
         assert!(chat.reads.load(Relaxed) - reads < 2 * 150);
     }
 }
+
+homes::also_in_rows!(
+    stream_follows_an_entity_from_its_creation_through_its_deletion,
+    unrelated_change_and_the_order_of_a_map_give_no_item,
+    slow_reader_skips_to_the_latest_value_and_a_new_one_starts_there,
+    refused_write_is_never_seen,
+    stream_waits_silently_through_a_long_outage_of_the_store,
+    isolated_stream_catches_up_after_a_long_partition,
+    watched_entity_stays_in_memory_and_runs_no_handler_until_it_changes,
+    watch_delays_no_drain_and_ends_with_its_member,
+    watch_ends_without_an_error_while_the_last_member_leaves,
+    handler_cannot_watch_its_own_entity,
+);

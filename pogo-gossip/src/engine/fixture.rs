@@ -133,7 +133,7 @@ pub(super) fn member(number: u8) -> Announced {
     let id =
         MemberId { name: name(number), incarnation: Incarnation::default(), boot: boot(number) };
     let info = MemberInfo { id, status: MemberStatus::Active, metadata: Arc::default() };
-    Announced { peer: peer(number), info, standing: None }
+    Announced { peer: peer(number), info, standing: None, enforces_seals: false }
 }
 
 pub(super) fn scope() -> Scope {

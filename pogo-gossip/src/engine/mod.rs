@@ -29,6 +29,7 @@ mod quorum;
 mod quorum_probes;
 mod reads;
 mod refused_dials;
+mod screening;
 mod sessions;
 mod suspicion_times;
 mod timers;
@@ -56,8 +57,9 @@ pub use crate::voter_list::DiskId;
 use self::{
     bootstrap::Bootstrap, clock_skew::Skew, cluster_merge_warning::MergeWarning, dialling::Dialler,
     dumps::Dumps, env::Env, holds::Holds, links::Links, quorum_probes::QuorumProbes, reads::Reads,
-    refused_dials::Refusals, sessions::Sessions, suspicion_times::SuspicionTimes, timers::Timer,
-    topology::Topology, view::View, voters::Voters, writes::Writes,
+    refused_dials::Refusals, screening::Screening, sessions::Sessions,
+    suspicion_times::SuspicionTimes, timers::Timer, topology::Topology, view::View, voters::Voters,
+    writes::Writes,
 };
 use crate::{
     owned_records::OwnedStore,
@@ -89,6 +91,7 @@ pub struct Engine<A = SocketAddr> {
     holds: Holds,
     quorum_probes: QuorumProbes,
     voters: Voters,
+    screening: Screening<A>,
     skew: Skew<A>,
     merge_warning: MergeWarning<A>,
     suspicion_times: SuspicionTimes,
@@ -121,6 +124,7 @@ impl<A: Address> Engine<A> {
             holds: Holds::new(timing.detection),
             quorum_probes: QuorumProbes::default(),
             voters: Voters::default(),
+            screening: Screening::new(),
             skew: Skew::new(now),
             merge_warning: MergeWarning::new(),
             suspicion_times: SuspicionTimes::default(),
@@ -134,8 +138,10 @@ impl<A: Address> Engine<A> {
         match input {
             Input::Timeout => self.on_timeout(),
             Input::Datagram { from, packet } => {
-                self.refusals.note_source(packet.from, &from, &self.swim);
-                self.swim.packet(now.mono, Via::Datagram(from), packet);
+                if self.screen_datagram(packet.from, &from) {
+                    self.refusals.note_source(packet.from, &from, &self.swim);
+                    self.swim.packet(now.mono, Via::Datagram(from), packet);
+                }
             }
             Input::LinkUp { link, dialled } => self.on_link_up(link, dialled),
             Input::Received { link, message } => self.on_received(link, message),

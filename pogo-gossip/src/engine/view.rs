@@ -36,6 +36,11 @@ impl MemberRecord {
     pub(super) fn decode_trailer(bytes: &[u8]) -> Option<Standing> {
         postcard::from_bytes::<(Self, Standing)>(bytes).ok().map(|(_, standing)| standing)
     }
+
+    /// Reads the flag that follows the trailer.
+    pub(super) fn enforces_seals(bytes: &[u8]) -> bool {
+        postcard::from_bytes::<(Self, Standing, bool)>(bytes).is_ok_and(|(.., flag)| flag)
+    }
 }
 
 /// A member that has been announced to the sessions in its scope.
@@ -45,6 +50,8 @@ pub(super) struct Announced {
     pub(super) info: MemberInfo,
     /// `None` if the member runs 0.5.0 or earlier.
     pub(super) standing: Option<Standing>,
+    /// `false` if the member runs 0.6.0 or earlier.
+    pub(super) enforces_seals: bool,
 }
 
 impl Announced {
@@ -81,7 +88,7 @@ pub(super) struct View {
     /// For each peer seen alive: its SWIM incarnation number, and the owned-record version that
     /// must be replicated before it enters the view.
     required: BTreeMap<PeerId, (u64, u64)>,
-    /// The lists of the scopes that have had a local session (R42).
+    /// The lists of all scopes (R42).
     voter_lists: BTreeMap<Scope, VoterList>,
 }
 
@@ -186,8 +193,9 @@ impl View {
         self.voter_lists.get(scope)
     }
 
-    pub(super) fn listed_scopes(&self) -> impl Iterator<Item = &Scope> {
-        self.voter_lists.keys()
+    /// Returns a member of any scope that would adopt a list in spite of a seal.
+    pub(super) fn member_ignoring_seals(&self) -> Option<&MemberName> {
+        self.members.values().find(|it| !it.enforces_seals).map(|it| &it.info.id.name)
     }
 
     /// Replaces the list of `scope`, and returns whether it has changed.
@@ -229,6 +237,11 @@ impl View {
     /// Returns whether `peer` hosted a member that is not a client when it was last visible.
     pub(super) fn had_servers(&self, peer: PeerId) -> bool {
         self.hosted.get(&peer).is_some_and(|it| !it.is_empty()) && !self.is_client(peer)
+    }
+
+    /// Iterates over the members that `peer` hosted when it was last visible.
+    pub(super) fn hosted_by(&self, peer: PeerId) -> impl Iterator<Item = (&Scope, &MemberInfo)> {
+        self.hosted.get(&peer).into_iter().flatten().map(|((scope, _), member)| (scope, member))
     }
 
     /// Returns the newest member that asks for `name` on a visible peer.

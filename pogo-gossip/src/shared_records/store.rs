@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
     sync::{Arc, OnceLock},
 };
@@ -88,6 +88,8 @@ pub struct SharedStore {
     pub(super) has_obsolete: bool,
     /// Whether a list of voters has changed since the last `take_voter_list_change`.
     pub(super) has_new_voter_list: bool,
+    /// The scopes that have a list of voters.
+    pub(super) listed_scopes: BTreeSet<Scope>,
     /// The state records that merges have replaced, each with its replacement, or `None` if tracking is disabled.
     replaced_states: Option<VecDeque<(ScopedKey, Record, Record)>>,
 }
@@ -99,6 +101,7 @@ impl SharedStore {
         if !key.is_voter_list() {
             return self.store_if_newer(key, record);
         }
+        self.listed_scopes.extend(key.listed_scope());
         let combined = self.get(&key).and_then(|stored| voter_lists::combine(stored, &record));
         let merged = self.store_if_newer(key, combined.unwrap_or(record));
         self.has_new_voter_list |= merged == Merged::Applied;

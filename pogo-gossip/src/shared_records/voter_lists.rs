@@ -1,6 +1,7 @@
 //! Stores each list of voters as a shared record, whose versions are merged instead of replaced (R42).
 //!
 //! The records have a scope of their own, so no supervisor or snapshot sees them. Earlier releases replicate them like any other.
+//! The *seal* of a list is an ordinary record in the voters' scope, which a restore writes.
 
 use bytes::Bytes;
 use pogo_core::{
@@ -9,13 +10,22 @@ use pogo_core::{
 };
 
 use super::{ScopedKey, SharedStore};
-use crate::voter_list::VoterList;
+use crate::voter_list::{SEAL_PREFIX, VoterList};
 
 const SCOPE: &str = "@voters/1";
 
 impl ScopedKey {
     pub(crate) fn is_voter_list(&self) -> bool {
         self.scope.as_str() == SCOPE
+    }
+
+    pub(crate) fn is_seal(&self) -> bool {
+        self.key.as_str().starts_with(SEAL_PREFIX)
+    }
+
+    /// Returns the voters' scope if this is the key of a list.
+    pub(super) fn listed_scope(&self) -> Option<Scope> {
+        self.is_voter_list().then(|| Scope::new(self.key.as_str()).ok())?
     }
 
     fn of_voter_list(scope: &Scope) -> Option<Self> {
@@ -32,6 +42,28 @@ impl SharedStore {
         let key = ScopedKey::of_voter_list(scope)?;
         let record = self.get(&key)?.clone();
         Some((key, record))
+    }
+
+    pub(crate) fn listed_scopes(&self) -> impl Iterator<Item = &Scope> {
+        self.listed_scopes.iter()
+    }
+
+    /// Returns the seal of the current list of `scope`, if there is one.
+    pub(crate) fn seal_record(&self, scope: &Scope) -> Option<(ScopedKey, Record)> {
+        let key = ScopedKey { scope: scope.clone(), key: self.voter_list(scope)?.seal_key() };
+        let record = self.get(&key)?.clone();
+        Some((key, record))
+    }
+
+    pub(crate) fn has_seal(&self) -> bool {
+        self.listed_scopes().any(|it| self.seal_record(it).is_some())
+    }
+
+    /// Returns whether `record` is a list that would replace a sealed one.
+    pub(crate) fn would_break_seal(&self, key: &ScopedKey, record: &Record) -> bool {
+        let scope = key.listed_scope().filter(|it| self.seal_record(it).is_some());
+        let sealed = scope.and_then(|it| self.voter_list(&it));
+        sealed.is_some_and(|sealed| decode(record).is_some_and(|it| sealed.is_replaced_by(&it)))
     }
 
     pub(crate) fn merge_voter_list(&mut self, scope: &Scope, list: &VoterList) {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, num::NonZeroU32};
 
-use pogo_core::id::MemberName;
+use pogo_core::{id::MemberName, mutant::is_mutated};
 
 use super::{Applicant, Candidacy, Holder, Origin, Seat, VoterList, capacity};
 
@@ -61,12 +61,16 @@ pub(crate) enum Wait {
     Founders { size: NonZeroU32, has_state: bool },
     /// There is no list, and the members have different sizes or too many voters.
     Agreement,
-    /// A member with a lower name acts first.
+    /// Another candidate acts first.
     Turn,
     /// All seats are taken.
     Seat,
-    /// These members may have the only copy of a write.
-    Sources(BTreeSet<MemberName>),
+    /// The `absent` members may have the only copy of a write.
+    Sources {
+        absent: BTreeSet<MemberName>,
+        /// The name under which the candidate's disk still has its vote.
+        former_name: Option<MemberName>,
+    },
     /// An operator has forgotten the member's name.
     Uncordon,
 }
@@ -85,15 +89,18 @@ impl fmt::Display for Wait {
                 capacity(*size)
             ),
             Self::Agreement => f.write_str("all members need the same `quorum=N`, and at most 2N - 1 may vote"),
-            Self::Turn => f.write_str("a member with a lower name goes first"),
+            Self::Turn => f.write_str("another candidate goes first"),
             Self::Seat => f.write_str(
                 "all seats are taken: add `voter=no` to its URL, or use `pogo forget` for a voter that it replaces",
             ),
-            Self::Sources(names) => write!(
+            Self::Sources { absent, former_name } => { write!(
                 f,
                 "it must first copy the records of {}: restart each, or accept a loss of writes with `pogo forget`",
-                names.iter().map(MemberName::as_str).collect::<Vec<_>>().join(", ")
-            ),
+                absent.iter().map(MemberName::as_str).collect::<Vec<_>>().join(", ")
+            )?;
+                let Some(name) = former_name else { return Ok(()) };
+                write!(f, "; if its data directory is not a copy, you can restart it as {name} instead")
+            }
             Self::Uncordon => f.write_str("its name is forgotten: use `pogo uncordon`"),
         }
     }
@@ -106,14 +113,16 @@ impl Cluster {
             return Step::Wait(Wait::Uncordon);
         }
         let Some(list) = &self.list else { return self.found(me, candidacy) };
-        // A disk keeps its seat if its member restarts under another name.
-        let is_renamed = |it: &Holder| it.disk == me.disk() && self.applicant(&it.name).is_none();
-        let Some(seat) = list.seat_of(me).or_else(|| list.position(is_renamed)) else {
-            return self.claim(list, me);
-        };
+        if is_mutated("renamed disk keeps its vote")
+            && let Some(seat) = self.seat_of_renamed(list, me)
+        {
+            return list
+                .revised(seat, |it| it.name.clone_from(&me.name))
+                .map_or(Step::Vote, Step::Write);
+        }
+        let Some(seat) = list.seat_of(me) else { return self.claim(list, me) };
         let updated = list.revised(seat, |holder| {
             holder.disk = me.disk();
-            holder.name = me.name.clone();
             holder.size = candidacy.size;
             holder.has_left = false;
         });
@@ -166,18 +175,51 @@ impl Cluster {
 
     fn claim(&self, list: &VoterList, me: &Applicant) -> Step {
         let named = |member: &Applicant| list.position(|it| it.name == member.name);
-        let Some(seat) = named(me).or_else(|| self.vacancy(list)) else {
+        let renamed = self.seat_of_renamed(list, me);
+        let Some(seat) = named(me).or(renamed).or_else(|| self.vacancy(list)) else {
             return Step::Wait(Wait::Seat);
         };
+        let former = list.seats.get(seat).and_then(|it| it.holder.as_ref());
+
         // A claim takes the vote from the former holder, so make it only if the copy can follow.
         let claimed = list.seating(me, seat);
-        if let wait @ Step::Wait(_) = self.copy(&claimed, me, seat) {
-            return wait;
+        let copy = self.copy(&claimed, me, seat);
+        if let Step::Wait(Wait::Sources { absent, .. }) = copy {
+            let former = former.filter(|it| renamed.is_some() && it.has_data);
+            return Step::Wait(Wait::Sources {
+                absent,
+                former_name: former.map(|it| it.name.clone()),
+            });
         }
-        if named(me).is_none() && self.eligible().find(|it| named(it).is_none()) != Some(me) {
+
+        // Several new seats without data would count as a lost quorum.
+        let is_copying = |it: &Applicant| list.seat_of(it).is_some() && !it.votes(Some(list));
+        let grows_too_fast = former.is_none()
+            && matches!(copy, Step::Copy { may_lose_writes: true, .. })
+            && self.eligible().any(is_copying);
+
+        let is_rival =
+            |it: &&Applicant| named(it).is_none() && self.seat_of_renamed(list, it) == renamed;
+        if grows_too_fast || (named(me).is_none() && self.eligible().find(is_rival) != Some(me)) {
             return Step::Wait(Wait::Turn);
         }
         Step::Write(claimed)
+    }
+
+    /// Returns the seat of an absent holder whose disk, or a clone of it, is used by the unlisted `member`.
+    fn seat_of_renamed(&self, list: &VoterList, member: &Applicant) -> Option<usize> {
+        if list.holders().any(|it| it.name == member.name) {
+            return None;
+        }
+        list.position(|it| it.shares_disk_with(member) && self.applicant(&it.name).is_none())
+    }
+
+    /// Returns whether the disk that has voted in each seat is live, under any name.
+    fn has_every_disk(&self, list: &VoterList) -> bool {
+        let seat_of = |it: &Applicant| list.seat_of(it).or_else(|| self.seat_of_renamed(list, it));
+        let live: BTreeSet<_> = self.applicants.iter().filter_map(seat_of).collect();
+
+        live.len() == list.holders().count() && list.holders().all(Holder::has_disk_voted)
     }
 
     /// Returns the seat that an unlisted member may take.
@@ -220,21 +262,41 @@ impl Cluster {
             sources.retain(|it| it.intact.is_some());
             return Step::Copy { claim, sources, may_lose_writes };
         }
-        // Without a majority, any listed member may have the only copy of a write, or know of a newer holder. If a quorum
-        // of copies is missing, so may a former holder. A single voter can only be replaced without it.
-        let former = list
-            .holders()
-            .flat_map(|it| &it.predecessors)
-            .filter(|_| may_lose_writes && quorum > 1);
-        let needed = list.holders().map(|it| &it.name).chain(former);
-        let absent =
-            needed.filter(|it| self.applicant(it).is_none() && !self.forgotten.contains(*it));
-        let absent: BTreeSet<_> = absent.cloned().collect();
+
+        // A renamed disk may be an outdated clone, so it is trusted only together with all other disks.
+        if self.has_every_disk(list) {
+            return Step::Copy { claim, sources, may_lose_writes: false };
+        }
+
+        // A single voter can only be replaced without its predecessor.
+        let absent = self.absent_sources(list, may_lose_writes && quorum > 1);
         if absent.is_empty() {
             Step::Copy { claim, sources, may_lose_writes }
         } else {
-            Step::Wait(Wait::Sources(absent))
+            Step::Wait(Wait::Sources { absent, former_name: None })
         }
+    }
+
+    /// Returns the members that a candidate without a majority of sources waits for.
+    ///
+    /// Any holder may have the only copy of a write, or know of a newer holder. If a quorum of copies is missing, so may
+    /// a former holder.
+    fn absent_sources(&self, list: &VoterList, needs_former: bool) -> BTreeSet<MemberName> {
+        let is_absent =
+            |it: &&MemberName| self.applicant(it).is_none() && !self.forgotten.contains(*it);
+        let mut missing = BTreeSet::new();
+        let mut renamed = BTreeSet::new();
+
+        for holder in list.holders() {
+            let is_disk_live = holder.has_disk_voted()
+                && self.applicants.iter().any(|it| holder.shares_disk_with(it));
+            let names = holder.predecessors.iter().filter(|_| needs_former).chain([&holder.name]);
+            let group = if is_disk_live { &mut renamed } else { &mut missing };
+            group.extend(names.filter(is_absent).cloned());
+        }
+
+        // If the missing members return with their disks, the former names of live disks are not needed.
+        if missing.is_empty() { renamed } else { missing }
     }
 
     /// Gives a seat to a member that ignores the list, because it votes anyway.
@@ -262,8 +324,14 @@ impl Cluster {
                 return None;
             }
         }
-        (size.get() as usize..=capacity(size))
-            .contains(&resized.holders().count())
-            .then_some(resized)
+
+        // A list of size 1 has no seat for the second voter that a quorum of 2 needs, so a candidate counts instead.
+        let holders = resized.holders().count();
+        let is_candidate = |it: &Applicant| {
+            it.candidacy.is_some_and(|it| it.size == size) && resized.seat_of(it).is_none()
+        };
+        let can_grow = holders == 1 && size.get() == 2 && self.eligible().any(is_candidate);
+
+        (can_grow || (size.get() as usize..=capacity(size)).contains(&holders)).then_some(resized)
     }
 }

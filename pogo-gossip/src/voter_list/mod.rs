@@ -13,6 +13,8 @@
 //! overlap with every quorum in a voter other than the former holder. If that voter acknowledged a write before step 2, the
 //! copy has the write. Otherwise the writer has seen the claim, and does not count the former holder.
 //!
+//! A holder's disk under another name may be an outdated clone, so its member takes the same steps.
+//!
 //! Lists merge seat by seat, so concurrent changes need no consensus.
 
 mod admission;
@@ -21,10 +23,17 @@ mod tests;
 
 use std::{cmp::Reverse, collections::BTreeSet, num::NonZeroU32};
 
-use pogo_core::id::MemberName;
+use pogo_core::{id::MemberName, record::Key};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use self::admission::{Claim, Cluster, Source, Step, Wait};
+
+/// The prefix of the keys of seals. Release 0.6.0 ignores the keys under `deploy/`.
+pub(crate) const SEAL_PREFIX: &str = "deploy/seal/";
+
+/// The first revision of a holder that has claimed the seat of its own disk. Release 0.6.0 would drop a further field.
+const RENAMED: u64 = 1 << 32;
 
 /// Identifies one unbroken copy of the records: a data directory, or the memory of a process that has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -72,7 +81,7 @@ pub(crate) struct Holder {
     /// The number of its disk, or `None` if the member ignored the list when it was listed.
     disk: Option<u64>,
     has_data: bool,
-    /// Counts the changes of the fields below.
+    /// Counts the changes of the fields below, from 0 or from [`RENAMED`].
     revision: u64,
     pub(crate) name: MemberName,
     pub(crate) has_left: bool,
@@ -100,12 +109,21 @@ impl Holder {
             |disk: DiskId| self.disk.map_or(disk.is_inherited, |it| it == disk.number);
         self.name == member.name && member.candidacy.is_none_or(|it| is_same_disk(it.disk))
     }
+
+    fn shares_disk_with(&self, member: &Applicant) -> bool {
+        self.disk.is_some() && self.disk == member.disk()
+    }
+
+    /// Returns whether the holder's disk has voted in this seat, under any name.
+    const fn has_disk_voted(&self) -> bool {
+        self.has_data || self.revision >= RENAMED
+    }
 }
 
 /// One vote. The greater value wins a merge.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Seat {
-    /// Counts the changes of the holder. A founder that has nothing to catch up on has the term 0.
+    /// Increases with each change of the holder. A founder that has nothing to catch up on has the term 0.
     term: u64,
     holder: Option<Holder>,
 }
@@ -138,11 +156,22 @@ impl VoterList {
         self.holders().flat_map(|it| it.predecessors.iter().chain([&it.name]))
     }
 
-    /// Adds the changes in `other`. Of two independent lists, the older one wins, unless only the other has admitted a voter.
+    /// Returns the key of the record that seals this list.
+    pub(crate) fn seal_key(&self) -> Key {
+        let Origin { unix_millis, founder } = self.origin;
+        Key::new(format!("{SEAL_PREFIX}{unix_millis}-{founder:016x}"))
+    }
+
+    /// Returns whether `other` is independent and wins. The older list wins, unless only the newer has admitted a voter.
+    pub(crate) fn is_replaced_by(&self, other: &Self) -> bool {
+        let rank = |it: &Self| (it.holders().any(|it| it.has_data), Reverse(it.origin));
+        self.origin != other.origin && rank(other) > rank(self)
+    }
+
+    /// Adds the changes in `other`. Of two independent lists, only one remains.
     pub(crate) fn merge(&mut self, other: &Self) {
         if self.origin != other.origin {
-            let rank = |it: &Self| (it.holders().any(|it| it.has_data), Reverse(it.origin));
-            if rank(other) > rank(self) {
+            if self.is_replaced_by(other) {
                 self.clone_from(other);
             }
             return;
@@ -202,13 +231,26 @@ impl VoterList {
         if let Some(seat) = list.seats.get_mut(index) {
             let mut holder = Holder::new(member, self.size);
             if let Some(former) = seat.holder.take().filter(|_| !holder.has_data) {
+                if former.shares_disk_with(member) && former.has_disk_voted() {
+                    holder.revision = RENAMED;
+                }
                 holder.predecessors = former.predecessors;
                 holder.predecessors.insert(former.name);
             }
-            *seat = Seat { term: seat.term.saturating_add(1), holder: Some(holder) };
+            *seat = Seat { term: next_term(seat.term, &member.name), holder: Some(holder) };
         }
         list
     }
+}
+
+/// Returns the term of a claim. Its upper half counts the claims, and its lower half orders concurrent ones by name.
+///
+/// Two clones have the same disk number. If their terms were equal, an admission could reverse the order of their claims.
+fn next_term(term: u64, name: &MemberName) -> u64 {
+    if pogo_core::mutant::is_mutated("claims of clones have equal terms") {
+        return term.saturating_add(1);
+    }
+    (term | u64::from(u32::MAX)).saturating_add(1) | (xxh3_64(name.as_str().as_bytes()) >> 32)
 }
 
 /// Returns the most voters among which any two quorums of `size` overlap.

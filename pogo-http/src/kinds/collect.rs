@@ -105,6 +105,11 @@ async fn count_children(
     for kind in supervisor.entity_kinds().await? {
         kinds.entry(kind.to_string()).or_default().is_entity = true;
     }
+    for kind in supervisor.known_sharded_kinds() {
+        let summary = kinds.entry(kind.to_string()).or_default();
+        summary.is_entity = true;
+        summary.is_sharded = true;
+    }
     Ok(kinds)
 }
 

@@ -27,6 +27,9 @@ pub struct KindSummary {
     pub kind: String,
     /// Whether its children are entities.
     pub is_entity: bool,
+    /// Whether its entities are rows. The four counts omit those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sharded: bool,
     /// The number of running children.
     pub running: u64,
     /// The number of idle children.

@@ -35,6 +35,9 @@ pub(crate) struct CallResponse {
     reply: Box<RawValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
+    /// The same token, for clients that would round the number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token_string: Option<String>,
     /// Whether the request has succeeded, if the child is an entity.
     #[serde(skip_serializing_if = "Option::is_none")]
     succeeded: Option<bool>,
@@ -66,7 +69,8 @@ pub(crate) async fn call(
     let replied = supervisor.call_json(&id, &request, within).await?;
     let succeeded = is_entity.then(|| is_success(&replied.reply));
     let token = replied.token.map(FencingToken::get);
-    Ok(Json(CallResponse { reply: replied.reply, token, succeeded }))
+    let token_string = token.map(|it| it.to_string());
+    Ok(Json(CallResponse { reply: replied.reply, token, token_string, succeeded }))
 }
 
 /// Refuses a field that the entity would ignore. A misspelt `key` would let a retry be applied twice.
@@ -118,7 +122,61 @@ impl From<CallError> for ApiError {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
+    use axum::{body::to_bytes, extract::ConnectInfo, http::Request};
+    use hyper::service::Service;
+    use hyper_util::service::TowerToHyperService;
+    use pogo_core::{
+        runtime::{Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor},
+        spec::{ChildSpec, Exclusivity},
+    };
+
     use super::*;
+    use crate::{Settings, router};
+
+    /// Replies with its token.
+    struct Holder;
+
+    impl Callable for Holder {
+        type Request = ();
+        type Reply = Option<u64>;
+    }
+
+    impl Child for Holder {
+        const KIND: &'static str = "holder";
+        type Args = ();
+        type State = ();
+
+        async fn run(&self, (): (), cx: ChildContext) -> Exit {
+            cx.ready();
+            while let Some(((), reply)) = cx.next_request::<Self>().await {
+                reply.send(cx.token().map(FencingToken::get));
+            }
+            Ok(())
+        }
+    }
+
+    #[tokio::test]
+    async fn reply_has_the_token_as_a_number_and_as_a_string() {
+        let builder = Supervisor::<MemoryOnly>::builder("calls").backend("memory://tokens");
+        let member = builder.exclusivity(Exclusivity::Strict).kind(Holder).start().await.unwrap();
+        member.ready().await.unwrap();
+        member.start_child(ChildSpec::new::<Holder>("a", &()).unwrap()).await.unwrap();
+
+        let request = Request::post("/v1/children/holder%2Fa/call?within=30s")
+            .header("host", "localhost")
+            .header("content-type", "application/json")
+            .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
+        let service = TowerToHyperService::new(router(&member, Settings::default()));
+        let Ok(response) = service.call(request.body(Body::from("null")).unwrap()).await;
+        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
+
+        let body: serde_json::Value = serde_json::from_slice(&body).unwrap();
+        let token = body["reply"].as_u64().unwrap();
+        assert_eq!(body["token"], token);
+        assert_eq!(body["token_string"], token.to_string());
+    }
 
     #[test]
     fn only_a_handler_that_has_succeeded_is_a_success() {

@@ -36,6 +36,8 @@ pub(crate) async fn list(
     State(api): State<Interface>,
     filter: Filter,
 ) -> Result<Json<Vec<ChildInfo>>, ApiError> {
+    check_unsharded(&api, filter.paging.prefix.as_deref().unwrap_or_default())?;
+
     let matches = |child: &ChildInfo| filter.matches(child);
     Ok(Json(filter.paging.read(api.supervisor()?, filter.listing, matches).await?))
 }
@@ -102,8 +104,23 @@ pub(crate) async fn explain(
 /// Fails if this member neither lists the child nor knows that it does not exist.
 pub(crate) async fn check_known(api: &Interface, id: &ChildId) -> Result<(), ApiError> {
     let Some(reason) = api.supervisor()?.why_unlisted(id).await? else { return Ok(()) };
+    check_unsharded(api, id.as_str())?;
+
     let error = format!("child {id:?} is not present on this member: {reason}");
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))
+}
+
+/// Fails if the ids that begin with `prefix` are those of rows.
+fn check_unsharded(api: &Interface, prefix: &str) -> Result<(), ApiError> {
+    let Some((kind, _)) = prefix.split_once('/') else { return Ok(()) };
+    if api.supervisor()?.known_sharded_kinds().iter().all(|it| it.as_str() != kind) {
+        return Ok(());
+    }
+
+    let error = format!(
+        "the kind {kind:?} is sharded, so its entities are not children: read or export their states instead"
+    );
+    Err(ApiError::bad_request("unsupported", error))
 }
 
 pub(crate) fn absent(id: &ChildId) -> ApiError {

@@ -48,6 +48,14 @@ struct Departure {
     reason: Option<DownReason>,
 }
 
+impl Departed {
+    /// Marks the member as forgotten if it is among `names`. No event reports that after its departure.
+    pub(crate) fn with_forgotten(mut self, names: &[MemberName]) -> Self {
+        self.member.forgotten = names.contains(&self.member.id.name);
+        self
+    }
+}
+
 impl DepartedMembers {
     pub(crate) fn note(&self, item: &EventItem) {
         let mut known = self.lock();

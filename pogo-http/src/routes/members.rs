@@ -7,6 +7,7 @@ use pogo_core::{
     id::{BootId, ChildId},
     membership::Health,
     node::{DrainReport, LeavePlan, MemberView, StopDelay},
+    runtime::internal,
 };
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +56,9 @@ pub(crate) async fn list(
         .into_iter()
         .map(|member| Listed::Here { degraded: degraded.take_if(|_| member.is_me), member });
     let gone = if query.gone { api.gone().list() } else { Vec::new() };
-    Ok(Json(here.chain(gone.into_iter().map(Listed::Gone)).collect()))
+    let forgotten = internal::forgotten_names(supervisor).await?;
+    let gone = gone.into_iter().map(|it| Listed::Gone(it.with_forgotten(&forgotten)));
+    Ok(Json(here.chain(gone).collect()))
 }
 
 /// The response to a cordon, uncordon, forget or drain request.

@@ -14,7 +14,7 @@ const GROWTH: usize = 8;
 /// A range of ids, and the most children to return from it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Paging {
-    prefix: Option<String>,
+    pub(super) prefix: Option<String>,
     after: Option<ChildId>,
     limit: Option<NonZeroUsize>,
 }

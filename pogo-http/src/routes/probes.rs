@@ -1,25 +1,22 @@
 //! The probes. They need no token, so their responses contain no cluster data.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
-};
-
 use axum::{Router, extract::State, routing::get};
 use futures_util::FutureExt;
 use pogo_core::{
     membership::MemberStatus,
-    runtime::{Stopped, internal},
+    runtime::{
+        Stopped,
+        internal::{self, TrialStage},
+    },
 };
 
 use crate::{Interface, error::ApiError};
 
 pub(crate) fn routes() -> Router<Interface> {
-    let has_passed = Arc::default();
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(readyz))
-        .route("/readyz/rollout", get(move |api| rollout(api, Arc::clone(&has_passed))))
+        .route("/readyz/rollout", get(rollout))
         .route("/v1/boot", get(boot))
 }
 
@@ -45,23 +42,16 @@ async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> 
     }
 }
 
-/// Like [`readyz`], but also fails if the member cannot run children that earlier members run.
-async fn rollout(
-    api: State<Interface>,
-    has_passed: Arc<AtomicBool>,
-) -> Result<&'static str, ApiError> {
+/// Like [`readyz`], but also requires that the member's trial is neither waiting nor failing.
+async fn rollout(api: State<Interface>) -> Result<&'static str, ApiError> {
     let ready = readyz(api.clone()).await?;
-    let member = api.supervisor()?;
-    // After the first success, the children of the next drain must not take this member out of service.
-    let is_on_trial = !has_passed.load(Relaxed) && internal::is_on_trial(member).await?;
-    if internal::rejecting_members(member).await?.iter().any(|it| it.is_me) {
-        return Err(ApiError::not_ready(
-            "the member cannot run children that earlier members run: see `pogo status`",
-        ));
-    }
-    if is_on_trial {
-        return Err(ApiError::not_ready("the member has yet to start its share of the children"));
-    }
-    has_passed.store(true, Relaxed);
-    Ok(ready)
+
+    let reason = match internal::trial_stage(api.supervisor()?).await? {
+        TrialStage::Waiting => "the member has yet to start its share of the children",
+        TrialStage::Failing => {
+            "the member cannot run children that other members run: see `pogo status`"
+        }
+        TrialStage::Passing | TrialStage::Inconclusive | TrialStage::Proven => return Ok(ready),
+    };
+    Err(ApiError::not_ready(reason))
 }

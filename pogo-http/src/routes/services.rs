@@ -21,8 +21,8 @@ use crate::{
 
 /// The label that names a replica's group.
 pub(crate) const REPLICA_OF: &str = "pogo.replica-of";
-/// How long the deploy records may take. A status is needed most when the backend does not respond.
-const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a read for the status may take. A status is needed most when the backend does not respond.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const ABANDONED: &str =
     "a deploy or rollback was left unfinished: run `pogo apply` again or `pogo rollback`";
 

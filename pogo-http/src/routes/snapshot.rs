@@ -1,4 +1,4 @@
-//! Handlers for `/v1/snapshot`: save and restore.
+//! Handlers for `/v1/snapshot`: save, restore, and abandon a restore.
 
 use std::{
     convert::Infallible,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::{
-    Extension,
+    Extension, Json,
     body::Body,
     extract::State,
     http::{HeaderMap, StatusCode, header::CONTENT_TYPE},
@@ -81,6 +81,12 @@ pub(crate) async fn restore(
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 
+/// Gives up an unfinished restore.
+pub(crate) async fn abandon(State(api): State<Interface>) -> Result<Json<Value>, ApiError> {
+    let abandoned = api.supervisor()?.abandon_restore().await?;
+    Ok(Json(json!({"abandoned": abandoned})))
+}
+
 /// Stores an upload in a temporary file and verifies it.
 async fn receive(mut body: Body) -> Result<SnapshotFile<Spool>, ApiError> {
     let too_slow = |_elapsed| {
@@ -120,9 +126,9 @@ impl From<SnapshotError> for ApiError {
         let (status, code) = match &error {
             SnapshotError::CannotRun { .. } => (StatusCode::CONFLICT, "cannot_run"),
             SnapshotError::NotOverwritten { .. } => (StatusCode::CONFLICT, "not_overwritten"),
-            SnapshotError::Backend(_) | SnapshotError::File { .. } => {
-                (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
-            }
+            SnapshotError::Backend(_)
+            | SnapshotError::File { .. }
+            | SnapshotError::NoQuorum { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             SnapshotError::Stopped(_) => (StatusCode::SERVICE_UNAVAILABLE, "stopped"),
             _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
         };

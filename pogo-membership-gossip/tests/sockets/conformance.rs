@@ -43,6 +43,7 @@ impl Harness for Gossip {
         Ok(Box::new(Processes::new(None)))
     }
 
+    /// A relay cannot identify the sender of a call stream, so the harness in `persistence.rs` tests the calls.
     fn means(&self) -> BTreeSet<Means> {
         [Means::CutOff, Means::Intruder, Means::OtherWire].into()
     }
@@ -134,5 +135,20 @@ conformance_tests! {
         wiped_store_is_filled_again_from_memory,
         older_backup_is_noticed_and_made_good,
         lease_deadline_never_goes_back_and_stands_when_cut_off,
+        isolated_member_cannot_read_or_write,
+        expired_session_cannot_write,
+        race_for_a_name_has_one_winner,
+        lease_deadline_counts_from_sending,
+        write_without_a_reply_is_ambiguous,
+        grant_without_a_reply_is_ambiguous,
+        isolated_holder_keeps_its_claim_after_a_wipe,
+        isolated_holder_keeps_its_claim_after_a_restore,
+        claim_lasts_as_long_as_its_session,
+        claims_of_other_clusters_and_scopes_do_not_conflict,
+        raised_epoch_applies_to_later_tokens,
+        stream_reaches_the_requested_member,
+        streams_do_not_keep_a_session_alive,
+        precondition_compares_the_whole_stamp,
+        full_store_serves_reads_and_recovers,
     ],
 }

@@ -19,7 +19,8 @@ use pogo_conformance::{
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
-        Capabilities, Durability, Expect, Join, Membership, MembershipError, Put, Session,
+        Capabilities, Durability, Expect, Join, Membership, MembershipError, MissingSetting, Put,
+        Session,
     },
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
 };
@@ -129,6 +130,7 @@ struct Known {
     has_joined: AtomicBool,
 }
 
+#[warn(clippy::missing_trait_methods)]
 #[async_trait]
 impl Membership for Known {
     fn name(&self) -> &'static str {
@@ -137,6 +139,30 @@ impl Membership for Known {
 
     fn capabilities(&self) -> Capabilities {
         self.backend.capabilities()
+    }
+
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.backend.accepts_best_effort_claims()
+    }
+
+    fn votes(&self) -> bool {
+        self.backend.votes()
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.backend.waits_for_others()
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.backend.is_join_progressing()
+    }
+
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        self.backend.missing_settings(join).await
+    }
+
+    async fn flush(&self) {
+        self.backend.flush().await;
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
@@ -180,7 +206,7 @@ impl Harness for Persistent {
     }
 
     fn means(&self) -> BTreeSet<Means> {
-        [Means::Restart].into()
+        [Means::Restart, Means::Calls].into()
     }
 
     fn crowd(&self) -> usize {
@@ -244,5 +270,21 @@ conformance_tests! {
         wrong_credentials_are_denied,
         lease_deadline_never_goes_back_and_stands_when_cut_off,
         works_encrypted_and_plain,
+        isolated_member_cannot_read_or_write,
+        expired_session_cannot_write,
+        race_for_a_name_has_one_winner,
+        lease_deadline_counts_from_sending,
+        write_without_a_reply_is_ambiguous,
+        grant_without_a_reply_is_ambiguous,
+        isolated_holder_keeps_its_claim_after_a_wipe,
+        isolated_holder_keeps_its_claim_after_a_restore,
+        claim_lasts_as_long_as_its_session,
+        claims_of_other_clusters_and_scopes_do_not_conflict,
+        raised_epoch_applies_to_later_tokens,
+        only_a_majority_serves_quorum_requests,
+        quorum_of_one_reads_the_local_replica,
+        contacts_advance_only_while_peers_respond,
+        precondition_compares_the_whole_stamp,
+        full_store_serves_reads_and_recovers,
     ],
 }

@@ -45,7 +45,10 @@ end
 
 if tonumber(pass) and not enable_index() then pass = 'full' end
 local fills = tonumber(pass)
-local page = redis.call('HSCAN', pass == 'index' and INDEX or SHARED, cursor, 'COUNT', ARGV[2])
+-- HSCAN cannot limit a page by bytes, and the member learns the size of the records only from the first page.
+local FIRST_COUNT = '4'
+local count = ARGV[1] == '0' and FIRST_COUNT or ARGV[2]
+local page = redis.call('HSCAN', pass == 'index' and INDEX or SHARED, cursor, 'COUNT', count)
 local found, has_large = page[2], false
 for at = 1, #found, 2 do
     local key, value = found[at], found[at + 1]

@@ -1,7 +1,7 @@
 //! Selects the address that a member advertises for calls.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     time::Duration,
 };
 
@@ -9,7 +9,7 @@ use pogo_core::backend::HostPort;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::{LOG, PORT};
-use crate::local_address::{FALLBACK_REASON, THIS};
+use crate::local_address::{FALLBACK_REASON, Machine, THIS};
 
 /// Timeout for resolving the store's servers.
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,6 +85,16 @@ impl std::fmt::Display for Address {
     }
 }
 
+/// Selects the listen address for `calls=auto`: the source address of the route to the store. If the
+/// store is reached through loopback or a Unix socket, the default route selects it.
+pub(super) async fn automatic(machine: &Machine, servers: &[String]) -> IpAddr {
+    let servers = resolve_servers(servers).await;
+    let either_family = SocketAddr::from((Ipv6Addr::UNSPECIFIED, PORT));
+
+    let chosen = machine.chosen(either_family, &servers);
+    chosen.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |(ip, _)| ip)
+}
+
 /// Resolves as many servers as the timeout allows. With none, the default route selects the
 /// address.
 async fn resolve_servers(servers: &[String]) -> Vec<SocketAddr> {
@@ -103,6 +113,34 @@ async fn resolve_servers(servers: &[String]) -> Vec<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn automatic_address_is_on_the_route_to_a_remote_store_or_else_the_default_route() {
+        let way = |to: SocketAddr| {
+            let source = match to.ip() {
+                ip if ip.is_loopback() => "127.0.0.1",
+                IpAddr::V4(ip) if ip.is_private() => "10.0.0.5",
+                IpAddr::V4(_) => "198.51.100.5",
+                IpAddr::V6(_) => "fd00::5",
+            };
+            source.parse().ok()
+        };
+        let machine = Machine { way, addresses: Vec::new };
+
+        for (server, expected) in [
+            ("10.0.0.9:5432", "10.0.0.5"),
+            ("10.0.0.5:5432", "10.0.0.5"),
+            ("[fd00::9]:5432", "fd00::5"),
+            ("127.0.0.1:6432", "198.51.100.5"),
+            ("/run/postgresql", "198.51.100.5"),
+        ] {
+            let ip = automatic(&machine, &[server.to_owned()]).await;
+            assert_eq!(ip.to_string(), expected, "{server}");
+        }
+
+        let offline = Machine { way: |_| None, addresses: Vec::new };
+        assert!(automatic(&offline, &[]).await.is_loopback());
+    }
 
     #[tokio::test]
     async fn advertised_address_is_configured_bound_or_routed() {

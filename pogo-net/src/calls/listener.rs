@@ -8,25 +8,26 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{id::ClusterName, membership::Switchboard};
-use tokio::{runtime::Builder, sync::oneshot, time::timeout};
+use pogo_core::id::ClusterName;
+use tokio::{net::TcpStream, runtime::Builder, sync::oneshot, time::timeout};
 
-use super::{CallsConfig, LOG, lock};
-use crate::{
-    accept::accept_all,
-    stream::{Purpose, SecureStream, SecurityContexts, accept_handshake},
-    wire::SecurityContext,
+use super::{
+    CallsConfig, LOG,
+    admission::{Callees, Request},
+    credentials::Credentials,
+    lock,
 };
+use crate::accept::accept_all;
 
-/// How long a handshake may take.
+/// How long a handshake may take. The request that follows it may take as long again.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running listener. Dropping it closes the port.
 pub(super) struct Listener {
     /// The bound address.
     pub(super) addr: SocketAddr,
-    pub(super) security: SecurityContext,
-    pub(super) switchboard: Arc<Switchboard>,
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) callees: Arc<Callees>,
     /// Dropping this sender stops the listener thread.
     open: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -45,6 +46,8 @@ impl Listener {
     /// Returns the listener for these settings, starting it if needed. May fail while a previous
     /// listener on the port is still closing.
     pub(super) fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Self>> {
+        // Scopes that differ only in this setting share a port.
+        let config = &config.clone().expel(true);
         let mut open = lock(OPEN.get_or_init(Mutex::default));
         open.retain(|it| it.listener.strong_count() > 0);
         let is_same = |it: &&Shared| {
@@ -62,15 +65,15 @@ impl Listener {
 
     /// Starts the listener on its own thread, so that it does not depend on any member's runtime.
     fn start(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Self> {
-        let listener = TcpListener::bind(config.bind)?;
+        let listener = bind(config)?;
         listener.set_nonblocking(true)?;
         let addr = listener.local_addr()?;
-        let security = SecurityContext::with_keys(cluster, config.keys.clone())
-            .legacy_handshake(config.legacy_handshake)
-            .for_calls();
-        let switchboard = Arc::new(Switchboard::default());
+
+        let credentials = Arc::new(Credentials::new(config, cluster)?);
+        let callees = Arc::default();
+        let accept_loop = accept_loop(listener, Arc::clone(&credentials), Arc::clone(&callees));
+
         let (open, closed) = oneshot::channel();
-        let accept_loop = accept_loop(listener, security.clone(), Arc::clone(&switchboard));
         let thread = thread::Builder::new().name("pogo-calls".to_owned()).spawn(move || {
             let result = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
                 runtime.block_on(async {
@@ -85,7 +88,7 @@ impl Listener {
                 tracing::error!(target: LOG, %addr, %error, "the listener for calls from other members failed");
             }
         })?;
-        Ok(Self { addr, security, switchboard, open: Some(open), thread: Some(thread) })
+        Ok(Self { addr, credentials, callees, open: Some(open), thread: Some(thread) })
     }
 }
 
@@ -104,38 +107,47 @@ impl fmt::Debug for Listener {
     }
 }
 
+/// Binds the configured address. With `calls=auto`, a free port replaces one that is in use.
+fn bind(config: &CallsConfig) -> io::Result<TcpListener> {
+    // An advertised port would not lead to the free one.
+    let is_port_advertised = config.advertise.as_ref().is_some_and(|it| it.port.is_some());
+    let may_use_any_port = config.is_auto && !is_port_advertised;
+
+    match TcpListener::bind(config.bind) {
+        Err(error) if may_use_any_port && error.kind() == io::ErrorKind::AddrInUse => {
+            TcpListener::bind((config.bind.ip(), 0))
+        }
+        bound => bound,
+    }
+}
+
 /// Runs the accept loop until dropped.
 async fn accept_loop(
     listener: TcpListener,
-    security: SecurityContext,
-    board: Arc<Switchboard>,
+    credentials: Arc<Credentials>,
+    callees: Arc<Callees>,
 ) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let security = Arc::new(security);
+
+    // A caller that waits for admission counts towards the limit on pending handshakes.
     let handshake = |tcp| {
-        let security = Arc::clone(&security);
-        let board = Arc::clone(&board);
+        let credentials = Arc::clone(&credentials);
+        let callees = Arc::clone(&callees);
         async move {
-            match timeout(
-                HANDSHAKE_TIMEOUT,
-                accept_handshake(tcp, SecurityContexts { links: None, calls: &security }),
-            )
-            .await
-            {
-                // If the requested member is not here, the caller has already been told.
-                Ok(Ok((authenticated, Purpose::Calls))) => {
-                    drop(board.connect(SecureStream::new(authenticated), SecureStream::pass).await);
-                }
-                Ok(Err(Some(refusal))) => {
-                    tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
-                }
-                Ok(Ok((_, Purpose::Links)) | Err(None)) | Err(_) => {}
+            if let Err(refusal) = accept(tcp, &credentials, &callees).await {
+                tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
             }
         }
     };
     let failed = |error| tracing::warn!(target: LOG, %error, "cannot accept a connection");
     accept_all(&listener, handshake, || {}, failed).await;
     Ok(())
+}
+
+async fn accept(tcp: TcpStream, credentials: &Credentials, callees: &Callees) -> io::Result<()> {
+    let (stream, key) = timeout(HANDSHAKE_TIMEOUT, credentials.accept(tcp)).await??;
+    let request = timeout(HANDSHAKE_TIMEOUT, Request::read(stream, key)).await??;
+    callees.deliver(request).await
 }
 
 /// Formats a bind error with a suggested remedy.

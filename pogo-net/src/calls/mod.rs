@@ -2,43 +2,67 @@
 //!
 //! Each process listens on a TCP port, and each member publishes that address in the store. A
 //! caller looks the address up when it first connects to that member.
+//!
+//! Members authenticate each other with a pre-shared key, or with public keys that they publish in
+//! the store. In both cases, the callee checks that its own store lists the caller.
+//!
+//! Members also watch each other's ports, and [expel](CallsConfig::expel) a killed process.
 
 mod address;
+mod admission;
+mod credentials;
+mod feed;
 mod listener;
 mod presence;
+mod published_key;
+mod revocable;
+mod roster;
 #[cfg(test)]
 mod tests;
 mod url;
+mod watch;
 
 use std::{
     collections::BTreeMap,
     io,
-    net::SocketAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex},
     time::Duration,
 };
 
+use futures_util::StreamExt;
 use pogo_core::{
     backend::{
         HostPort,
         key::{Key, KeyRing},
     },
-    id::ClusterName,
-    membership::{MembershipError, Session},
+    id::{BootId, ClusterName, Scope},
+    membership::{Join, MembershipError, Session},
     store::lock,
 };
 use tokio::time::{Instant, sleep};
 
 pub use self::url::CallsUrl;
 use self::{
+    feed::Feed,
     listener::{Listener, describe_bind_error},
     presence::CallPresence,
+    roster::Roster,
+    watch::{
+        Watch,
+        view::{self, SharedView, View},
+    },
 };
+use crate::local_address::THIS;
 
 /// The `tracing` target of this module.
 const LOG: &str = "pogo::calls";
 /// How long to wait for a stopped member in this process to release the port.
 const CLOSES_WITHIN: Duration = Duration::from_millis(400);
+/// Timeout for connecting to a member and authenticating.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The lease period that is assumed for a backend that does not state its own.
+const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
 /// The default port for calls.
 pub const PORT: u16 = 7947;
@@ -58,10 +82,15 @@ pub const PORT: u16 = 7947;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "the settings are independent")]
 pub struct CallsConfig {
     bind: SocketAddr,
+    /// Whether each join selects the IP address of `bind`.
+    is_auto: bool,
     keys: Option<KeyRing>,
+    trusts_store: bool,
     legacy_handshake: bool,
+    expels: bool,
     advertise: Option<HostPort<PORT>>,
 }
 
@@ -72,7 +101,7 @@ pub enum CallsConfigError {
     /// The listen address is not loopback and no key is set, so any host could call the children.
     #[error(
         "`calls` is {bind}, which other machines can reach: set `calls_key` to a file with a key, the same for all \
-         members (create one with `pogo keygen`)"
+         members (create one with `pogo keygen`), or set `calls_trust=store`. `calls=auto` needs neither"
     )]
     Unprotected {
         /// The configured listen address.
@@ -95,16 +124,53 @@ impl CallsConfig {
     pub const fn new(bind: SocketAddr, key: Option<Key>) -> Result<Self, CallsConfigError> {
         match key {
             Some(key) => Ok(Self::with_keys(bind, KeyRing::fixed(key))),
-            None if bind.ip().is_loopback() => {
-                Ok(Self { bind, keys: None, legacy_handshake: true, advertise: None })
-            }
+            None if bind.ip().is_loopback() => Ok(Self::unchecked(bind, None)),
             None => Err(CallsConfigError::Unprotected { bind }),
         }
     }
 
     /// Creates settings that listen on `bind`, with keys that can be rotated.
     pub const fn with_keys(bind: SocketAddr, keys: KeyRing) -> Self {
-        Self { bind, keys: Some(keys), legacy_handshake: true, advertise: None }
+        Self::unchecked(bind, Some(keys))
+    }
+
+    /// Creates the settings of `calls=auto`, which need neither an address nor a key file.
+    ///
+    /// The member listens on the local address of its route to the store, on [`PORT`] or else on a
+    /// free port. It [trusts the store](Self::trust_store).
+    pub const fn auto() -> Self {
+        let mut config =
+            Self::with_store_keys(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), PORT));
+        config.is_auto = true;
+        config
+    }
+
+    /// Creates settings that listen on `bind`, and [trust the store](Self::trust_store) instead of a
+    /// key file.
+    pub const fn with_store_keys(bind: SocketAddr) -> Self {
+        Self::unchecked(bind, None).trust_store()
+    }
+
+    const fn unchecked(bind: SocketAddr, keys: Option<KeyRing>) -> Self {
+        Self {
+            bind,
+            is_auto: false,
+            keys,
+            trusts_store: false,
+            legacy_handshake: true,
+            expels: true,
+            advertise: None,
+        }
+    }
+
+    /// Authenticates members by the public keys that they publish in the store, as with
+    /// `calls_trust=store`. Write access to the store then grants calls.
+    ///
+    /// A pre-shared key is still accepted if these settings have one. Plaintext is rejected.
+    #[must_use]
+    pub const fn trust_store(mut self) -> Self {
+        self.trusts_store = true;
+        self
     }
 
     /// Sets whether to connect to 0.1.0 members, whose handshake has no forward secrecy. The default
@@ -112,6 +178,17 @@ impl CallsConfig {
     #[must_use]
     pub const fn legacy_handshake(mut self, is_allowed: bool) -> Self {
         self.legacy_handshake = is_allowed;
+        self
+    }
+
+    /// Sets whether this member takes part in fast failover, as with `expel=yes|no`. The default is `true`.
+    ///
+    /// If a member's call port closes and it does not answer through the store, the others end its session without waiting
+    /// for its lease. They spare a member with strict children, and all members of a scope with quorum children.
+    /// With `false`, this member neither expels nor is expelled.
+    #[must_use]
+    pub const fn expel(mut self, is_enabled: bool) -> Self {
+        self.expels = is_enabled;
         self
     }
 
@@ -133,7 +210,11 @@ pub struct Calls {
     backend: &'static str,
     /// Listeners stay open between sessions, so that a rejoining member keeps its address.
     listeners: Mutex<BTreeMap<ClusterName, Arc<Listener>>>,
+    /// A rejoining member keeps its roster and view, because the other members may not have rejoined yet.
+    rosters: Mutex<Rosters>,
 }
+
+type Rosters = BTreeMap<(ClusterName, Scope, BootId), (Arc<Roster>, SharedView)>;
 
 /// A call endpoint that is ready to be attached to a session.
 #[derive(Debug)]
@@ -141,23 +222,64 @@ pub struct CallEndpoint {
     backend: &'static str,
     /// The listener, the configured address to advertise, and the store's servers.
     listener: Option<(Arc<Listener>, Option<HostPort<PORT>>, Vec<String>)>,
+    roster: Arc<Roster>,
+    view: SharedView,
+    /// Whether the member watches others, and is watched.
+    is_on_ring: bool,
 }
 
 impl Calls {
     /// Creates an instance that names `backend` in its errors. No port is bound until
-    /// [`open`](Self::open).
+    /// [`prepare`](Self::prepare).
     pub const fn new(backend: &'static str) -> Self {
-        Self { backend, listeners: Mutex::new(BTreeMap::new()) }
+        Self {
+            backend,
+            listeners: Mutex::new(BTreeMap::new()),
+            rosters: Mutex::new(BTreeMap::new()),
+        }
     }
 
-    /// Starts the cluster's listener unless it is already running.
+    /// Starts the cluster's listener unless it is already running, and adds the member's public key
+    /// and features to `join`. Join the store with the changed `join`, and then call
+    /// [`attach`](CallEndpoint::attach).
     ///
     /// `servers` lists the store's servers as `HOST:PORT`. With a wildcard bind address, the route
     /// to them selects the address to advertise. If `config` is `None`, remote calls fail with an
-    /// error that names the missing settings.
+    /// error that names the missing settings. `ttl` is the store's lease period.
     ///
     /// # Errors
     /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound.
+    ///
+    /// # Cancel safety
+    /// A port that is already bound stays open for the next attempt.
+    pub async fn prepare(
+        &self,
+        config: Option<&CallsConfig>,
+        join: &mut Join,
+        servers: &[String],
+        ttl: Duration,
+    ) -> Result<CallEndpoint, MembershipError> {
+        let member = (join.cluster.clone(), join.scope.clone(), join.boot);
+        let new_roster = || (Arc::new(Roster::new(ttl)), View::shared(ttl));
+        let (roster, view) = lock(&self.rosters).entry(member).or_insert_with(new_roster).clone();
+
+        let endpoint = self.endpoint(config, &join.cluster, servers, roster, view).await?;
+        if let Some((listener, ..)) = &endpoint.listener
+            && let Some(key) = listener.credentials.public_key()
+        {
+            published_key::append(&mut join.metadata, &key);
+        }
+
+        let is_on_ring = config.is_some_and(|it| it.expels);
+        view::advertise(&mut join.metadata, is_on_ring);
+        Ok(CallEndpoint { is_on_ring, ..endpoint })
+    }
+
+    /// Like [`prepare`](Self::prepare), but cannot publish a key or enable fast failover.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound, or if `config`
+    /// [trusts the store](CallsConfig::trust_store).
     ///
     /// # Cancel safety
     /// A port that is already bound stays open for the next attempt.
@@ -167,23 +289,58 @@ impl Calls {
         cluster: &ClusterName,
         servers: &[String],
     ) -> Result<CallEndpoint, MembershipError> {
+        if config.is_some_and(|it| it.trusts_store) {
+            let reason =
+                "this backend cannot publish keys: set `calls_key`, and omit `calls_trust`"
+                    .to_owned();
+            return Err(MembershipError::Misconfigured { backend: self.backend, reason });
+        }
+
+        let roster = Arc::new(Roster::new(DEFAULT_TTL));
+        self.endpoint(config, cluster, servers, roster, View::shared(DEFAULT_TTL)).await
+    }
+
+    async fn endpoint(
+        &self,
+        config: Option<&CallsConfig>,
+        cluster: &ClusterName,
+        servers: &[String],
+        roster: Arc<Roster>,
+        view: SharedView,
+    ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
-        let Some(config) = config else { return Ok(CallEndpoint { backend, listener: None }) };
-        let cache = lock(&self.listeners).get(cluster).cloned();
-        let listener = if let Some(listener) = cache {
-            listener
-        } else {
-            let listener = open(config, cluster).await.map_err(|error| {
-                let reason = describe_bind_error(config.bind, &error);
-                MembershipError::Misconfigured { backend, reason }
-            })?;
-            lock(&self.listeners).insert(cluster.clone(), Arc::clone(&listener));
-            listener
+        let Some(mut config) = config.cloned() else {
+            return Ok(CallEndpoint { backend, listener: None, roster, view, is_on_ring: false });
         };
-        Ok(CallEndpoint {
-            backend,
-            listener: Some((listener, config.advertise.clone(), servers.to_vec())),
-        })
+
+        if config.is_auto {
+            config.bind.set_ip(address::automatic(&THIS, servers).await);
+        }
+        let listener = self.listener(&config, cluster).await.map_err(|error| {
+            let reason = describe_bind_error(config.bind, &error);
+            MembershipError::Misconfigured { backend, reason }
+        })?;
+
+        let listener = Some((listener, config.advertise, servers.to_vec()));
+        Ok(CallEndpoint { backend, listener, roster, view, is_on_ring: false })
+    }
+
+    /// Returns the cluster's listener. Replaces it if the automatic address has changed, for example
+    /// because the network was not up at the first attempt to join.
+    async fn listener(
+        &self,
+        config: &CallsConfig,
+        cluster: &ClusterName,
+    ) -> io::Result<Arc<Listener>> {
+        let is_current = |it: &Arc<Listener>| !config.is_auto || it.addr.ip() == config.bind.ip();
+        let running = lock(&self.listeners).get(cluster).cloned();
+        if let Some(listener) = running.filter(is_current) {
+            return Ok(listener);
+        }
+
+        let listener = open(config, cluster).await?;
+        lock(&self.listeners).insert(cluster.clone(), Arc::clone(&listener));
+        Ok(listener)
     }
 }
 
@@ -203,10 +360,27 @@ async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Lis
 impl CallEndpoint {
     /// Publishes the call address and enables `session` to open and accept call streams.
     ///
+    /// The session learns of other members from its events, so those must be read continuously.
+    /// If its `presence` is dropped, the other members may expel it.
+    ///
     /// # Errors
     /// Returns a [`MembershipError`] if publishing fails. The session then leaves the cluster.
     pub async fn attach(self, mut session: Session) -> Result<Session, MembershipError> {
-        session.presence = CallPresence::over(session.presence, &session.me, self).await?;
+        self.view.send_modify(View::begin_session);
+
+        // Watchers dial as soon as the address is published.
+        let listener = self.listener.as_ref().filter(|_| self.is_on_ring);
+        let watch =
+            listener.and_then(|(it, ..)| Watch::start(&session, it, &self.roster, &self.view));
+
+        let view = self.view.clone();
+        let events = session.events.map(move |mut event| {
+            view.send_if_modified(|it| it.observe(&mut event));
+            event
+        });
+
+        session.events = Box::pin(Feed::new(events.boxed(), Arc::clone(&self.roster)));
+        session.presence = CallPresence::over(session.presence, &session.me, self, watch).await?;
         Ok(session)
     }
 

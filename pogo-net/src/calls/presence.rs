@@ -16,27 +16,28 @@ use futures_util::{
 use pogo_core::{
     id::{BootId, MemberId},
     membership::{
-        CALLS_ADDRESS, Incoming, MemberStatus, MembershipError, OwnedUpdate, Presence, Stream,
-        ask_for,
+        CALLS_ADDRESS, ChallengeRecords, ExpelOutcome, Incoming, MemberStatus, MembershipError,
+        OwnedUpdate, Presence, Stream,
     },
     record::Key,
     time::Timestamp,
 };
 use tokio::{
-    net::TcpStream,
     sync::mpsc,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{CallEndpoint, LOG, address::Address, listener::Listener, lock};
-use crate::{
-    stream::{Failed, SecureStream, dial_handshake},
-    wire::{Reject, SecurityContext},
+use super::{
+    CONNECT_TIMEOUT, CallEndpoint, LOG,
+    address::Address,
+    admission::Caller,
+    listener::Listener,
+    lock,
+    roster::Roster,
+    watch::{Watch, view::SharedView},
 };
 
-/// Timeout for connecting to a member and authenticating.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between checks for a change of the local address.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Cache lifetime of a member's address. A lookup is costly, because it fetches all of the member's
@@ -56,7 +57,10 @@ pub(super) struct CallPresence {
     backend: &'static str,
     boot: BootId,
     listener: Option<Arc<Listener>>,
+    roster: Arc<Roster>,
     cache: Arc<AddressCache>,
+    view: SharedView,
+    _ring: Option<Watch>,
 }
 
 /// Cached call addresses of members, with the time of each lookup.
@@ -68,8 +72,9 @@ impl CallPresence {
         store: Arc<dyn Presence>,
         me: &MemberId,
         endpoint: CallEndpoint,
+        ring: Option<Watch>,
     ) -> Result<Arc<dyn Presence>, MembershipError> {
-        let CallEndpoint { backend, listener } = endpoint;
+        let CallEndpoint { backend, listener, roster, view, .. } = endpoint;
         let mut watcher = None;
         let mut open = None;
         if let Some((listener, set, servers)) = listener {
@@ -91,7 +96,10 @@ impl CallPresence {
             backend,
             boot: me.boot,
             listener: open,
+            roster,
             cache,
+            view,
+            _ring: ring,
         }))
     }
 }
@@ -118,6 +126,7 @@ async fn watch_address(store: Weak<dyn Presence>, mut address: Address) {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl Presence for CallPresence {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.store.set_status(status).await
@@ -148,6 +157,7 @@ impl Presence for CallPresence {
     }
 
     fn probe_all(&self, on: bool) {
+        self.view.send_modify(|view| view.uses_quorum = on);
         self.store.probe_all(on);
     }
 
@@ -159,13 +169,17 @@ impl Presence for CallPresence {
         let backend = self.backend;
         let Some(listener) = &self.listener else {
             let reason =
-                "calls between members need a listen address and a key on this backend: set \
-                          `calls=HOST:PORT` and `calls_key=FILE` in each member's URL"
+                "calls between members need a listener on this backend: set `calls=auto`, or \
+                          `calls=HOST:PORT` and `calls_key=FILE`, in each member's URL"
                     .to_owned();
             return ready(Err(MembershipError::Misconfigured { backend, reason })).boxed();
         };
         let store = Arc::downgrade(&self.store);
-        let security = listener.security.clone();
+        let caller = Caller {
+            boot: self.boot,
+            credentials: Arc::clone(&listener.credentials),
+            roster: Arc::clone(&self.roster),
+        };
         let to = to.clone();
         let cache = Arc::clone(&self.cache);
         async move {
@@ -173,23 +187,42 @@ impl Presence for CallPresence {
                 |reason| MembershipError::Unavailable { backend: ERROR_SOURCE, reason };
             let address = address(store, &to, &cache).await?.ok_or_else(|| {
                 unavailable(
-                    "the member has published no address: set `calls` in its URL".to_owned(),
+                    "the member has published no address: set `calls` in its URL, as in `calls=auto`".to_owned(),
                 )
             })?;
-            let opened = timeout(CONNECT_TIMEOUT, open(&address, &security, to.boot)).await;
+            let opened = timeout(CONNECT_TIMEOUT, caller.open(&address, to.boot)).await;
             let opened = opened.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
-            opened.map_err(|error| unavailable(format!("{address}: {error}")))
+            opened.map_err(|error| unavailable(describe_dial_error(&address, &error)))
         }
         .boxed()
     }
 
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
-        self.listener.as_ref().map(|listener| listener.switchboard.plug_in(self.boot))
+        let listener = self.listener.as_ref()?;
+        Some(listener.callees.register(self.boot, Arc::clone(&self.roster)))
+    }
+
+    async fn expel(&self, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        self.store.expel(member).await
+    }
+
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
+        self.store.challenge_records()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
         self.store.leave().await
     }
+}
+
+fn describe_dial_error(address: &str, error: &io::Error) -> String {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+
+    if matches!(error.kind(), TimedOut | ConnectionRefused | HostUnreachable | NetworkUnreachable) {
+        let remedy = "if the member is running, check the firewall and its `advertise` setting";
+        return format!("{address}: {error}; {remedy}");
+    }
+    format!("{address}: {error}")
 }
 
 /// Returns a member's published call address, from the cache if it is fresh.
@@ -211,16 +244,4 @@ async fn address(
     cache.retain(|_, it| is_fresh(it));
     cache.insert(member.boot, (said.clone(), Instant::now()));
     Ok(said)
-}
-
-async fn open(address: &str, security: &SecurityContext, member: BootId) -> io::Result<Stream> {
-    let tcp = TcpStream::connect(address).await?;
-    let authenticated = dial_handshake(tcp, security).await.map_err(|failed| match failed {
-        Failed::Rejected(Reject::Key | Reject::KeyMissing | Reject::KeyUnwanted) => {
-            io::Error::other("the member has another `calls_key`: give every member the same file")
-        }
-        Failed::Rejected(reject) => io::Error::other(reject),
-        Failed::Broke(error) => error,
-    })?;
-    ask_for(member, Box::new(SecureStream::new(authenticated))).await
 }

@@ -5,14 +5,18 @@ use std::net::SocketAddr;
 use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
 
 use super::{CallsConfig, PORT};
+use crate::parameter::Parameter;
 
-/// The raw URL parameters `calls`, `calls_key`, `calls_advertise` and `calls_legacy_handshake`.
+/// The raw URL parameters `calls`, `psk` (or `calls_key`), `advertise` (or `calls_advertise`),
+/// `calls_legacy_handshake`, `calls_trust` and `expel`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallsUrl {
     calls: Option<String>,
-    key: Option<String>,
-    advertise: Option<String>,
+    key: Result<Option<Parameter>, BackendError>,
+    advertise: Result<Option<Parameter>, BackendError>,
     legacy_handshake: Result<Option<bool>, BackendError>,
+    trusts_store: Result<Option<bool>, BackendError>,
+    expels: Result<Option<bool>, BackendError>,
 }
 
 impl CallsUrl {
@@ -20,9 +24,11 @@ impl CallsUrl {
     pub fn take(url: &mut BackendUrl) -> Self {
         Self {
             calls: url.take("calls"),
-            key: url.take("calls_key"),
-            advertise: url.take("calls_advertise"),
+            key: Parameter::take(url, ["psk", "calls_key"]),
+            advertise: Parameter::take(url, ["advertise", "calls_advertise"]),
             legacy_handshake: url.choice("calls_legacy_handshake", &[("yes", true), ("no", false)]),
+            trusts_store: url.choice("calls_trust", &[("store", true)]),
+            expels: url.choice("expel", &[("yes", true), ("no", false)]),
         }
     }
 
@@ -32,44 +38,63 @@ impl CallsUrl {
     /// Returns [`BackendError::Setting`] if a parameter is invalid or the key cannot be read.
     pub fn read(self, scheme: &str) -> Result<Option<CallsConfig>, BackendError> {
         let setting = |reason: &dyn ToString| BackendError::setting(scheme, &reason.to_string());
+        let key = self.key?;
+        let advertise = self.advertise?;
+        let trusts_store = self.trusts_store?.is_some();
+        let expels = self.expels?;
         let legacy_handshake = self.legacy_handshake?;
-        if legacy_handshake.is_some() && self.key.is_none() {
-            return Err(setting(&"`calls_legacy_handshake` needs `calls_key`"));
+        if legacy_handshake.is_some() && key.is_none() {
+            return Err(setting(&"`calls_legacy_handshake` needs `calls_key` or `psk`"));
         }
+
         let Some(calls) = self.calls else {
-            let alone =
-                self.key.map(|_| "calls_key").or_else(|| self.advertise.map(|_| "calls_advertise"));
-            return match alone {
+            let dependent = key.or(advertise).map(|it| it.name);
+            let dependent = dependent.or_else(|| (expels == Some(true)).then_some("expel"));
+            return match dependent.or_else(|| trusts_store.then_some("calls_trust")) {
                 None => Ok(None),
                 Some(it) => Err(setting(&format!(
-                    "`{it}` needs `calls`: the address to listen on, as in `calls=0.0.0.0:{PORT}`"
+                    "`{it}` needs `calls`: `auto`, or the address to listen on, as in `calls=0.0.0.0:{PORT}`"
                 ))),
             };
         };
-        let ports = [("calls", Some(&calls)), ("calls_advertise", self.advertise.as_ref())];
-        for (name, address) in ports {
-            if let Some(fault) = address.and_then(|it| BackendUrl::port_fault(it)) {
-                return Err(setting(&format!("`{name}`: {fault}")));
-            }
+
+        if let Some(fault) = BackendUrl::port_fault(&calls) {
+            return Err(setting(&format!("`calls`: {fault}")));
         }
-        let bind = bind(&calls).ok_or_else(|| {
+        let advertise = advertise.map(advertised).transpose().map_err(|reason| setting(&reason))?;
+
+        let is_auto = calls.eq_ignore_ascii_case("auto");
+        let bind = if is_auto { Some(CallsConfig::auto().bind) } else { bind(&calls) };
+        let bind = bind.ok_or_else(|| {
             setting(&format!(
                 "`calls` is {calls:?}, and must be an address of this machine to listen on, as in \
-                 `calls=10.0.0.5:{PORT}`, or `calls=0.0.0.0:{PORT}` for all of them"
+                 `calls=10.0.0.5:{PORT}`, or `calls=0.0.0.0:{PORT}` for all of them; `calls=auto` selects one"
             ))
         })?;
-        let key = self.key.map(KeyRing::watch).transpose();
-        let key = key.map_err(|error| setting(&format!("`calls_key`: {error}")))?;
-        let config = match key {
-            Some(keys) => CallsConfig::with_keys(bind, keys),
+
+        let keys = key.map(|Parameter { name, value }| {
+            KeyRing::watch(value).map_err(|error| setting(&format!("`{name}`: {error}")))
+        });
+        let config = match keys.transpose()? {
+            Some(keys) => CallsConfig { trusts_store, ..CallsConfig::with_keys(bind, keys) },
+            None if trusts_store || is_auto => CallsConfig::with_store_keys(bind),
             None => CallsConfig::new(bind, None).map_err(|error| setting(&error))?,
         };
-        let config = config.legacy_handshake(legacy_handshake.unwrap_or(true));
-        match self.advertise {
-            Some(address) => config.advertise(&address).map(Some).map_err(|error| setting(&error)),
-            None => Ok(Some(config)),
-        }
+
+        let legacy_handshake = legacy_handshake.unwrap_or(true);
+        let config = config.expel(expels.unwrap_or(true));
+        Ok(Some(CallsConfig { is_auto, legacy_handshake, advertise, ..config }))
     }
+}
+
+fn advertised(Parameter { name, value }: Parameter) -> Result<HostPort<PORT>, String> {
+    if let Some(fault) = BackendUrl::port_fault(&value) {
+        return Err(format!("`{name}`: {fault}"));
+    }
+
+    value.parse().map_err(|_invalid| {
+        format!("`{name}` is {value:?}, which is not `HOST`, `HOST:PORT` or `[IPV6]:PORT`")
+    })
 }
 
 /// Parses a listen address: an IP or `localhost`, the only name that means the same on every
@@ -102,6 +127,7 @@ mod tests {
         std::fs::write(&file, key.to_text()).unwrap();
         let path = file.path().display();
         let given = read(&format!("calls=0.0.0.0&calls_key={path}&calls_advertise=shop-1:80"));
+        assert_eq!(read(&format!("calls=0.0.0.0&psk={path}&advertise=shop-1:80")), given);
         let wanted = CallsConfig::new("0.0.0.0:7947".parse().unwrap(), Some(key)).unwrap();
         let noise_only = read(&format!("calls=0.0.0.0&calls_key={path}&calls_legacy_handshake=no"));
         assert_eq!(noise_only, Ok(Some(wanted.clone().legacy_handshake(false))));
@@ -111,9 +137,39 @@ mod tests {
     }
 
     #[test]
+    fn auto_implies_trust_in_the_store_only_without_a_key_file() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, Key::generate().unwrap().to_text()).unwrap();
+        let key = format!("calls_key={}", file.path().display());
+
+        assert_eq!(read("calls=auto"), Ok(Some(CallsConfig::auto())));
+        assert_eq!(read("calls=auto&expel=no"), Ok(Some(CallsConfig::auto().expel(false))));
+
+        for (query, is_auto, trusts_store) in [
+            (format!("calls=auto&{key}"), true, false),
+            (format!("calls=AUTO&{key}&calls_trust=store"), true, true),
+            (format!("calls=0.0.0.0&{key}"), false, false),
+            ("calls=0.0.0.0&calls_trust=store".to_owned(), false, true),
+            ("calls=127.0.0.1".to_owned(), false, false),
+        ] {
+            let config = read(&query).unwrap().unwrap();
+            assert_eq!((config.is_auto, config.trusts_store), (is_auto, trusts_store), "{query}");
+            assert_eq!(config.keys.is_some(), query.contains(&key), "{query}");
+        }
+    }
+
+    #[test]
     fn invalid_parameter_error_names_the_remedy() {
         for (query, said) in [
             ("calls=0.0.0.0", "set `calls_key` to a file"),
+            ("calls=0.0.0.0", "or set `calls_trust=store`"),
+            ("calls_trust=store", "`calls_trust` needs `calls`"),
+            ("calls=auto&calls_trust=yes", "expected one of: store"),
+            ("calls=automatic", "`calls=auto` selects one"),
+            ("expel=yes", "`expel` needs `calls`"),
+            ("psk=x", "`psk` needs `calls`"),
+            ("calls=auto&psk=x&calls_key=y", "`psk` and `calls_key` are the same setting"),
+            ("calls=auto&advertise=a b", "`advertise` is \"a b\""),
             ("calls_key=x", "`calls_key` needs `calls`"),
             ("calls_advertise=x", "`calls_advertise` needs `calls`"),
             ("calls=127.0.0.1&calls_legacy_handshake=no", "needs `calls_key`"),

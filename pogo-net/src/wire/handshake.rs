@@ -71,7 +71,7 @@ impl Reject {
     }
 
     /// Encodes the rejection response.
-    fn answer(self) -> [u8; HEAD_BYTES] {
+    pub(crate) fn answer(self) -> [u8; HEAD_BYTES] {
         let [m, a, g, i] = *MAGIC;
         [m, a, g, i, VERSION, self.code()]
     }

@@ -3,6 +3,7 @@
 //! A run is queued (see [`queue`]), then *prepared*, which marks it as active in the state. It is
 //! *launched* only when that state is stored, so a successor never starts it again by mistake.
 
+mod attempts;
 mod queue;
 mod status;
 #[cfg(test)]
@@ -118,6 +119,7 @@ impl<'a> Machine<'a> {
             events: Vec::new(),
         };
         machine.finish(End::Interrupted(NO_RESULT.to_owned()), Vec::new());
+        machine.progress.repeats.retain(|it| it.pending.failures < schedule.attempts);
         if is_changed {
             // A new or changed schedule starts now and does not catch up on earlier due times.
             machine.skip_pending(|it| it.run.trigger.is_none(), "the schedule was changed");
@@ -144,19 +146,31 @@ impl<'a> Machine<'a> {
             self.stop_run(StopCause::TimeLimit, &status::time_limit_reason(limit));
         }
         self.update_queue();
+        self.queue_repeat();
+    }
+
+    /// Returns the latest due time whose jitter has passed.
+    fn due_until(&self) -> SystemTime {
+        self.now.wall - self.schedule.offset
     }
 
     /// Returns the time after which [`advance`](Self::advance) must be called again.
     pub(crate) fn timeout(&self) -> Duration {
         let is_waiting = self.is_waiting() || !self.is_stored();
         let interval = if is_waiting { WAITING_CHECK_INTERVAL } else { CLOCK_CHECK_INTERVAL };
-        let due = self.next_due.and_then(|due| due.duration_since(self.now.wall).ok());
+        let due = self.next_due.and_then(|due| due.duration_since(self.due_until()).ok());
+        let repeat =
+            self.next_repeat().map(|at| at.duration_since(self.now.wall).unwrap_or_default());
         let deadline = self.execution.and_then(|it| match it.stop {
             Some((_, since)) => since.checked_add(self.grace),
             None => it.since.checked_add(self.schedule.time_limit?),
         });
         let deadline = deadline.map(|at| at.saturating_sub(self.now.mono));
-        due.filter(|it| !it.is_zero()).into_iter().chain(deadline).fold(interval, Duration::min)
+        due.filter(|it| !it.is_zero())
+            .into_iter()
+            .chain(deadline)
+            .chain(repeat)
+            .fold(interval, Duration::min)
     }
 
     pub(crate) fn state(&self) -> ScheduleState {
@@ -270,7 +284,7 @@ impl<'a> Machine<'a> {
 
     /// Records the outcome of the active run, if there is one.
     pub(crate) fn finish(&mut self, end: End, output: Vec<String>) {
-        let Some(Pending { mut run, .. }) = self.progress.active.take() else { return };
+        let Some(Pending { mut run, failures, .. }) = self.progress.active.take() else { return };
         let execution = self.execution.take();
         let cause = execution.and_then(|it| it.stop).map(|(cause, _)| cause);
         (run.outcome, run.reason) = match (end, cause) {
@@ -285,10 +299,14 @@ impl<'a> Machine<'a> {
         run.took_ms = execution
             .and_then(|it| self.now.mono.saturating_sub(it.since).as_millis().try_into().ok());
         let is_cut_off = run.outcome == Outcome::Interrupted && cause != Some(StopCause::Overlap);
+
+        let again = RunRecord { trigger: run.trigger.clone(), ..RunRecord::new(run.due) };
         if is_cut_off && self.schedule.retry {
-            let run = RunRecord { trigger: run.trigger.clone(), ..RunRecord::new(run.due) };
-            self.progress.queue.push_front(Pending { run, origin: Origin::Retry });
+            self.progress.queue.push_front(Pending { run: again, origin: Origin::Retry, failures });
+        } else if is_cut_off || matches!(run.outcome, Outcome::Failed | Outcome::TimedOut) {
+            self.plan_repeat(again, failures.saturating_add(1));
         }
+
         self.last = Some(LastRun::new(&run, is_cut_off));
         if execution.is_some() {
             self.progress.ready_since = to_millis(self.now.wall);

@@ -48,7 +48,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn queue_due_times(&mut self) {
-        while let Some(due) = self.next_due.filter(|due| *due <= self.now.wall) {
+        while let Some(due) = self.next_due.filter(|due| *due <= self.due_until()) {
             self.set_cursor(due);
             self.enqueue(RunRecord::new(due), Origin::Due);
         }
@@ -56,20 +56,22 @@ impl Machine<'_> {
 
     /// Returns whether a due time that was not yet queued has been missed.
     fn apply_missed_policy(&mut self) -> bool {
-        let limit = self.now.wall - LATE - MILLISECOND;
+        let limit = self.due_until() - LATE - MILLISECOND;
         let skips = self.schedule.missed == Missed::Skip;
         let missed = self.next_due.filter(|due| *due <= limit);
         let oldest =
             self.progress.active.iter().chain(&self.progress.queue).find(|it| is_scheduled(it));
-        let has_expired = skips && from_millis(self.progress.ready_since) <= limit;
+        let has_expired =
+            skips && from_millis(self.progress.ready_since) <= limit + self.schedule.offset;
         if let Some(oldest) =
             oldest.filter(|it| missed.is_some() || (has_expired && it.run.due <= limit))
         {
-            let reason = format!("missed: {}", self.cause_of_delay(oldest.run.due));
+            let reason =
+                format!("missed: {}", self.cause_of_delay(self.planned_start(&oldest.run)));
             self.skip_pending(|it| is_scheduled(it) && it.run.due <= limit, &reason);
         }
         let Some(first) = missed else { return false };
-        let reason = format!("missed: {}", self.cause_of_delay(first));
+        let reason = format!("missed: {}", self.cause_of_delay(first + self.schedule.offset));
         if skips {
             self.skip_until(limit, &reason);
         } else if let Some(latest) = self.schedule.cron.before(limit) {
@@ -79,7 +81,7 @@ impl Machine<'_> {
     }
 
     fn apply_overlap_policy(&mut self) {
-        let now = self.now.wall;
+        let now = self.due_until();
         let Some(first) = self.next_due.filter(|due| *due <= now) else { return };
         self.obstacle = Some(STILL_RUNNING);
         if self.schedule.overlap == Overlap::Skip {
@@ -134,7 +136,7 @@ impl Machine<'_> {
         if !self.is_waiting() {
             self.progress.ready_since = to_millis(self.now.wall);
         }
-        self.progress.queue.push_back(Pending { run, origin });
+        self.progress.queue.push_back(Pending { run, origin, failures: 0 });
         if self.schedule.overlap == Overlap::Kill {
             self.stop_run(StopCause::Overlap, "stopped because the next run was due");
         }
@@ -190,15 +192,16 @@ impl Machine<'_> {
     }
 
     /// Reports a run as delayed, at most once. Returns whether it did.
-    fn mark_delay(&mut self, Pending { run, origin }: &mut Pending) -> bool {
+    fn mark_delay(&mut self, Pending { run, origin, .. }: &mut Pending) -> bool {
+        let start = self.planned_start(run);
         let reason = match origin {
             _ if run.delayed.is_some() => return false,
             Origin::Retry => "an earlier attempt was interrupted",
             Origin::Due | Origin::Overlap | Origin::Trigger if self.execution.is_some() => {
                 STILL_RUNNING
             }
-            _ if self.now.wall <= run.due + DELAY => return false,
-            Origin::Due | Origin::Overlap | Origin::Trigger => self.cause_of_delay(run.due),
+            _ if self.now.wall <= start + DELAY => return false,
+            Origin::Due | Origin::Overlap | Origin::Trigger => self.cause_of_delay(start),
         };
         run.delayed = Some(reason.to_owned());
         *self.progress.history.totals.entry(Outcome::Delayed).or_default() += 1;
@@ -209,6 +212,10 @@ impl Machine<'_> {
             ..run.clone()
         });
         true
+    }
+
+    fn planned_start(&self, run: &RunRecord) -> SystemTime {
+        if run.trigger.is_some() { run.due } else { run.due + self.schedule.offset }
     }
 
     fn cause_of_delay(&self, due: SystemTime) -> &'static str {

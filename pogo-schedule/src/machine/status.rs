@@ -28,12 +28,14 @@ pub(crate) struct Status {
 impl Machine<'_> {
     pub(crate) fn status(&self) -> Status {
         let cron = &self.schedule.cron;
-        let next =
-            self.next_due.filter(|due| *due > self.now.wall).or_else(|| cron.after(self.now.wall));
+        let next = self
+            .next_due
+            .filter(|due| *due > self.due_until())
+            .or_else(|| cron.after(self.due_until()));
         let running = self.execution.and(self.progress.active.as_ref());
         Status {
             schedule: shorten(&self.schedule.expression),
-            next: next.map(|due| cron.show(due)),
+            next: next.map(|due| cron.show(due + self.schedule.offset)),
             running_since: running.and_then(|it| it.run.began).map(rfc3339),
             last: self.last.clone(),
             blocked: self.blocked(),

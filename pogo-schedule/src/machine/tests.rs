@@ -1,5 +1,7 @@
 //! Tests of the scheduler's decisions. Times are in seconds after a midnight.
 
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use super::*;
@@ -300,4 +302,91 @@ fn state_is_compatible_with_0_1_0() {
     let mut written = json!(machine.state());
     written.as_object_mut().unwrap().remove("progress");
     assert_eq!(written, old(180, 120, "cut off"));
+}
+
+/// Runs a job that always fails, with a move every second. Returns the start, due time and number of each attempt.
+fn failing_attempts(schedule: &Schedule, seconds: u64) -> Vec<(u64, u64, u32)> {
+    let mut state = new(schedule).state();
+    let mut attempts = Vec::new();
+    for now in 0..seconds {
+        let mut machine = resume(schedule, &state, now);
+        while let Some(due) = machine.start_at(now) {
+            attempts.push((now, due, machine.attempt()));
+            machine.end_at(now, End::Failed("no luck".into()));
+        }
+        assert!(machine.progress.repeats.len() <= 20);
+        state = machine.state();
+    }
+    attempts
+}
+
+#[test]
+fn failed_run_gets_its_attempts_with_growing_delays_across_moves() {
+    let expected = [(100, 100, 1), (110, 100, 2), (130, 100, 3), (200, 200, 1)];
+    assert_eq!(failing_attempts(&every(100).attempts(3), 205), expected);
+    assert_eq!(failing_attempts(&every(100).retry(true), 199), [(100, 100, 1)]);
+}
+
+#[test]
+fn waiting_attempts_are_bounded_and_delay_no_due_time() {
+    let attempts = failing_attempts(&every(1).attempts(u32::MAX), 100);
+    let on_time = attempts.iter().filter(|(start, due, _)| start == due);
+    assert_eq!(on_time.count(), 99);
+}
+
+#[test]
+fn crash_uses_up_an_attempt_unless_retry_is_set() {
+    for (retry, expected) in [(false, vec![1, 2]), (true, vec![1; 4])] {
+        let schedule = every(1_000).attempts(2).retry(retry);
+        let mut state = new(&schedule).state();
+        let mut attempts = Vec::new();
+        for now in [1_000, 1_100, 1_200, 1_300] {
+            let mut machine = resume(&schedule, &state, now);
+            attempts.extend(machine.start_at(now + 50).map(|_| machine.attempt()));
+            state = machine.state();
+        }
+        assert_eq!(attempts, expected);
+    }
+}
+
+#[test]
+fn success_or_a_lower_limit_ends_the_attempts() {
+    let schedule = every(100).attempts(5).time_limit(Duration::from_secs(1));
+    let mut machine = new(&schedule);
+    machine.start_at(100);
+    machine.end_at(102, End::Stopped);
+    assert_eq!(machine.outcomes(), [(100, TimedOut, 1), (100, Delayed, 1)]);
+    assert_eq!(resume(&every(100), &machine.state(), 150).start_at(150), None);
+
+    assert_eq!(machine.run_all_at(112), [100]);
+    assert_eq!(machine.start_at(199), None);
+}
+
+#[test]
+fn jitter_differs_between_children_and_is_the_same_in_every_release() {
+    let schedule = every(DAY).jitter(Duration::from_secs(600));
+    let offset = |id: &str| schedule.for_child(&id.parse().unwrap()).offset;
+
+    let minutes: BTreeSet<_> =
+        (0..100).map(|it| offset(&format!("job/{it}")).as_secs() / 60).collect();
+    assert_eq!(minutes, (0..10).collect());
+    assert_eq!(offset("digest"), Duration::from_millis(391_958));
+}
+
+#[test]
+fn jitter_delays_the_start_without_missing_or_repeating_a_due_time() {
+    let plain = every(100).missed(Missed::Skip);
+    let mut jittered = plain.clone();
+    jittered.offset = Duration::from_secs(30);
+    assert_eq!(failing_attempts(&jittered, 300), [(130, 100, 1), (230, 200, 1)]);
+
+    // A deploy adds the jitter just after a run.
+    let mut machine = new(&plain);
+    assert_eq!(machine.run_all_at(100), [100]);
+    let mut machine = resume(&jittered, &machine.state(), 105);
+    assert_eq!(machine.start_at(130), None);
+    assert_eq!(machine.start_at(229), None);
+    assert_eq!(machine.timeout(), Duration::from_secs(1));
+    assert_eq!(machine.run_all_at(230), [200]);
+    assert_eq!(machine.progress.history.totals, [(Succeeded, 2)].into());
 }

@@ -11,7 +11,8 @@ use pogo_core::{
 use tokio::time::timeout;
 
 use crate::{
-    JobError, Outcome, Run, Schedule, ScheduleState, history, record::from_millis, trigger,
+    BuilderExt, JobError, Outcome, Run, Schedule, ScheduleState, history, record::from_millis,
+    trigger,
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -120,4 +121,24 @@ async fn temporary_schedule_fails_at_once() {
         matches!(&ending, Some(Ending::Failed { reason }) if reason.contains("remove `restart`")),
         "{ending:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trigger_of_a_cron_function_waits_for_its_last_attempt() {
+    let schedule =
+        Schedule::new("0 0 29 2 *").unwrap().attempts(3).backoff(Duration::from_millis(200));
+    let builder = Member::builder("jobs").backend("memory://schedule-cron");
+    let builder = builder.cron("digest", schedule.jitter(WITHIN * 60), |run| async move {
+        assert!(run.token().is_some() && run.supervisor().is_ok());
+        if run.attempt() < 3 { Err(std::fmt::Error) } else { Ok(()) }
+    });
+    let member = builder.start().await.unwrap();
+    let id = "digest".parse().unwrap();
+    member.wait_running(&id, WITHIN).await.unwrap();
+
+    let mut triggered = trigger(&member, &id).await.unwrap();
+    let run = timeout(WITHIN, triggered.wait()).await.unwrap().unwrap();
+
+    assert_eq!(run.outcome, Outcome::Succeeded);
+    assert_eq!(history(&member, &id).await.unwrap().totals[&Outcome::Failed], 2);
 }

@@ -54,7 +54,7 @@ allowances! {
     DeclaredFailed "declared-failed"
         "A member starts the children of a peer that it has declared failed, although that peer may be alive (R6)."
     JustMet "just-met"
-        "A start can be in flight when two members meet, and the duplicate is resolved afterwards (R8)."
+        "When two members meet, one can decide on a start before the report of the other instance has arrived (R8)."
     DelayedStart "delayed-start"
         "A start waits for its report, so a fault can delay it until its member's view has changed (R11)."
     ViewSettleExpired "view-settle-expired"

@@ -14,7 +14,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation, knowledge::Knowledge};
+use super::{Counted, Law, Violation, knowledge::Knowledge};
 use crate::{
     observation::{Observation, Pass},
     observed_state::Picture,
@@ -22,6 +22,7 @@ use crate::{
     plan::ChildPlan,
     steady_state::{Known, Listed, NodeView, Rest},
     trace_event::{Fact, Started},
+    transfer::{StateEntry, Transfer, TransferKind},
 };
 
 pub(super) fn name(host: &str) -> MemberName {
@@ -54,6 +55,25 @@ pub(super) struct World<L> {
     pub(super) nodes: BTreeMap<MemberName, NodeView>,
     pub(super) claims: Option<BTreeMap<ChildId, (BootId, FencingToken)>>,
     pub(super) now: Timestamp,
+}
+
+impl<L: Counted> World<L> {
+    pub(super) fn transfers(&mut self, host: &str, kind: TransferKind) {
+        let transfer = Transfer { process: boot(host), child: child(), kind };
+        self.law.on_transfer(self.now, &transfer, &self.picture);
+    }
+
+    pub(super) fn publishes(&mut self, host: &str, phase: &'static str) {
+        let is_release = phase == "released";
+        self.transfers(host, TransferKind::ReportSent { report: phase.into(), is_release });
+    }
+
+    /// Makes `from` write an entry with the clock value `hlc`, and delivers its summary to `to`.
+    pub(super) fn replicates(&mut self, from: &str, to: &str, hlc: u64, state: Option<u64>) {
+        let stamp = stamp(hlc);
+        self.transfers(from, TransferKind::StateSent(StateEntry { stamp, state }));
+        self.transfers(to, TransferKind::StateReceived(StateEntry { stamp, state: None }));
+    }
 }
 
 impl<L: Law> World<L> {

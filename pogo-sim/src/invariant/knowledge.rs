@@ -11,6 +11,9 @@
 //! | a fault, or the end of one | one detection time later | [`Knowledge::is_detected`] |
 //!
 //! A later fault does not make a member forget what it already had to know.
+//!
+//! These bounds say what the backend must have delivered, and most of them do not hold during a fault. The modules
+//! `delivered_states` and `delivered_reports` record what it has delivered anyway.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -11,6 +11,8 @@
 
 mod allowance;
 mod b0_backend_contract;
+mod delivered_reports;
+mod delivered_states;
 mod knowledge;
 mod l1_desired_is_running;
 mod l2_duplicates_end;
@@ -82,6 +84,7 @@ use crate::{
     plan::{BackendKind, Options},
     steady_state::Rest,
     trace_event::Fact,
+    transfer::Transfer,
 };
 
 /// The time for three retries of a backend request. Requests share one backoff, so a single request
@@ -187,6 +190,9 @@ pub trait Law: Debug {
 /// An invariant that counts its checks.
 trait Counted: Law {
     fn ledger(&self) -> &Ledger;
+
+    /// Records what a process sends or receives, for the allowances that depend on it.
+    fn on_transfer(&mut self, _now: Timestamp, _transfer: &Transfer, _picture: &Picture) {}
 }
 
 /// All invariants of a simulation run.
@@ -329,6 +335,11 @@ impl Laws {
         picture: &Picture,
     ) -> Result<(), Violation> {
         self.all.iter_mut().try_for_each(|law| law.on_observation(now, observation, picture))
+    }
+
+    /// Informs every invariant of a record that a process sends or receives.
+    pub(crate) fn on_transfer(&mut self, now: Timestamp, transfer: &Transfer, picture: &Picture) {
+        self.all.iter_mut().for_each(|law| law.on_transfer(now, transfer, picture));
     }
 
     /// Checks the whole cluster state against every invariant.

@@ -3,7 +3,7 @@
 //! Without faults, joins, leaves and drains stop the old instance first (R7), unless a backend
 //! request can take longer than `view_settle`. During or shortly after a fault, an overlap is
 //! allowed if:
-//! * one member does not see the other, or saw it return while the start was in flight; or
+//! * one member does not see the other, or has just met it and decided on the start before its report arrived; or
 //! * the views still differed when `view_settle` expired (R6).
 //!
 //! No fault explains a start by a member that must have had the report of the other instance when it decided (R6, R8).
@@ -25,6 +25,7 @@ use pogo_core::{id::BootId, spec::Exclusivity, time::Timestamp};
 
 use super::{
     Allowance, Allowances, Counted, Law, Ledger, Violation,
+    delivered_reports::DeliveredReports,
     knowledge::{Knowledge, all_reachable, sees},
     releases::{Release, Releases},
 };
@@ -32,6 +33,7 @@ use crate::{
     observation::Observation,
     observed_state::{Host, Instance, Picture},
     trace_event::{Fact, Started},
+    transfer::Transfer,
 };
 
 #[derive(Debug)]
@@ -45,6 +47,7 @@ pub(super) struct Overlap {
     evicted: BTreeMap<BootId, Timestamp>,
     handover_timeout: Duration,
     releases: Releases,
+    reports: DeliveredReports,
     /// The process, time and length of each jump of a monotonic clock.
     jumps: Vec<(BootId, Timestamp, Duration)>,
     /// When one process last learned that another was gone.
@@ -64,6 +67,7 @@ impl Overlap {
             evicted: BTreeMap::new(),
             handover_timeout: Duration::ZERO,
             releases: Releases::default(),
+            reports: DeliveredReports::default(),
             jumps: Vec::new(),
             losses: BTreeMap::new(),
             last_data_loss: Timestamp::ZERO,
@@ -168,6 +172,15 @@ impl Overlap {
             && self.knowledge.must_know(started.boot, other.boot, delivered, decided, picture)
     }
 
+    /// Returns whether a report of `other` had arrived that should have kept the starter from deciding on its start.
+    fn had_report(&self, now: Timestamp, started: &Started, other: &Instance) -> bool {
+        // The starter measures this time with its own clock, which may drift.
+        let decided = now.earlier_by(started.decided + started.decided / 50);
+
+        !started.plan.start_first
+            && self.reports.has_arrived(started.boot, &started.child, other, decided)
+    }
+
     /// Returns the reasons why the child may start while `other` exists.
     fn allowances(
         &self,
@@ -214,7 +227,7 @@ impl Overlap {
 
         let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
         let met = newer.gained.max(older.gained).max(in_view);
-        let just_met = now <= met + delivery;
+        let just_met = now <= met + delivery && !self.had_report(now, started, other);
         // An uncordoned member owns its children again before the others know.
         let cordoned = [&started.host, &other.host];
         let cordoned = cordoned.iter().filter_map(|host| picture.cordoned.get(*host)).max();
@@ -286,6 +299,10 @@ impl Counted for Overlap {
     fn ledger(&self) -> &Ledger {
         &self.ledger
     }
+
+    fn on_transfer(&mut self, now: Timestamp, transfer: &Transfer, picture: &Picture) {
+        self.reports.on_transfer(now, transfer, picture);
+    }
 }
 
 impl Law for Overlap {
@@ -308,6 +325,7 @@ impl Law for Overlap {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
+        self.reports.on_fact(fact, picture);
         let boot = || picture.hosts.get(fact.host()?).map(|host| host.boot);
         if matches!(fact, Fact::Evicted { .. }) {
             self.evicted.extend(boot().map(|boot| (boot, Timestamp::MAX)));
@@ -347,6 +365,7 @@ impl Law for Overlap {
 #[cfg(test)]
 mod tests {
     use super::{super::fixture::*, *};
+    use crate::transfer::TransferKind;
 
     fn world() -> World<Overlap> {
         let law = Overlap::new(Duration::from_secs(1), knowledge(0, 10));
@@ -580,6 +599,42 @@ mod tests {
             world.crashes("c");
             world.views("b", &["a", "b"]);
             assert_eq!(world.starts("b", 1).is_ok(), holds, "at {second}");
+        }
+    }
+
+    #[test]
+    fn meeting_explains_an_overlap_only_until_the_report_has_arrived() {
+        let release = Some("released");
+        let running = Some("running");
+
+        for (delivered, decided, holds) in [
+            (vec![], 0, true),
+            (vec![release], 0, true),
+            (vec![release, running], 0, false),
+            (vec![running], 1, true),
+            (vec![running, None], 0, true),
+        ] {
+            let law = Overlap::new(Duration::from_secs(5), knowledge(2, 10));
+            let mut world = World::of(law, &["a", "b"]);
+            world.see(&Fact::Cut(Vec::new())).unwrap();
+            world.loses("b", "a");
+            world.publishes("a", "released");
+            world.starts("a", 1).unwrap();
+            world.at(2);
+            world.publishes("a", "running");
+
+            world.at(20);
+            world.see(&Fact::Healed).unwrap();
+            world.sees("b", "a");
+            for report in &delivered {
+                let report = report.map(Into::into);
+                world.transfers("b", TransferKind::ReportReceived { by: boot("a"), report });
+            }
+
+            world.at(21);
+            let decided = Duration::from_secs(decided);
+            let start = Started { decided, ..World::<Overlap>::start_of("b", 1) };
+            assert_eq!(world.see(&Fact::Started(start)).is_ok(), holds, "{delivered:?}");
         }
     }
 

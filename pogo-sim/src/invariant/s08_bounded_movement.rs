@@ -44,6 +44,8 @@ pub(super) struct BoundedMovement {
     changed: BTreeMap<ChildId, Timestamp>,
     /// When a leave last reduced the cluster to each number of members.
     shrunk: BTreeMap<usize, Timestamp>,
+    /// When each member last stopped a child because it had lost its quorum or lease.
+    fenced: BTreeMap<MemberName, Timestamp>,
     /// The members that a client has asked to forget.
     forgotten: BTreeSet<MemberName>,
     offers: Offers,
@@ -63,6 +65,7 @@ impl BoundedMovement {
             rejected: BTreeMap::new(),
             changed: BTreeMap::new(),
             shrunk: BTreeMap::new(),
+            fenced: BTreeMap::new(),
             forgotten: BTreeSet::new(),
             offers: Offers::default(),
             options: Options::default(),
@@ -124,8 +127,11 @@ impl BoundedMovement {
     /// that its member has seen before the starter (R21).
     fn may_be_dropped(&self, child: &ChildId, last: &Instance, picture: &Picture) -> bool {
         let was_below = |size| self.shrunk.range(..size as usize).any(|(_, at)| *at >= last.held);
+        // A voter that has just joined does not count until it has answered a probe.
+        let was_fenced = self.fenced.get(&last.host).is_some_and(|at| *at >= last.held);
+
         !self.knowledge.is_stable_since(last.held, picture)
-            || matches!(last.exclusivity, Exclusivity::Quorum { size } if was_below(size.get()))
+            || matches!(last.exclusivity, Exclusivity::Quorum { size } if was_below(size.get()) || was_fenced)
             || self.changed.get(child).is_some_and(|at| *at >= last.since)
     }
 
@@ -189,6 +195,9 @@ impl Law for BoundedMovement {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.changed.extend(picture.changes_by(fact).iter().map(|(child, _)| (child.clone(), now)));
+        if let Fact::StopAsked { host, reason: "ownership lost", .. } = fact {
+            self.fenced.insert(host.clone(), now);
+        }
         if let Fact::Stopped { host } = fact {
             // A forgotten member counts towards no quorum (R17).
             let others = picture.hosts.iter().filter(|(name, it)| *name != host && it.synced);

@@ -15,8 +15,10 @@
 //!
 //! An operator's replacement excuses the earlier states only for an instance that inherits it (R41).
 //!
-//! Only handovers since the last fault are checked, and none from a member that the successor has
-//! wrongly declared failed.
+//! A fault excuses a start only if it can have hidden the state. It cannot if the state is the newest entry that has reached
+//! the starter, or if the holder has released the child without trying to store the state.
+//!
+//! No state is required from a member that the successor has wrongly declared failed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -28,12 +30,14 @@ use pogo_core::{
 
 use super::{
     Allowance, Allowances, Counted, Law, Ledger, Violation,
+    delivered_states::DeliveredStates,
     knowledge::{Knowledge, PROBE_TIMEOUT, is_falsely_suspected, lag},
 };
 use crate::{
     observation::Observation,
     observed_state::{Instance, Picture},
     trace_event::{Fact, Started},
+    transfer::{Transfer, TransferKind},
 };
 
 /// A state that an instance handed over or checkpointed.
@@ -50,6 +54,19 @@ struct State {
     /// Whether a start may skip this state, for example because its loss was reported.
     is_lost: bool,
     is_unstored: bool,
+    /// The clock value of the spec that handed the state over. Only a stop or start raises that value.
+    life: Option<u64>,
+    export: Export,
+}
+
+/// What a process has done with the state of its instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Export {
+    Pending,
+    /// The process has asked the backend to store the state.
+    Sent,
+    /// The process has released the child instead.
+    Skipped,
 }
 
 /// The state history of one child.
@@ -104,6 +121,7 @@ impl StateHistory {
 pub(super) struct HandedOver {
     ledger: Ledger,
     knowledge: Knowledge,
+    delivered: DeliveredStates,
     view_settle: Duration,
     histories: BTreeMap<ChildId, StateHistory>,
 }
@@ -113,6 +131,7 @@ impl HandedOver {
         Self {
             ledger: Ledger::default(),
             knowledge,
+            delivered: DeliveredStates::default(),
             view_settle: Duration::MAX,
             histories: BTreeMap::new(),
         }
@@ -149,11 +168,40 @@ impl HandedOver {
         now: Timestamp,
         started: &Started,
         written: Timestamp,
+        may_be_hidden: bool,
         picture: &Picture,
     ) -> Allowances {
         let is_race = is_race(now, started, picture, &self.knowledge, self.view_settle);
-        Allowance::StateAfterFault.when(!self.knowledge.is_connected_since(written, picture))
+        // Without a fault, an entry that has not arrived shows a bug too.
+        let has_fault = !self.knowledge.is_connected_since(written, picture);
+
+        Allowance::StateAfterFault.when(may_be_hidden && has_fault)
             | Allowance::StateInFlight.when(is_race)
+    }
+
+    /// Returns whether the backend can have kept the state `number` from a start.
+    fn may_hide_state(&self, started: &Started, history: &StateHistory, number: u64) -> bool {
+        let Some(state) = history.states.iter().rfind(|it| it.number == number) else {
+            return true;
+        };
+
+        // The writer may have missed the end of its life, and no start uses such an entry (R9).
+        if state.life != started.record.map(|(stamp, _)| stamp.version.hlc) {
+            return true;
+        }
+
+        let newest = self.delivered.newest_first(started.boot, &started.child).next();
+        let has_arrived = newest.is_some_and(|entry| entry.state >= Some(number));
+
+        !has_arrived && state.export != Export::Skipped
+    }
+
+    /// Returns whether the starter's newest entry is the empty one with which `consumer` has marked a state as `used`.
+    fn has_mark(&self, started: &Started, consumer: BootId, used: Timestamp) -> bool {
+        let newest = self.delivered.newest_first(started.boot, &started.child).next();
+        let mark = newest.filter(|entry| entry.state.is_none()).and_then(|entry| entry.write);
+
+        mark.is_some_and(|write| write.by == consumer && write.at >= used)
     }
 
     /// Checks that an instance inherits the latest state that is not lost.
@@ -179,8 +227,9 @@ impl HandedOver {
         let is_in_flight = (is_restart || may_be_under_way(now, started, picture))
             && !self.knowledge.must_know(*boot, by, at, now, picture);
         let replaced = inherited.and_then(|it| history.replacements.get(&it));
+        let may_be_hidden = self.may_hide_state(started, history, latest);
 
-        let allowances = self.allowances(now, started, at, picture)
+        let allowances = self.allowances(now, started, at, may_be_hidden, picture)
             | Allowance::StateInFlight.when(is_in_flight)
             | Allowance::DeclaredFailed.when(is_falsely_suspected(*boot, by, decided, picture))
             | Allowance::MissedStop.when(history.has_missed_stop(latest, started))
@@ -221,7 +270,9 @@ impl HandedOver {
         let is_suspected = |it: &Instance| is_falsely_suspected(*boot, it.boot, decided, picture);
         let is_in_flight = may_be_under_way(now, started, picture)
             && !self.knowledge.must_know(*boot, by, used, now, picture);
-        let allowances = self.allowances(now, started, used, picture)
+        let may_be_hidden = !self.has_mark(started, by, used);
+
+        let allowances = self.allowances(now, started, used, may_be_hidden, picture)
             | Allowance::StateInFlight.when(is_in_flight)
             | Allowance::DeclaredFailed.when(picture.of(child).iter().any(is_suspected))
             | Allowance::UnmarkedState
@@ -231,6 +282,14 @@ impl HandedOver {
         }
         let what = format_args!("{host} inherited state {number}, which was used at {used:?}");
         self.broken(Some(child), what)
+    }
+
+    /// Iterates over the states that the process of `transfer` has produced for its child, newest first.
+    fn states_of(&mut self, transfer: &Transfer) -> impl Iterator<Item = &mut State> {
+        let history = self.histories.get_mut(&transfer.child);
+        let states = history.into_iter().flat_map(|history| &mut history.states);
+
+        states.rev().filter(|state| state.by == transfer.process)
     }
 
     /// Records a stop request. A child that is started again afterwards has no state.
@@ -274,9 +333,20 @@ impl HandedOver {
         let is_lost = is_absorbed
             || told == "terminated"
             || history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
-        history.states.push(State { number, at: now, by, began, used: None, is_lost, is_unstored });
+        let life = ended.stamp.map(|it| it.version.hlc);
+        history.states.push(State {
+            number,
+            at: now,
+            by,
+            began,
+            used: None,
+            is_lost,
+            is_unstored,
+            life,
+            export: Export::Pending,
+        });
         if history.terminated.is_some() && !is_lost {
-            history.after_stop = ended.stamp.map(|it| (number, it.version.hlc));
+            history.after_stop = life.map(|life| (number, life));
         }
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
@@ -326,6 +396,26 @@ impl Counted for HandedOver {
     fn ledger(&self) -> &Ledger {
         &self.ledger
     }
+
+    fn on_transfer(&mut self, now: Timestamp, transfer: &Transfer, _: &Picture) {
+        self.delivered.on_transfer(now, transfer);
+
+        match transfer.kind {
+            TransferKind::StateSent(entry) => {
+                let mut states = self.states_of(transfer);
+                if let Some(state) = states.find(|it| Some(it.number) == entry.state) {
+                    state.export = Export::Sent;
+                }
+            }
+            TransferKind::ReportSent { is_release: true, .. } => {
+                let latest = self.states_of(transfer).next();
+                if let Some(state) = latest.filter(|it| it.export == Export::Pending) {
+                    state.export = Export::Skipped;
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Law for HandedOver {
@@ -372,6 +462,8 @@ impl Law for HandedOver {
                 used: None,
                 is_lost: true,
                 is_unstored: false,
+                life: None,
+                export: Export::Pending,
             });
         }
         Ok(())
@@ -379,6 +471,7 @@ impl Law for HandedOver {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
+        self.delivered.on_fact(fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
             Fact::Exited { host, child, run, exported, .. } => {
@@ -615,6 +708,62 @@ mod tests {
         hands_over(&mut world, "a", 1, 7);
         world.crashes("a");
         begins(&mut world, "b", 1, None).unwrap();
+    }
+
+    #[test]
+    fn fault_does_not_excuse_the_loss_of_a_state_that_has_reached_the_starter() {
+        for (receiver, holds) in [("a", true), ("b", false)] {
+            let mut world = world();
+            hands_over(&mut world, "a", 1, 7);
+            world.replicates("a", receiver, 1, Some(7));
+            world.publishes("a", "released");
+            world.crashes("a");
+
+            assert_eq!(begins(&mut world, "b", 1, None).is_ok(), holds, "{receiver}");
+        }
+    }
+
+    #[test]
+    fn fault_excuses_a_delivered_state_that_the_backend_has_lost_or_replaced() {
+        let losses: [fn(&mut World<HandedOver>); 3] = [
+            |world| world.transfers("b", TransferKind::StateRead(None)),
+            |world| world.see(&Fact::SnapshotBegan { host: name("b") }).unwrap(),
+            |world| world.replicates("c", "b", 2, None),
+        ];
+
+        for lose in losses {
+            let mut world = world();
+            hands_over(&mut world, "a", 1, 7);
+            world.replicates("a", "b", 1, Some(7));
+            world.crashes("a");
+            lose(&mut world);
+
+            begins(&mut world, "b", 1, None).unwrap();
+        }
+    }
+
+    #[test]
+    fn fault_does_not_excuse_a_release_without_a_write() {
+        let mut world = world();
+        hands_over(&mut world, "a", 1, 7);
+        world.publishes("a", "released");
+        world.crashes("a");
+
+        assert!(begins(&mut world, "b", 1, None).is_err());
+    }
+
+    #[test]
+    fn fault_excuses_a_second_use_only_until_the_mark_has_arrived() {
+        for (receiver, holds) in [("b", true), ("a", false)] {
+            let mut world = world();
+            hands_over(&mut world, "a", 1, 7);
+            begins(&mut world, "b", 1, Some(7)).unwrap();
+            world.readies("b", 1).unwrap();
+            world.replicates("b", receiver, 2, None);
+            world.crashes("b");
+
+            assert_eq!(begins(&mut world, "a", 2, Some(7)).is_ok(), holds, "{receiver}");
+        }
     }
 
     #[test]

@@ -8,13 +8,18 @@
 //! * Even after the backend has lost data, a strict or quorum child does not start empty on a process that has had
 //!   a checkpoint acknowledged, unless an operator allows that.
 //!
+//! Without a store, a fault excuses a process only if neither the checkpoint nor a descendant has reached it.
+//!
 //! An operator's replacement begins a new history, which S30 compares with the earlier ones.
 //!
 //! Two instances of an available child may run at once. Their states are unordered if both had
 //! checkpoints acknowledged. Checkpoints are deleted when their child is stopped or completes. They are lost only if the backend
 //! loses that child's state record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName, RunId},
@@ -24,6 +29,7 @@ use pogo_core::{
 
 use super::{
     Allowance, Allowances, Counted, Law, Ledger, Violation,
+    delivered_states::DeliveredStates,
     knowledge::{AckedWrite, Knowledge, sees},
 };
 use crate::{
@@ -31,6 +37,7 @@ use crate::{
     observed_state::Picture,
     plan::BackendKind,
     trace_event::{Fact, Started},
+    transfer::Transfer,
 };
 
 /// An instance, and the states that it wrote.
@@ -154,6 +161,7 @@ impl History {
 pub(super) struct Checkpoints {
     ledger: Ledger,
     knowledge: Knowledge,
+    delivered: DeliveredStates,
     backend: BackendKind,
     has_durable_voters: bool,
     histories: BTreeMap<ChildId, History>,
@@ -164,6 +172,7 @@ impl Checkpoints {
         Self {
             ledger: Ledger::default(),
             knowledge,
+            delivered: DeliveredStates::default(),
             backend,
             has_durable_voters: false,
             histories: BTreeMap::new(),
@@ -174,11 +183,35 @@ impl Checkpoints {
         Self { has_durable_voters, ..self }
     }
 
+    /// Returns the newest state of `writer` that had reached `reader` by the time `at`, by itself or as an ancestor of the
+    /// reader's newest entry.
+    fn newest_delivered(
+        &self,
+        reader: BootId,
+        child: &ChildId,
+        writer: &Writer,
+        at: Timestamp,
+    ) -> Option<u64> {
+        let history = self.histories.get(child)?;
+        let entries = self.delivered.newest_first(reader, child);
+        let mut states =
+            entries.filter(|entry| entry.arrived <= at).filter_map(|entry| entry.state);
+
+        let lineage = std::iter::successors(states.next(), |state| {
+            history.source_of(Some(*state))?.inherited
+        });
+
+        lineage.chain(states).find(|state| writer.states.contains_key(state))
+    }
+
     /// Returns the reasons why `reader` may not find a checkpoint if it looks `at` that time.
+    ///
+    /// `delivered` is the newest state of the checkpoint's writer that has reached the reader.
     fn read_allowances(
         &self,
         reader: BootId,
         ack: &Ack,
+        delivered: &LazyCell<Option<u64>, impl FnOnce() -> Option<u64>>,
         at: Timestamp,
         picture: &Picture,
     ) -> Allowances {
@@ -191,7 +224,8 @@ impl Checkpoints {
         let is_visible = self.backend == BackendKind::Store
             || ack.is_on_quorum
             || self.knowledge.must_have(reader, write, picture)
-            || is_replicated();
+            || is_replicated()
+            || **delivered >= Some(ack.state);
         ack.losses
             | Allowance::StateInFlight.when(at <= write.at)
             | Allowance::UnreplicatedWrite.when(!is_visible)
@@ -218,7 +252,10 @@ impl Checkpoints {
             let Some(last) = writer.acked.last() else { continue };
             let read = self.read_time(now, started, writer, picture);
             let branch = self.branch_allowances(history, writer, *inherited);
-            let allowances = |ack| branch | self.read_allowances(*boot, ack, read, picture);
+            let delivered =
+                LazyCell::new(|| self.newest_delivered(*boot, &started.child, writer, now));
+            let allowances =
+                |ack| branch | self.read_allowances(*boot, ack, &delivered, read, picture);
             latest.get_or_insert_with(|| allowances(last));
             let is_source = source.is_some_and(|it| (it.boot, it.run) == (writer.boot, writer.run));
             let fork = match source {
@@ -315,18 +352,21 @@ impl Checkpoints {
                 is_successor
                     || (has_one_history && other.states.get(&ack.state) > Some(&writer.started))
             };
+            let delivered = LazyCell::new(|| self.newest_delivered(*boot, child, other, requested));
             for ack in other.acked.iter().filter(is_newer) {
                 overwritten.push((
                     &other.host,
-                    fork | self.read_allowances(*boot, ack, requested, picture),
+                    fork | self.read_allowances(*boot, ack, &delivered, requested, picture),
                 ));
             }
         }
         let Some((new, allowances)) = self.ledger.least_excused(overwritten) else {
             // The write could have replaced the latest checkpoint of another process.
             let others = history.writers.iter().filter(|it| it.boot != *boot);
-            if let Some(ack) = others.rev().find_map(|it| it.acked.last()) {
-                self.ledger.pass(self.read_allowances(*boot, ack, requested, picture));
+            if let Some((other, ack)) = others.rev().find_map(|it| Some((it, it.acked.last()?))) {
+                let delivered =
+                    LazyCell::new(|| self.newest_delivered(*boot, child, other, requested));
+                self.ledger.pass(self.read_allowances(*boot, ack, &delivered, requested, picture));
             }
             return Ok(());
         };
@@ -395,6 +435,10 @@ impl Counted for Checkpoints {
     fn ledger(&self) -> &Ledger {
         &self.ledger
     }
+
+    fn on_transfer(&mut self, now: Timestamp, transfer: &Transfer, _: &Picture) {
+        self.delivered.on_transfer(now, transfer);
+    }
 }
 
 impl Law for Checkpoints {
@@ -404,6 +448,7 @@ impl Law for Checkpoints {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.knowledge.record(now, fact, picture);
+        self.delivered.on_fact(fact, picture);
         match fact {
             Fact::Started(started) => {
                 if started.exclusivity == Exclusivity::Available
@@ -563,6 +608,32 @@ mod tests {
             world.crashes("a");
             assert_eq!(start(&mut world, "b", Some(2)).is_ok(), is_hidden);
         }
+    }
+
+    #[test]
+    fn partition_does_not_hide_a_checkpoint_that_has_reached_the_starter() {
+        let mut world = world(BackendKind::Gossip);
+        world.see(&Fact::Cut(Vec::new())).unwrap();
+        keep(&mut world, "a", 3).unwrap();
+        world.replicates("a", "b", 3, Some(3));
+        keep(&mut world, "a", 4).unwrap();
+        world.crashes("a");
+
+        assert!(start(&mut world, "b", Some(2)).is_err());
+        start(&mut world, "b", Some(3)).unwrap();
+        start(&mut world, "c", Some(2)).unwrap();
+    }
+
+    #[test]
+    fn partition_excuses_an_outdated_writer_only_until_its_successors_checkpoint_arrives() {
+        let mut world = world(BackendKind::Gossip);
+        world.see(&Fact::Cut(Vec::new())).unwrap();
+        start(&mut world, "b", Some(2)).unwrap();
+        keep(&mut world, "b", 3).unwrap();
+        keep(&mut world, "a", 4).unwrap();
+
+        world.replicates("b", "a", 3, Some(3));
+        assert!(keep(&mut world, "a", 5).is_err());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use pogo_core::{
     node::ChildInfo,
     runtime::{
         ChildState, ChildStateError, ClusterSnapshot, RestoreOptions, StateChoice, StateVersion,
-        Supervisor,
+        Supervisor, internal::sharding,
     },
 };
 use pogo_entity::pending::{self, ItemKind};
@@ -354,7 +354,15 @@ impl Client {
                 (1, _, Some(saved)) => {
                     drop(member.restore_snapshot(saved, RestoreOptions::default(), |_| {}).await);
                 }
-                (2, Some(child), _) => drop(member.restart_child(child).await),
+                (2, Some(child), _) => {
+                    drop(member.restart_child(&sharding::placed_child(&member, child)).await);
+                }
+                // A row cannot be paused. An early purge of tombstones can fail calls too.
+                (3, Some(child), _)
+                    if may_pause && sharding::placed_child(&member, child) != *child =>
+                {
+                    drop(sharding::purge_tombstones(&member).await);
+                }
                 (3, Some(child), _) if may_pause => {
                     drop(member.pause_child(child).await);
                     self.think(RETRY_DELAY).await;

@@ -105,7 +105,9 @@ impl FaultTest {
     ///
     /// An operator saves a snapshot at a random moment of the faults, and repeats that until it is exact. After the other
     /// checks, it is restored into the running members of a new cluster, on a backend that the seed chooses. The rules must
-    /// hold there once the outboxes are empty.
+    /// hold there once the outboxes are empty. Faults interrupt most restores, and the operator repeats one only if the
+    /// cluster reports it as unfinished or is still empty. On gossip, that cluster may be lost and restored once more, and one
+    /// of its old machines then returns.
     ///
     /// That cluster registers the same kinds, and runs the saved effects again. A rule that compares the states with a
     /// fake outside the cluster must allow for that.
@@ -181,7 +183,7 @@ impl FaultTest {
         Err(run.cluster.print_failure(KitError::broken(run.cluster.world.time(), violation)))
     }
 
-    fn plan(&self) -> Result<Plan, KitError> {
+    pub(super) fn plan(&self) -> Result<Plan, KitError> {
         let shape = self.shape();
         let draws = Draws::new(self.seed);
         let mut plan = application::plan(shape, self.seed, self.has_faults());

@@ -53,6 +53,8 @@ mod fault_run;
 mod fault_test;
 mod linearizability;
 mod states;
+#[cfg(test)]
+mod tests;
 mod workload;
 
 use std::{
@@ -68,7 +70,7 @@ use pogo_core::{
     id::{ChildId, IdError, MemberName},
     membership::MemberMetadata,
     node::StartMode,
-    runtime::{Asker, Callable, ChildKinds, Supervisor},
+    runtime::{Asker, Callable, ChildKinds, Supervisor, internal::sharding::placed_child},
     spec::{ChildSpec, Restart},
     time::Timestamp,
 };
@@ -147,8 +149,21 @@ impl SimCluster {
         for member in 0..members {
             plan.at(0, Op::Boot(MemberName::new(format!("m{member}"))?));
         }
-        let mut cluster = Self::create(&plan, Rc::new(kinds), Laws::new(&plan.options))?;
+        Self::of_plan(&plan, kinds)
+    }
+
+    /// Starts a cluster with the operations of `plan` at time zero. The times of the others count from its convergence.
+    #[doc(hidden)]
+    pub fn of_plan(
+        plan: &Plan,
+        kinds: impl Fn() -> Result<ChildKinds, IdError> + 'static,
+    ) -> Result<Self, KitError> {
+        let mut cluster = Self::create(plan, Rc::new(kinds), Laws::new(&plan.options))?;
         cluster.settle()?;
+
+        let mut later = plan.clone();
+        later.ops.retain(|(at, _)| !at.is_zero());
+        cluster.change(|world| world.take_plan(&later));
         Ok(cluster)
     }
 
@@ -419,12 +434,14 @@ impl SimCluster {
         None
     }
 
-    /// Returns the members that currently run the child.
+    /// Returns the members that currently run the child, or the shard of a sharded entity.
     ///
     /// # Errors
     /// [`KitError::Name`] if the child ID is invalid.
     pub fn holders(&self, id: &str) -> Result<Vec<MemberName>, KitError> {
         let id = ChildId::new(id)?;
+        let member = self.world.live().find_map(|it| self.net.handles(it));
+        let id = member.map(|(_, it)| placed_child(&it, &id)).unwrap_or(id);
         Ok(self.world.picture().of(&id).iter().map(|one| one.host.clone()).collect())
     }
 

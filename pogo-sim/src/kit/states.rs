@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, error::Error};
 
-use pogo_core::{id::ChildId, node::Listing, runtime::ChildStateError};
+use pogo_core::{
+    id::ChildId,
+    node::Listing,
+    runtime::{ChildStateError, StateScan, internal::sharding::sharded_kinds},
+};
 use pogo_entity::Entity;
 use serde_json::Value;
 
@@ -22,6 +26,15 @@ impl States {
                 state => state?.current,
             };
             states.extend(current.map(|it| (child.id, it.state.get().to_owned())));
+        }
+
+        for kind in sharded_kinds(member) {
+            let mut scan = StateScan::new(member, kind.as_str(), format!("{kind}/"));
+            while let Some(rows) = scan.next_batch().await? {
+                states.extend(
+                    rows.into_iter().filter_map(|(id, it)| Some((id, it?.get().to_owned()))),
+                );
+            }
         }
         Ok(Self(states))
     }

@@ -286,6 +286,13 @@ pub enum Op {
         /// The child whose state is replaced.
         child: ChildId,
     },
+    /// Copies a data directory, including its disk id (gossip with `disks` only).
+    CloneDisk {
+        /// The member that has the original.
+        from: MemberName,
+        /// The member that gets the copy. It must be down.
+        to: MemberName,
+    },
 }
 
 impl fmt::Display for Op {
@@ -347,6 +354,7 @@ impl fmt::Display for Op {
             }
             Self::ReplaceDisk { member, is_empty: true } => write!(f, "empty-disk {member}"),
             Self::ReplaceDisk { member, is_empty: false } => write!(f, "old-disk {member}"),
+            Self::CloneDisk { from, to } => write!(f, "clone-disk {from} {to}"),
             Self::Store(op) => write!(f, "store {op}"),
         }
     }
@@ -411,6 +419,7 @@ impl FromStr for Op {
             }
             "empty-disk" => Self::ReplaceDisk { member: words.id()?, is_empty: true },
             "old-disk" => Self::ReplaceDisk { member: words.id()?, is_empty: false },
+            "clone-disk" => Self::CloneDisk { from: words.id()?, to: words.id()? },
             "store" => Self::Store(StoreOp::read(&mut words)?),
             other => Self::on_links(other, &mut words)?,
         };

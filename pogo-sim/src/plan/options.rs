@@ -123,6 +123,8 @@ options! {
     /// How long a child may keep failing before it is quarantined. With 0, the number of failures
     /// decides instead.
     patience: Duration = Duration::ZERO, "patience";
+    /// Whether members use the product's restart policy, instead of one that fits a short plan. This overrides `patience`.
+    default_restarts: bool = false, "default-restarts";
     /// How long the records of a stopped or finished child are kept.
     retention: Duration = Duration::from_secs(24 * 60 * 60), "retention";
     /// The time allowed for convergence after all faults have healed.
@@ -200,13 +202,15 @@ pub(crate) const RESEND: Duration = Duration::from_millis(200);
 pub(crate) const TAIL: Duration = Duration::from_secs(5);
 
 impl Options {
-    /// Returns the restart policy. With `patience` set, its times are scaled down to fit a short
-    /// plan.
+    /// Returns the restart policy. Without `default_restarts`, its times are scaled down to fit a short plan.
     pub(crate) fn restarts(&self) -> RestartPolicy {
-        let counting = RestartPolicy::counting(5, Duration::from_secs(60));
-        if self.patience.is_zero() {
-            return counting;
+        if self.default_restarts {
+            return RestartPolicy::default();
         }
+        if self.patience.is_zero() {
+            return RestartPolicy::counting(5, Duration::from_secs(60));
+        }
+
         let mut restarts = RestartPolicy::default();
         restarts.window = self.patience / 6;
         restarts.longest_delay = self.patience / 15;

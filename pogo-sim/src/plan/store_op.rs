@@ -46,6 +46,8 @@ pub enum StoreOp {
     /// Fills (`true`) or frees (`false`) the store's space. A full store rejects writes but still
     /// serves reads and lease renewals.
     Full(bool),
+    /// Ends a member's session as its watchers would, whether or not it is alive. Does nothing if it holds a claim.
+    Expel(MemberName),
 }
 
 impl fmt::Display for StoreOp {
@@ -71,6 +73,7 @@ impl fmt::Display for StoreOp {
             Self::Hang(member) => write!(f, "hang {member}"),
             Self::Full(true) => f.write_str("full"),
             Self::Full(false) => f.write_str("room"),
+            Self::Expel(member) => write!(f, "expel {member}"),
         }
     }
 }
@@ -99,6 +102,7 @@ impl StoreOp {
             "hang" => Self::Hang(words.id()?),
             "full" => Self::Full(true),
             "room" => Self::Full(false),
+            "expel" => Self::Expel(words.id()?),
             other => return Err(PlanError::word(other)),
         })
     }
@@ -132,6 +136,7 @@ mod tests {
             StoreOp::Hang(m()),
             StoreOp::Full(true),
             StoreOp::Full(false),
+            StoreOp::Expel(m()),
         ];
         for op in all.map(Op::Store) {
             assert_eq!(op.to_string().parse::<Op>().unwrap(), op);

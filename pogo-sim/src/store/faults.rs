@@ -267,6 +267,20 @@ impl StoreModel {
         self.wake_feeds(now);
     }
 
+    /// Returns whether the store would accept a request to expel `member` (R43).
+    pub(crate) fn can_expel(&self, member: &MemberName) -> bool {
+        let Some((info, _)) = self.server.member(member) else { return false };
+        let holds_claim = self.server.claims().values().any(|owner| *owner == info.id);
+
+        !holds_claim && !self.faults.is_down() && !self.faults.is_full()
+    }
+
+    /// Ends a member's session, and gives its name to a process that is waiting for it.
+    pub(crate) fn expel(&mut self, now: Timestamp, member: &MemberName) {
+        self.evict(now, member);
+        self.admit_name_waiters(now);
+    }
+
     /// Expires a member's lease early and frees its locks. Only fencing tokens protect against
     /// this.
     pub fn expire(&mut self, now: Timestamp, member: &MemberName) {

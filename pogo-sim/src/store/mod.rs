@@ -34,6 +34,7 @@ mod leases;
 mod membership;
 mod requests;
 mod round_trips;
+mod rows;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::{BootId, MemberId, MemberName, RequestId},
     membership::{Capabilities, Durability, Event, Guarantee, MembershipError},
+    memory::RowTable,
     node::Answer,
     record::{Key, Record},
     store::FeedRecord,
@@ -199,6 +201,7 @@ pub struct StoreModel {
     config: StoreConfig,
     timing: StoreTiming,
     server: Server,
+    rows: RowTable,
     faults: Faults,
     joiners: BTreeMap<SessionId, Joiner>,
     clients: BTreeMap<SessionId, Client>,
@@ -237,6 +240,7 @@ impl StoreModel {
             server: Server::new(config.strength, config.lease_ttl),
             config,
             timing,
+            rows: RowTable::default(),
             faults: Faults::default(),
             joiners: BTreeMap::new(),
             clients: BTreeMap::new(),

@@ -52,7 +52,7 @@ impl Server {
             MembershipRequest::Acquire(keys) => self.acquire(at, session, id, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),
             // Only data loss raises the epoch of this model, so a snapshot has none.
-            MembershipRequest::Epoch(_) => Answer::Epoch(None),
+            MembershipRequest::Epoch(0) => Answer::Epoch(None),
             MembershipRequest::Leave => {
                 self.revoke(at, session, DownReason::Left);
                 Answer::Done

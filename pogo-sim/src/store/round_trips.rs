@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::{
     SessionId, Step, StoreModel, Told, ambiguous, client::PendingRequest, data_loss::SeenCommits,
-    denied, unavailable,
+    denied, rows::needs_space, unavailable,
 };
 
 /// The probability, per 1,000, that a full store applies a write but still returns an error.
@@ -140,7 +140,10 @@ impl StoreModel {
         if is_refused && !self.applies_when_full(session) {
             return Answer::Failed(unavailable("the store has no space left"));
         }
-        let answer = self.server.apply(at, session, member, request);
+        let answer = match request {
+            MembershipRequest::Rows(rows) => self.apply_to_rows(at, session, member, rows),
+            _ => self.server.apply(at, session, member, request),
+        };
         self.note_applied(session, request, &answer);
         self.wake_feeds(at);
         if is_refused { Answer::Failed(ambiguous("the store has no space left")) } else { answer }
@@ -234,7 +237,11 @@ impl StoreModel {
 }
 
 /// Returns whether a request needs free space in the store. A leave only deletes data.
-const fn is_write(request: &MembershipRequest) -> bool {
+fn is_write(request: &MembershipRequest) -> bool {
+    if let MembershipRequest::Rows(request) = request {
+        return needs_space(request);
+    }
+
     !matches!(
         request,
         MembershipRequest::Get(_)

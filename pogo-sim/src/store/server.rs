@@ -52,7 +52,7 @@ pub(super) struct Server {
     /// The latest fencing counter issued by a best-effort store.
     pub(super) fence: u64,
     keys: BTreeMap<Path, Entry>,
-    leases: BTreeMap<SessionId, Lease>,
+    pub(super) leases: BTreeMap<SessionId, Lease>,
     /// Whether any lease was renewed in the last tenth of its TTL.
     pub(super) renewed_late: bool,
     /// The most recent commits, ending at the current revision.

@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use pogo_core::{
-    id::{ChildId, MemberName, RequestId},
+    id::{MemberName, RequestId},
     membership::{Event, MemberStatus, MembershipError},
     node::{self, Answer, ChildInfo, Input, MemberView, MembershipRequest, Node, Output, Status},
-    record::Key,
     time::Timestamp,
 };
 
@@ -16,6 +15,7 @@ use super::{
     backend::{BackendOutput, Delivery, Joiner, Session, spec_child},
     boot_id,
     children::stop_reason,
+    deliveries::{StateRequests, report_child},
     events::{Process, SimEvent},
     host::{Host, RunningProcess},
     node_config,
@@ -41,8 +41,6 @@ const MAX_CONTACT_DEPTH: u32 = 16;
 const CHECK_EVERY: u64 = 128;
 /// A write of at most this many bytes takes no time to send.
 const SMALL_WRITE: usize = 16 * 1024;
-/// The prefix of the owned-record keys that hold instance reports.
-const REPORT_PREFIX: &str = "r/";
 
 impl World {
     /// Starts the process of a host.
@@ -56,11 +54,10 @@ impl World {
         let seed = self.draws.bits("node", name.as_str(), start);
         let mut config = node_config(&self.options, metadata);
         config.check_moves = self.options.check_moves || self.has_defects;
-        let ttl = self.options.lease_ttl;
         let (real, handles) = self
             .application
             .as_ref()
-            .map(|it| it.boot(name, &mut config, clock, ttl, seed))
+            .map(|it| it.boot(name, &mut config, clock, &self.options, seed))
             .unzip();
         let node = Node::new(config, boot, seed, clock.read(self.now));
         host.up = Some(RunningProcess {
@@ -82,6 +79,7 @@ impl World {
             requested_drain: None,
             observer: Observer::default(),
             uplink_free_at: self.now,
+            state_requests: StateRequests::new(),
         });
         let process = host.process(name);
         self.backend.configure_quorum(self.options.quorum);
@@ -168,6 +166,7 @@ impl World {
     /// Records a backend event and passes it to the node.
     pub(super) fn take_event(&mut self, host: &MemberName, event: Event) {
         self.record_event(host, &event);
+        self.observe_delivered(host, &event);
         self.handle(host, event_name(&event), Input::Membership(event));
     }
 
@@ -198,8 +197,6 @@ impl World {
             Event::SharedGone(keys) if keys.iter().any(|it| spec_child(it).is_some()) => {
                 self.observe(&Observation::Collected);
             }
-            Event::Shared(records) => self.observe_states(&host, records),
-            Event::Summaries(summaries) => self.observe_states(&host, summaries),
             Event::Evicted => self.record(Fact::Evicted { host }),
             _ => {}
         }
@@ -221,17 +218,6 @@ impl World {
             members.retain(|it| *it != member.id.boot);
             up.view = None;
             self.record(Fact::Views { host: host.clone(), members });
-        }
-    }
-
-    fn observe_states<T>(&mut self, host: &MemberName, records: &[(Key, T)]) {
-        for child in records
-            .iter()
-            .filter_map(|(key, _)| ChildId::new(key.as_str().strip_prefix("state/")?).ok())
-        {
-            if let Some(instance) = self.picture.of(&child).iter().find(|it| it.host == *host) {
-                self.observe(&Observation::StateArriving(instance.boot, child));
-            }
         }
     }
 
@@ -334,6 +320,7 @@ impl World {
             Output::Membership(id, request) => {
                 self.observe_balanced_reports(name, &request);
                 self.note_collection(&request);
+                self.await_states(name, id, &request);
                 self.send(name, id, request);
             }
             Output::ProbeAll(on) => {
@@ -379,8 +366,7 @@ impl World {
         if self.options.max_load.is_none() && !self.options.groups {
             return;
         }
-        let ids = updates.iter().filter_map(|it| it.key.as_str().strip_prefix(REPORT_PREFIX));
-        for child in ids.filter_map(|id| ChildId::new(id).ok()) {
+        for child in updates.iter().filter_map(|it| report_child(&it.key)) {
             if self.options.balances(&child)
                 && let Some((_, up)) = self.process(name)
             {
@@ -472,6 +458,7 @@ impl World {
     }
 
     pub(super) fn send(&mut self, name: &MemberName, id: RequestId, request: MembershipRequest) {
+        self.observe_sent(name, &request);
         let Some((process, up)) = self.process(name) else { return };
         let Some(session) = up.session else {
             let answer = Answer::Failed(MembershipError::SessionEnded);
@@ -520,6 +507,7 @@ impl World {
 
     pub(super) fn answer(&mut self, process: &Process, id: RequestId, answer: Answer) {
         if self.current(process).is_some() {
+            self.observe_returned_states(&process.host, id, &answer);
             self.route_answer(&process.host, id, answer);
         }
     }

@@ -18,7 +18,7 @@ use pogo_core::{
 use tokio::time::Instant;
 
 use super::{
-    backend::Session, events::Process, requests::Handler, stalls::Stall,
+    backend::Session, deliveries::StateRequests, events::Process, requests::Handler, stalls::Stall,
     supervisor_handles::Handles,
 };
 use crate::{
@@ -75,6 +75,7 @@ pub(super) struct RunningProcess {
     pub(super) observer: Observer,
     /// When the process will have sent all the state that it has written so far.
     pub(super) uplink_free_at: Timestamp,
+    pub(super) state_requests: StateRequests,
 }
 
 /// An execution of a child.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
     id::{ChildId, Kind, MemberName},
-    node::ListRequest,
+    node::{Declaration, ListRequest},
     runtime::{ApplyError, ApplyReport, Supervisor},
 };
 
@@ -30,6 +30,8 @@ pub(super) struct Lists {
     calls: Vec<(Process, u32)>,
     /// The processes that have completed the newest list.
     completed: BTreeSet<Process>,
+    /// The highest revision that an application has written to each of its sets.
+    written: BTreeMap<String, u64>,
 }
 
 impl Lists {
@@ -42,6 +44,20 @@ impl Lists {
     /// Stops applying the newest list again, because every member has its result.
     pub(super) fn finish(&mut self) {
         self.revisions.clear();
+    }
+
+    /// Records a write of an application's list. Returns whether a newer list of its set has been written before.
+    fn note_write(&mut self, list: &Declaration) -> bool {
+        // The fields are private, but their stored form is stable.
+        let list = serde_json::to_value(list).unwrap_or_default();
+        let Some(set) = list.get("set") else { return false };
+        let Some(revision) = list.get("revision").and_then(serde_json::Value::as_u64) else {
+            return false;
+        };
+
+        let highest = self.written.entry(set.to_string()).or_default();
+        *highest = revision.max(*highest);
+        revision < *highest
     }
 
     fn newest(&self) -> Option<u32> {
@@ -135,6 +151,15 @@ impl World {
             }
             _ => Vec::new(),
         };
+        if let ListRequest::Declare(list, _) | ListRequest::Prune(list, _) = request
+            && self.application.is_some()
+        {
+            let is_outdated = self.lists.note_write(list);
+            for (child, _) in &changes {
+                self.oracle.note_listed(child, is_outdated);
+            }
+        }
+
         // An application's list may be empty, so that it prunes without writing a spec first.
         if matches!(request, ListRequest::Declare(..)) || self.application.is_some() {
             changes.extend(self.list_changes(host).into_iter().filter(|(_, plan)| plan.is_none()));

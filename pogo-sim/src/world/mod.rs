@@ -15,6 +15,7 @@ mod children;
 mod clients;
 mod convergence;
 mod crash_suspects;
+mod deliveries;
 mod driver;
 mod duplicate_names;
 mod durability;

@@ -21,7 +21,7 @@ impl OutputHash {
     pub(super) fn add(&mut self, outputs: &[Output], timeout: Option<Timestamp>) {
         (outputs.len(), timeout).hash(&mut self.0);
         for output in outputs {
-            // Records are hashed directly: formatting is slow, and it abbreviates versions.
+            // Records and states are hashed directly: formatting is slow, and it abbreviates versions.
             match output {
                 Output::Membership(id, MembershipRequest::Put(puts)) => {
                     id.hash(&mut self.0);
@@ -37,6 +37,12 @@ impl OutputHash {
                         (&update.key, &update.value).hash(&mut self.0);
                     }
                 }
+                Output::StartChild(start) => {
+                    let mut start = start.clone();
+                    start.inherited.take().hash(&mut self.0);
+                    _ = write!(self, "{start:?}");
+                }
+                Output::Absorb { child, run, state } => (child, run, state).hash(&mut self.0),
                 other => _ = write!(self, "{other:?}"),
             }
         }

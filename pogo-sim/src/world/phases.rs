@@ -26,6 +26,8 @@ const KILLED_AGAIN: Duration = Duration::from_secs(60);
 const STRIKES: usize = 6;
 /// The time after which the pause of an interrupted replacement ends (R41).
 const HOLD_TIME: Duration = Duration::from_secs(45);
+/// The longest wait for a pause between the retries of rejections. Their delays grow, so such a pause comes soon (R31).
+const RETRIES_TIME: Duration = Duration::from_secs(180);
 
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
@@ -34,7 +36,7 @@ impl World {
         let end = plan.ops.iter().map(|(at, _)| *at).max().unwrap_or_default();
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
-        let is_at_rest = self.settle();
+        let is_at_rest = self.settle() && self.settle_between_retries();
         self.lists.finish();
         self.running = self
             .picture
@@ -82,6 +84,29 @@ impl World {
             }
         }
         false
+    }
+
+    /// Converges at a time at which no member will retry a rejection during the quiet phase. Returns whether it did.
+    fn settle_between_retries(&mut self) -> bool {
+        let deadline = self.now + RETRIES_TIME;
+        let must_wait = |world: &Self| {
+            let mut processes = world.expected_hosts().filter_map(|it| world.process(it));
+            let is_near = processes.any(|(_, up)| {
+                up.node.inspect().retries_by(up.clock.local_time(world.now + world.options.quiet))
+            });
+
+            is_near && world.now < deadline && world.violation.is_none()
+        };
+
+        while must_wait(self) {
+            while must_wait(self) {
+                self.run_until(self.now + CHECK_INTERVAL);
+            }
+            if !self.settle() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Records that a child crashed its member.

@@ -76,6 +76,7 @@ impl World {
             Op::Forget { from, to } => self.forget(from, to),
             Op::Clog { from, to, by } => self.clog(from, to, by),
             Op::ReplaceDisk { member, is_empty } => self.backend.replace_disk(&member, is_empty),
+            Op::CloneDisk { from, to } => self.backend.clone_disk(&from, &to),
             Op::Store(op) => self.operate_store(&op),
             Op::Start { via, children, plan } => {
                 self.submit(via, Action::Start { children, plan, mode: StartMode::Start });

@@ -14,7 +14,7 @@ use pogo_core::{
     id::{ChildId, IdError, MemberName},
     membership::MemberMetadata,
     node::{ChildInfo, Config, Input, Output, StartChild, Status},
-    runtime::{ChildKinds, ChildRunner},
+    runtime::{ChildKinds, ChildRunner, internal::sharding::use_rows},
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -31,7 +31,7 @@ use crate::{
     invariant::{Laws, Violation},
     observation::Observation,
     observed_state::Picture,
-    plan::{Plan, roles::is_client},
+    plan::{BackendKind, Options, Plan, roles::is_client},
     trace_event::Fact,
 };
 
@@ -60,7 +60,7 @@ impl Application {
         host: &MemberName,
         config: &mut Config,
         clock: HostClock,
-        ttl: Duration,
+        options: &Options,
         seed: u64,
     ) -> (ChildRunner, Handles) {
         // The test kit has validated the kinds and the lists.
@@ -70,11 +70,14 @@ impl Application {
         config.entities = kinds.entities();
         let clock = Arc::new(SharedClock::since(self.began, clock));
         let mut runner = ChildRunner::new(kinds, self.runtime.clone())
-            .with_leases(Arc::<SharedClock>::clone(&clock), ttl);
+            .with_leases(Arc::<SharedClock>::clone(&clock), options.lease_ttl);
         for (set, specs) in self.declared.iter().filter(|_| !is_client(host)) {
             drop(runner.declare(set, specs.clone(), config, seed));
         }
-        let (runner, driver) = self.net.join(host, runner);
+        let (mut runner, driver) = self.net.join(host, runner);
+        if options.backend != BackendKind::Gossip {
+            use_rows(&mut runner, host.clone(), seed);
+        }
         AbortHook::install(&driver.supervisor(), host, &self.aborts);
         (runner, Handles::new(driver, clock))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName},
-    membership::{Answer, PutOutcome},
+    membership::{Answer, Expect, PutOutcome},
     node::{MembershipRequest, is_state_key, state_json},
     record::Key,
     runtime::Supervisor,
@@ -96,7 +96,8 @@ impl World {
             if !is_state_key(&put.key) {
                 let latest = replacement.forks.entry(put.key.clone()).or_default();
                 *latest = state.max(*latest);
-            } else if state == replacement.state {
+            } else if state == replacement.state && put.expect != Expect::Newer {
+                // A concurrent restore may write the new state back, but without a condition.
                 self.observe_clock(host, &child, state);
                 self.observe(&Observation::Replacing { child, state });
             }

@@ -93,9 +93,16 @@ impl World {
         id: RequestId,
         request: &MembershipRequest,
     ) {
-        let puts = if let MembershipRequest::Put(puts) = request { puts.as_slice() } else { &[] };
+        let puts = if let MembershipRequest::Put(puts) | MembershipRequest::PutToQuorum(puts, _) =
+            request
+        {
+            puts.as_slice()
+        } else {
+            &[]
+        };
         for put in puts {
-            if let Some(child) = spec_child(&put.key) {
+            // An unconditional write only repeats a stored spec, so that a quorum has it.
+            if let Some(child) = spec_child(&put.key).filter(|_| put.expect != Expect::Newer) {
                 self.note_restored_spec(host, child, put);
             } else if let Some(Ok(member)) =
                 put.key.as_str().strip_prefix("member/").map(str::parse)

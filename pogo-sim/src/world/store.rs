@@ -22,6 +22,11 @@ impl World {
         self.wait_for_slow_requests();
         let states_before = self.stored_states();
         let Some(store) = self.backend.store() else { return };
+        // A refused expulsion is not a fault, so the invariants allow it no effect.
+        if matches!(op, StoreOp::Expel(member) if !store.can_expel(member)) {
+            return;
+        }
+
         let may_lose = operate(store, now, op);
         if may_lose && !matches!(op, StoreOp::Failover(_)) {
             let held = self.held_by_all();
@@ -152,6 +157,7 @@ fn operate(store: &mut StoreModel, now: Timestamp, op: &StoreOp) -> bool {
         StoreOp::RestoreAbove => return store.restore_above(now),
         StoreOp::Hang(member) => store.hang(member),
         StoreOp::Full(full) => store.set_full(now, *full),
+        StoreOp::Expel(member) => store.expel(now, member),
     }
     matches!(op, StoreOp::Failover(_) | StoreOp::Wipe)
 }

@@ -47,6 +47,7 @@ impl Harness for Stores {
             Means::Restore,
             Means::LoseFeed,
             Means::Intruder,
+            Means::Fill,
         ]
         .into()
     }
@@ -106,6 +107,11 @@ impl Cluster for Store {
         Ok(())
     }
 
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {
+        self.act(|store, now| store.set_full(now, is_full));
+        Ok(())
+    }
+
     async fn intruder(&self) -> Result<Arc<dyn Membership>, HarnessError> {
         let intruder = MemberName::new("intruder")?;
         self.act(|store, now| store.set_denied(now, &intruder, true));
@@ -119,7 +125,18 @@ mod linearizable {
 
     pogo_conformance::conformance_tests! {
         Stores(StoreConfig::default()),
-        skips: [backend_without_claims_says_so, works_encrypted_and_plain],
+        skips: [
+            backend_without_claims_says_so,
+            works_encrypted_and_plain,
+            lease_deadline_counts_from_sending,
+            write_without_a_reply_is_ambiguous,
+            grant_without_a_reply_is_ambiguous,
+            stream_reaches_the_requested_member,
+            streams_do_not_keep_a_session_alive,
+            only_a_majority_serves_quorum_requests,
+            quorum_of_one_reads_the_local_replica,
+            contacts_advance_only_while_peers_respond,
+        ],
     }
 }
 
@@ -144,6 +161,14 @@ mod best_effort_and_slow {
             record_survives_a_restart_of_everything,
             backend_without_claims_says_so,
             works_encrypted_and_plain,
+            lease_deadline_counts_from_sending,
+            write_without_a_reply_is_ambiguous,
+            grant_without_a_reply_is_ambiguous,
+            stream_reaches_the_requested_member,
+            streams_do_not_keep_a_session_alive,
+            only_a_majority_serves_quorum_requests,
+            quorum_of_one_reads_the_local_replica,
+            contacts_advance_only_while_peers_respond,
         ],
     }
 }

@@ -39,3 +39,24 @@ fn full_store_ends_no_session_though_connections_break() {
     assert_eq!(starts(&outcome).iter().filter(|(it, _)| *it < at(41_000)).count(), 6);
     assert_eq!(losses(&outcome, "m2"), []);
 }
+
+#[test]
+fn expulsions_never_stop_a_strict_child() {
+    let plan = three("store", "set lease-ttl=4000ms\nset mode=strict\n");
+    let expulsions = "10000 store expel m0\n12000 store expel m1\n14000 store expel m2\n";
+    let outcome = run(&format!("{plan}3000 start m0 c0\n{expulsions}30000 heal\n"));
+
+    let starts: Vec<_> = starts(&outcome).into_iter().filter(|(it, _)| *it < at(30_000)).collect();
+    let [(_, holder)] = &starts[..] else { panic!("expected one start: {starts:?}") };
+    assert_eq!(losses(&outcome, holder).len(), 2, "the other members should have been expelled");
+}
+
+#[test]
+fn children_of_an_expelled_member_do_not_wait_for_its_lease() {
+    let plan = three("store", "set lease-ttl=10000ms\n");
+    let faults = "20000 crash m2 silent\n20400 store expel m2\n";
+    let outcome = run(&format!("{plan}3000 start m0 c0,c1,c2,c3,c4,c5\n{faults}40000 heal\n"));
+
+    let last_start = starts(&outcome).into_iter().map(|(it, _)| it).rfind(|it| *it < at(40_000));
+    assert!((at(20_400)..at(21_000)).contains(&last_start.unwrap()), "{last_start:?}");
+}

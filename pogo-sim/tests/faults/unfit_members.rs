@@ -16,9 +16,12 @@ fn join(backend: &str, unfit: &[&str], defect: &str) -> Outcome {
 }
 
 #[test]
-fn children_end_up_on_the_fit_member_with_their_state_and_stay_there() {
+fn children_end_up_on_the_fit_member_with_their_state_and_only_canaries_leave_it() {
     for backend in ["hub", "store", "gossip"] {
-        for (defect, quiet_from) in [("args", 6_000), ("state", 15_000), ("start", 15_000)] {
+        // Two members have two rounds of retries each. A canary starts on the unfit member, and again on the fit one.
+        for (defect, quiet_from, retries) in
+            [("args", 6_000, 0), ("state", 15_000, 0), ("start", 15_000, 8)]
+        {
             let outcome = join(backend, &["m1", "m2"], defect);
             assert_eq!(
                 outcome.running.values().collect::<Vec<_>>(),
@@ -27,10 +30,8 @@ fn children_end_up_on_the_fit_member_with_their_state_and_stay_there() {
             );
             assert_eq!(times(&outcome, |fact| matches!(fact, Fact::HandoverLost { .. })), []);
             let quiet = at(quiet_from)..at(100_000);
-            assert!(
-                !starts(&outcome).iter().any(|(at, _)| quiet.contains(at)),
-                "{backend} {defect}"
-            );
+            let late = starts(&outcome).iter().filter(|(at, _)| quiet.contains(at)).count();
+            assert!(late <= retries, "{backend} {defect}: {late} starts");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A voter that loses its disk, keeps crashing or has a wrong clock (R42).
+//! A voter that loses its disk, is cloned, keeps crashing or has a wrong clock (R42).
 
 use std::{env, fmt::Write as _, num::NonZeroU32};
 
@@ -82,22 +82,27 @@ fn rolling_restart_without_disks_does_not_outrun_the_copies() {
     );
 }
 
-/// `POGO_SEEDS=FROM..TO` selects the seeds. Each runs the first of its plans that loses a disk.
 #[test]
 fn random_plans_lose_a_disk_but_no_checkpoint() {
-    let seeds = env::var("POGO_SEEDS").unwrap_or_else(|_| "0..6".to_owned());
-    let (from, to) = seeds.split_once("..").expect("POGO_SEEDS must be a range such as 0..10");
+    run_random_plans("lost-disk", |op| matches!(op, Op::ReplaceDisk { .. }));
+}
+
+#[test]
+fn random_plans_clone_a_disk_but_lose_no_checkpoint() {
+    run_random_plans("cloned-disk", |op| matches!(op, Op::CloneDisk { .. }));
+}
+
+/// `POGO_SEEDS=FROM..TO` selects the seeds. Each runs the first of its plans that has the fault.
+fn run_random_plans(fault: &str, is_fault: fn(&Op) -> bool) {
     let mut failures = 0;
-    for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
+    for seed in pogo_test_support::seeds_or(0..6) {
         let (nodes, size) = if seed % 4 == 3 { (5, 3) } else { (3, 2) };
         let mode = Exclusivity::Quorum { size: NonZeroU32::new(size).unwrap() };
         let shape = Shape { nodes, children: 4, mode, backend: BackendKind::Gossip, seconds: 30 };
         let mut plans = (seed * 100..).map(|it| cluster::plan(shape, it));
-        let plan = plans
-            .find(|it| it.ops.iter().any(|(_, op)| matches!(op, Op::ReplaceDisk { .. })))
-            .unwrap();
+        let plan = plans.find(|it| it.ops.iter().any(|(_, op)| is_fault(op))).unwrap();
         if let Some(violation) = run_plan(&plan).violation {
-            let file = env::temp_dir().join(format!("lost-disk-{seed}.plan"));
+            let file = env::temp_dir().join(format!("{fault}-{seed}.plan"));
             std::fs::write(&file, plan.to_string()).unwrap();
             eprintln!("{}: {violation:?}", file.display());
             failures += 1;

@@ -5,6 +5,8 @@ mod moves;
 mod on_demand;
 mod operations;
 mod paused;
+mod polled_lists;
+mod watchdog;
 
 use std::{
     sync::{

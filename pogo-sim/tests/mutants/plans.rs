@@ -27,6 +27,17 @@ set backend=store
 30000 heal
 ";
 
+/// A member drains just after another one has crashed. No child moves later, so every handover is close to the fault.
+pub(super) const DRAIN_AFTER_CRASH: &str = "\
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7 start=20ms stop=5ms
+10000 crash m2 noticed
+10500 drain m1 5000ms
+11500 boot m2
+";
+
 /// The member that runs a temporary child crashes.
 pub(super) const TEMPORARY_CRASH: &str = "\
 0 boot m0
@@ -143,5 +154,26 @@ set disks=true
 15000 empty-disk m1
 16000 boot m1
 16000 boot m2
+35000 boot m0
+";
+
+/// A new member starts from an image of a voter, and reaches only a voter that has missed checkpoints.
+pub(super) const CLONED_DISK: &str = "\
+set backend=gossip
+set detection=1000ms
+set mode=quorum:2
+set quorum=2
+set disks=true
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0 start=20ms stop=5ms
+3000 checkpoint c0 500ms
+5000 clone-disk m1 m3
+5000 crash m2 noticed
+15000 crash m0 noticed
+15000 crash m1 noticed
+16000 boot m2
+16000 boot m3
 35000 boot m0
 ";

@@ -79,6 +79,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         3,
     ),
     of(
+        "renamed disk keeps its vote",
+        "a clone of a voter's disk counts without a copy (R42)",
+        Over::Plan(plans::CLONED_DISK),
+        3,
+    ),
+    of(
         "start without waiting for the holder",
         "the owner starts a child that another member still runs (R7)",
         hub("join"),
@@ -186,6 +192,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         50,
     ),
     of("handed-over state is not read", "a successor starts without state (R9)", hub("join"), 5),
+    of(
+        "handover is dropped while a member is down",
+        "a holder discards its final state if an unrelated member has failed (R9)",
+        Over::Plan(plans::DRAIN_AFTER_CRASH),
+        3,
+    ),
     of(
         "used state is kept",
         "state is offered again after its instance became ready (R9)",

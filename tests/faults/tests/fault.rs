@@ -14,7 +14,7 @@ use crate::{
 const RESPONSE_TIME: Duration = Duration::from_secs(1);
 
 /// Exceeds the takeover wait.
-const TAKEOVER_TIME: Duration = Duration::from_secs(14);
+pub(crate) const TAKEOVER_TIME: Duration = Duration::from_secs(14);
 
 /// The clients of a scenario.
 pub(crate) trait Workload {

@@ -30,8 +30,8 @@ fn seeds() -> Range<u64> {
     range.filter(|it| !it.is_empty()).expect("POGO_FAULT_SEEDS must be a range such as 0..10")
 }
 
-fn start(backend: Backend) -> Cluster {
-    Cluster::start(backend, PROGRAM, &[Settings::VOTER; MEMBERS])
+fn start(backend: Backend, flags: &'static [&'static str]) -> Cluster {
+    Cluster::start(backend, PROGRAM, &[Settings { flags, ..Settings::VOTER }; MEMBERS])
 }
 
 /// Returns each kind of fault, with random members and in random order.
@@ -71,12 +71,12 @@ fn plan(backend: Backend, cluster: &Cluster, rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-fn histories_are_linearizable(backend: Backend) {
+fn histories_are_linearizable(backend: Backend, flags: &'static [&'static str]) {
     let carts = by_tier(36, 156);
     for seed in seeds() {
         let mut rng = Rng::new(seed);
         let mut clients = Clients::new(carts, rng.next_u64());
-        let mut cluster = start(backend);
+        let mut cluster = start(backend, flags);
         cluster.record(format!("seed {seed}"));
         carts::run(&mut cluster, &mut clients, |cluster, clients| {
             for fault in plan(backend, cluster, &mut rng) {
@@ -96,27 +96,32 @@ fn histories_are_linearizable(backend: Backend) {
 
 #[test]
 fn entities_are_linearizable_on_gossip() {
-    histories_are_linearizable(Backend::Gossip);
+    histories_are_linearizable(Backend::Gossip, &[]);
 }
 
 #[test]
 fn entities_are_linearizable_on_libp2p() {
-    histories_are_linearizable(Backend::Libp2p);
+    histories_are_linearizable(Backend::Libp2p, &[]);
 }
 
 #[test]
 fn entities_are_linearizable_on_etcd() {
-    histories_are_linearizable(Backend::Etcd);
+    histories_are_linearizable(Backend::Etcd, &[]);
 }
 
 #[test]
 fn entities_are_linearizable_on_redis() {
-    histories_are_linearizable(Backend::Redis);
+    histories_are_linearizable(Backend::Redis, &[]);
 }
 
 #[test]
 fn entities_are_linearizable_on_postgres() {
-    histories_are_linearizable(Backend::Postgres);
+    histories_are_linearizable(Backend::Postgres, &[]);
+}
+
+#[test]
+fn sharded_entities_are_linearizable_on_postgres() {
+    histories_are_linearizable(Backend::Postgres, &["--sharded"]);
 }
 
 /// Shows that the clients, the partition and the checker together expose an outdated instance.
@@ -124,7 +129,7 @@ fn entities_are_linearizable_on_postgres() {
 fn stale_reads_are_reported_as_violations() {
     let mut clients = Clients::new(36, 0);
     clients.read_action = Action::StaleRead;
-    let mut cluster = start(Backend::Redis);
+    let mut cluster = start(Backend::Redis, &[]);
     clients.advance(&cluster, &cluster.all());
     let is_detected = (0..MEMBERS).any(|member| {
         Fault::Isolate(member, Until::Failover).inject(&mut cluster, &mut clients);

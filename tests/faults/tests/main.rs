@@ -12,11 +12,17 @@ mod cluster;
 #[path = "../programs/control.rs"]
 mod control;
 #[cfg(test)]
+mod expulsion;
+#[cfg(test)]
 mod fault;
 #[cfg(test)]
 mod linearizability;
 #[cfg(test)]
 mod roles;
+#[cfg(test)]
+mod rolling_effects;
+#[cfg(test)]
+mod store_keys;
 #[cfg(test)]
 mod tenants;
 #[cfg(test)]

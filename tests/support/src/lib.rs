@@ -36,6 +36,24 @@ pub fn first_seed() -> u64 {
         .map_or(0, |it| it.parse().expect("POGO_FIRST_SEED must be a number"))
 }
 
+/// Returns `count` seeds for a random test, or those of `POGO_SEEDS`, such as `7,100..200`.
+pub fn seeds(count: u64) -> Vec<u64> {
+    // Half of the seeds are fixed, so that an assertion about the whole sample holds for every commit.
+    seeds_or((0..count / 2).chain((count / 2..count).map(|it| first_seed() + it)))
+}
+
+/// Returns the seeds of `POGO_SEEDS`, or else `default`.
+pub fn seeds_or(default: impl Iterator<Item = u64>) -> Vec<u64> {
+    let Ok(text) = env::var("POGO_SEEDS") else { return default.collect() };
+
+    let number = |text: &str| text.parse::<u64>().expect("POGO_SEEDS has the form 7,100..200");
+    let range = |part: &str| match part.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(part)..number(part) + 1,
+    };
+    text.split(',').flat_map(range).collect()
+}
+
 /// Prints a measurement of real time for the latency benchmark, `scripts/test.sh latency`.
 ///
 /// The benchmark runs one test at a time and sets `POGO_LATENCY` to `1`. Other runs do not enforce

@@ -17,7 +17,7 @@ use tokio::{
     runtime::Handle,
     sync::watch,
     task::AbortHandle,
-    time::{MissedTickBehavior, interval},
+    time::{Instant, MissedTickBehavior, interval},
 };
 
 use crate::runtime::on_shared_runtime;
@@ -91,7 +91,7 @@ impl ByteBudget {
     }
 }
 
-/// The proxy's current fault settings, which apply in both directions.
+/// The proxy's current fault settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Gate {
     /// Stalls all traffic. Connections stay open, and new ones are accepted.
@@ -104,6 +104,16 @@ struct Gate {
     silent_before: u64,
     /// Limit in bytes per second for each connection and direction.
     rate_limit: Option<usize>,
+    /// The least time for which bytes from the server are kept back.
+    reply_delay: Duration,
+    /// Stalls only the bytes from the server.
+    are_replies_held: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Requests,
+    Replies,
 }
 
 impl Gate {
@@ -113,6 +123,8 @@ impl Gate {
         closed_before: 0,
         silent_before: 0,
         rate_limit: None,
+        reply_delay: Duration::ZERO,
+        are_replies_held: false,
     };
 
     const fn lets_pass(&self, generation: u64) -> bool {
@@ -258,8 +270,8 @@ async fn connect(
     let fits = |bytes: &[u8]| budget.take(bytes.len());
     // An error closes both directions. EOF closes only one.
     drop(tokio::try_join!(
-        pump(from_client, to_server, gate.clone(), generation, record),
-        pump(from_server, to_client, gate, generation, fits)
+        pump(from_client, to_server, gate.clone(), generation, Direction::Requests, record),
+        pump(from_server, to_client, gate, generation, Direction::Replies, fits)
     ));
     recorder.with(|all| all[index].is_closed = true);
 }
@@ -274,6 +286,7 @@ async fn pump(
     mut to: OwnedWriteHalf,
     mut gate: watch::Receiver<Gate>,
     generation: u64,
+    direction: Direction,
     admit: impl Fn(&[u8]) -> bool,
 ) -> std::io::Result<()> {
     let mut bytes = vec![0; 16 * 1024];
@@ -282,6 +295,16 @@ async fn pump(
     let mut left = 0;
     loop {
         let read = from.read(&mut bytes).await;
+        if direction == Direction::Replies {
+            let due = Instant::now() + gate.borrow().reply_delay;
+            while Instant::now() < due {
+                // The next read must take the whole backlog, or the delays would add up.
+                bytes.resize(1 << 20, 0);
+                ticks.tick().await;
+            }
+            // An error means that the proxy is gone.
+            drop(gate.wait_for(|gate| !gate.are_replies_held).await);
+        }
         if !opens(&mut gate, generation).await {
             return Ok(());
         }
@@ -350,6 +373,20 @@ impl Route {
     /// Limits each connection to `bytes` per second.
     pub fn set_rate_limit(&self, bytes: usize) {
         self.0.iter().for_each(|proxy| proxy.set_rate_limit(bytes));
+    }
+
+    /// Delays the bytes from the servers by one to two times `delay`.
+    pub fn set_reply_delay(&self, delay: Duration) {
+        for proxy in &self.0 {
+            proxy.gate.send_modify(|gate| gate.reply_delay = delay);
+        }
+    }
+
+    /// Stalls or resumes only the bytes from the servers, including delayed ones.
+    pub fn set_replies_held(&self, are_held: bool) {
+        for proxy in &self.0 {
+            proxy.gate.send_modify(|gate| gate.are_replies_held = are_held);
+        }
     }
 
     /// Closes every connection; new ones may be made.

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use pogo::{AllBackends, Backends, Membership, MembershipError};
 use pogo_conformance::free_address;
 use pogo_core::{
-    membership::{Capabilities, Join, Session},
+    membership::{Capabilities, Join, MissingSetting, Session},
     memory::MemoryBackend,
 };
 
@@ -62,8 +62,8 @@ impl Backend {
             Self::Memory(backend) => Arc::new(backend.clone()),
             Self::Gossip(addresses) => {
                 let open = AllBackends::open("gossip://127.0.0.1:0").expect("valid URL");
-                let capabilities = open.membership.capabilities();
-                Arc::new(Loopback { addresses: Arc::clone(addresses), capabilities })
+                let latest = Mutex::new(open.membership);
+                Arc::new(Loopback { addresses: Arc::clone(addresses), latest })
             }
         }
     }
@@ -73,10 +73,15 @@ impl Backend {
 #[derive(Debug)]
 struct Loopback {
     addresses: Arc<Mutex<Vec<String>>>,
-    capabilities: Capabilities,
+    /// The backend of the latest join, or one without seeds before the first.
+    latest: Mutex<Arc<dyn Membership>>,
 }
 
 impl Loopback {
+    fn latest(&self) -> Arc<dyn Membership> {
+        Arc::clone(&self.latest.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Picks a free address and returns it with the comma-separated seeds.
     fn choose(&self) -> (String, String) {
         let address = free_address().expect("a free port").to_string();
@@ -93,13 +98,38 @@ impl Loopback {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods, reason = "a wrapper must forward every method")]
 impl Membership for Loopback {
     fn name(&self) -> &'static str {
         "gossip"
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.capabilities.clone()
+        self.latest().capabilities()
+    }
+
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.latest().accepts_best_effort_claims()
+    }
+
+    fn votes(&self) -> bool {
+        self.latest().votes()
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.latest().waits_for_others()
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.latest().is_join_progressing()
+    }
+
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        self.latest().missing_settings(join).await
+    }
+
+    async fn flush(&self) {
+        self.latest().flush().await;
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
@@ -108,6 +138,9 @@ impl Membership for Loopback {
         let seeds = if seeds.is_empty() { seeds } else { format!("&seeds={seeds}") };
         let url = format!("gossip://{address}?cluster={cluster}{seeds}");
         let backend = AllBackends::open(&url).expect("valid URL");
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) =
+            Arc::clone(&backend.membership);
+
         let joined = backend.membership.join(join).await;
         if joined.is_err() {
             self.give_up(&address);

@@ -1,6 +1,7 @@
 //! An in-process test cluster on `memory://` or loopback gossip that uses only the public API.
 
 mod backend;
+#[path = "../../../pogo-cli/src/lab/demo/crash.rs"]
 mod crash;
 mod events;
 
@@ -30,7 +31,7 @@ use tokio::{runtime, task::spawn_blocking, time::timeout};
 
 use self::{
     backend::Backend,
-    crash::{Connection, CrashableBackend},
+    crash::{Crash, Crashable},
 };
 pub(crate) use self::{
     backend::{On, on_every_backend},
@@ -144,12 +145,10 @@ impl Cluster {
             .enable_all()
             .build()
             .expect("failed to build runtime");
-        let connection = Connection::new(self.backend.membership());
-        let builder = builder
-            .cluster(&self.name)
-            .membership(Arc::new(CrashableBackend(Arc::clone(&connection))));
+        let (backend, crash) = Crashable::new(self.backend.membership());
+        let builder = builder.cluster(&self.name).membership(Arc::new(backend));
         let supervisor = runtime.spawn(started(builder)).await.expect("start panicked");
-        KillableMember { supervisor, connection, runtime: Some(runtime) }
+        KillableMember { supervisor, crash, runtime: Some(runtime) }
     }
 
     /// Starts killable members concurrently and waits until they see each other.
@@ -199,7 +198,7 @@ impl Cluster {
 #[derive(Debug)]
 pub(crate) struct KillableMember {
     supervisor: Supervisor,
-    connection: Arc<Connection>,
+    crash: Crash,
     runtime: Option<runtime::Runtime>,
 }
 
@@ -215,15 +214,14 @@ impl KillableMember {
 
     /// Simulates `kill -9`: drops the children without notifying peers or releasing claims.
     pub(crate) async fn kill(mut self) {
-        let session = self.connection.freeze();
+        self.crash.freeze();
         if let Some(runtime) = self.runtime.take() {
             // Shutting down a runtime blocks, so it must not run on an async worker.
             spawn_blocking(move || runtime.shutdown_timeout(WITHIN))
                 .await
                 .expect("runtime shutdown failed");
         }
-        drop(session);
-        self.connection.cut();
+        self.crash.drop_session();
         timeout(WITHIN, self.supervisor.shutdown()).await.expect("shutdown timed out");
     }
 }

@@ -20,7 +20,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use crate::{etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, wait::eventually};
+use crate::{
+    each_store::{Store, on_each_store},
+    etcd::EtcdServer,
+    postgres::PostgresServer,
+    redis::RedisServer,
+    wait::eventually,
+};
 
 const BACKENDS: [&str; 5] = ["gossip", "postgres", "redis", "libp2p", "etcd"];
 const OPENING: i64 = 1_000;
@@ -208,19 +214,8 @@ async fn snapshots_of_libp2p_under_load_are_exact() {
     restores_elsewhere("libp2p").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_of_etcd_under_load_are_exact() {
-    restores_elsewhere("etcd").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_of_redis_under_load_are_exact() {
-    restores_elsewhere("redis").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_of_postgres_under_load_are_exact() {
-    restores_elsewhere("postgres").await;
+async fn snapshots_under_load_are_exact(store: Store) {
+    restores_elsewhere(store.scheme()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -235,4 +230,9 @@ async fn pg_dump_of_postgres_under_load_restores_the_exact_total() {
         assert_eq!(total(&members[0]).await, OPENING * i64::try_from(count()).unwrap());
         join_all(members.iter().map(Supervisor::shutdown)).await;
     }
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    snapshots_under_load_are_exact,
 }

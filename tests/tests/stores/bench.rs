@@ -5,9 +5,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::{
-    etcd::EtcdServer,
-    postgres::PostgresServer,
-    redis::RedisServer,
+    each_store::{Store, on_each_store},
     support::{output, program},
 };
 
@@ -32,93 +30,69 @@ fn figure(trial: &Value, name: &str) -> f64 {
 }
 
 /// The tests of `pogo-cli` run these scenarios on gossip, and the fault tests kill members on each store.
-mod soak {
-    use super::{EtcdServer, PostgresServer, RedisServer, loses_none};
+async fn no_child_is_lost_or_doubled_in_joins_and_kills(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), "bench", "ttl=5s");
 
-    #[tokio::test]
-    async fn no_child_is_lost_or_doubled_over_postgres_whoever_joins_or_is_killed() {
-        loses_none(&PostgresServer::start().await.url("ttl=5s")).await;
-    }
-
-    #[tokio::test]
-    async fn no_child_is_lost_or_doubled_over_etcd_whoever_joins_or_is_killed() {
-        let server = EtcdServer::start().await;
-        loses_none(&format!("etcd://{}/bench?new=yes", server.endpoint())).await;
-    }
-
-    #[tokio::test]
-    async fn no_child_is_lost_or_doubled_over_redis_whoever_joins_or_is_killed() {
-        let server = RedisServer::start().await;
-        loses_none(&format!("redis://{}/bench?new=yes", server.endpoint())).await;
-    }
-}
-
-async fn loses_none(server: &str) {
     let children = 2_000;
-    let start = trial(server, "start", children).await;
+    let start = trial(&url, "start", children).await;
     assert!(
         figure(&start, "all_visible_ms") > 0.0,
         "a cluster of its own, empty at first: {start}"
     );
-    let join = trial(server, "join", children).await;
+    let join = trial(&url, "join", children).await;
     assert!(
         join["moved"] == join["moved_minimum"] && figure(&join, "moved") > f64::from(children / 5),
         "{join}"
     );
     for scenario in ["failover", "acknowledged"] {
-        let killed = trial(server, scenario, children).await;
+        let killed = trial(&url, scenario, children).await;
         assert!(figure(&killed, "all_running_ms") > 0.0, "{killed}");
     }
 }
 
+async fn rolling_restart_loses_nothing(url: &str) {
+    let trial = trial_with(url, "rolling", by_tier(30, 1_000), &["--state-bytes=200000"]).await;
+
+    assert_eq!((&trial["state_lost"], &trial["calls_failed"]), (&0.into(), &0.into()), "{trial}");
+    assert!(trial["state_bytes"] == 200_000 && figure(&trial, "moves_per_child") >= 1.0, "{trial}");
+}
+
+/// The backends share one test, because each needs the machine to itself.
 #[tokio::test]
 async fn rolling_restart_with_large_states_loses_nothing_on_any_backend() {
-    let etcd = EtcdServer::start().await;
-    let redis = RedisServer::start().await;
-    let urls = [
-        "gossip://127.0.0.1:0?preset=lan".to_owned(),
-        "libp2p://127.0.0.1:0?preset=lan".to_owned(),
-        format!("etcd://{}/bench?new=yes&calls=127.0.0.1:0", etcd.endpoint()),
-        format!("redis://{}/bench?new=yes&calls=127.0.0.1:0", redis.endpoint()),
-    ];
-    for url in urls {
-        let trial =
-            trial_with(&url, "rolling", by_tier(30, 1_000), &["--state-bytes=200000"]).await;
-        assert_eq!(
-            (&trial["state_lost"], &trial["calls_failed"]),
-            (&0.into(), &0.into()),
-            "{trial}"
-        );
-        assert!(
-            trial["state_bytes"] == 200_000 && figure(&trial, "moves_per_child") >= 1.0,
-            "{trial}"
-        );
+    for scheme in ["gossip", "libp2p"] {
+        rolling_restart_loses_nothing(&format!("{scheme}://127.0.0.1:0?preset=lan")).await;
+    }
+
+    for store in Store::ALL {
+        let server = store.start().await;
+        let url = store.url(&server.endpoints(), "bench", "calls=127.0.0.1:0");
+        rolling_restart_loses_nothing(&url).await;
     }
 }
 
-#[tokio::test]
-async fn idle_agents_are_measured_by_their_servers() {
-    let etcd = EtcdServer::start().await;
-    let redis = RedisServer::start().await;
-    let urls = [
-        format!("etcd://{}/bench?new=yes", etcd.endpoint()),
-        format!("redis://{}/bench?new=yes", redis.endpoint()),
-    ];
-    for url in urls {
-        let idle = trial(&url, "idle", 0).await;
-        for name in
-            ["messages_per_s_per_node", "bytes_per_s_per_node", "received_bytes_per_s_per_node"]
-        {
-            assert!(figure(&idle, name) > 0.0, "{idle}");
+async fn idle_agents_are_measured(store: Store) {
+    let server = store.start().await;
+    let idle = trial(&store.url(&server.endpoints(), "bench", ""), "idle", 10).await;
+
+    assert!(figure(&idle, "rss_mb_per_node") > 0.0, "{idle}");
+    for name in ["messages_per_s_per_node", "bytes_per_s_per_node", "received_bytes_per_s_per_node"]
+    {
+        match store {
+            Store::Etcd | Store::Redis => assert!(figure(&idle, name) > 0.0, "{idle}"),
+            // This server does not count its traffic.
+            Store::Postgres => assert!(idle[name].is_null(), "{idle}"),
         }
     }
 }
 
-#[tokio::test]
-async fn idle_agents_on_postgres_are_measured_without_traffic() {
-    let idle = trial(&PostgresServer::start().await.url(""), "idle", 10).await;
-    assert!(
-        figure(&idle, "rss_mb_per_node") > 0.0 && idle["bytes_per_s_per_node"].is_null(),
-        "{idle}"
-    );
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    idle_agents_are_measured,
+}
+
+on_each_store! {
+    etcd: soak, redis: soak, postgres: soak;
+    no_child_is_lost_or_doubled_in_joins_and_kills,
 }

@@ -1,18 +1,18 @@
-//! Tests members whose etcd watch lags behind, or that wait to observe their own writes.
+//! Tests members whose feed lags behind, or that wait to observe their own writes.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::ops::Range;
 
 use futures_util::{StreamExt, future::join_all};
 use pogo_core::{
     membership::{ClaimOutcome, Event, Expect, Membership, PutOutcome},
     record::Key,
 };
-use pogo_membership_etcd::EtcdMembership;
 use tokio::time::timeout;
 
 use crate::{
+    each_store::{Store, StoreServer, on_each_store, open},
     etcd::EtcdServer,
-    members::{Member, WITHIN, config, joining, process},
+    members::{Member, WITHIN, joining, process},
     proxy::Route,
     wait::eventually,
 };
@@ -23,7 +23,7 @@ const BYTES: usize = 1_000;
 /// Size in bytes of about one and a half full watch responses.
 const ONE_AND_A_HALF: u64 = 1_500_000;
 /// A lease TTL that outlasts the disconnection.
-const LONG: Duration = Duration::from_secs(60);
+const LONG_TTL: &str = "ttl=60s";
 
 /// Writes these records, each in a transaction of its own.
 async fn write(member: &Member, numbers: Range<usize>) {
@@ -53,18 +53,17 @@ async fn has_all(member: &Member) {
 }
 
 /// Returns a writer, a member with a long lease, and that member's private route.
-async fn pair(server: &EtcdServer, cluster: &str) -> (Member, Member, Route) {
-    let one = Member::join(&process(&[server.endpoint()]), cluster, "one").await;
+async fn pair(store: Store, server: &dyn StoreServer, cluster: &str) -> (Member, Member, Route) {
+    let one = store.join(&server.endpoints(), cluster, "one").await;
     let route = server.route().await;
-    let store = config(&route.endpoints()).ttl(LONG).expect("valid TTL");
-    let away = Member::join(&Arc::new(EtcdMembership::new(store)), cluster, "away").await;
+    let backend = open(&store.url(&route.endpoints(), cluster, LONG_TTL));
+    let away = Member::join_with(&backend, joining(cluster, "away")).await;
     (one, away, route)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_disconnected_again_while_catching_up_misses_no_changes() {
-    let server = EtcdServer::start().await;
-    let (one, away, route) = pair(&server, "behind").await;
+async fn member_disconnected_again_while_catching_up_misses_no_changes(store: Store) {
+    let server = store.start().await;
+    let (one, away, route) = pair(store, &*server, "behind").await;
 
     route.cut_off();
     route.break_connections();
@@ -78,10 +77,9 @@ async fn member_disconnected_again_while_catching_up_misses_no_changes() {
 }
 
 /// Some etcd versions silently skip events that were compacted before a slow watcher received them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_that_lags_behind_a_compaction_misses_nothing() {
-    let server = EtcdServer::start().await;
-    let (one, slow, route) = pair(&server, "lags").await;
+async fn member_that_lags_behind_a_compaction_misses_nothing(store: Store) {
+    let server = store.start().await;
+    let (one, slow, route) = pair(store, &*server, "lags").await;
 
     // The connection stays open, so the server keeps sending until all buffers are full.
     route.cut_off();
@@ -92,6 +90,7 @@ async fn member_that_lags_behind_a_compaction_misses_nothing() {
     has_all(&slow).await;
 }
 
+/// Only etcd shares its revisions with other applications.
 #[tokio::test]
 async fn initial_sync_completes_after_a_refused_claim_and_an_unrelated_write() {
     let server = EtcdServer::start().await;
@@ -118,4 +117,10 @@ async fn initial_sync_completes_after_a_refused_claim_and_an_unrelated_write() {
         panic!("the session has ended");
     };
     timeout(WITHIN / 3, synced).await.expect("timed out waiting for Synced");
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    member_disconnected_again_while_catching_up_misses_no_changes,
+    member_that_lags_behind_a_compaction_misses_nothing,
 }

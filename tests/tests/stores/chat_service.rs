@@ -1,4 +1,4 @@
-//! Runs the `chat_service` example on gossip, libp2p, etcd and Redis. Only its environment differs.
+//! Runs the `chat_service` example on every backend. Only its environment differs.
 
 use std::{future::ready, process::Command, time::Duration};
 
@@ -12,7 +12,10 @@ use tokio::{
 };
 
 use crate::{
-    etcd::EtcdServer, redis::RedisServer, strict::Process, support::program, wait::eventually,
+    each_store::{Store, on_each_store},
+    strict::Process,
+    support::program,
+    wait::eventually,
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
@@ -148,16 +151,13 @@ async fn runs_on_libp2p() {
     between_peers("libp2p", "bootstrap").await;
 }
 
-#[tokio::test]
-async fn runs_on_etcd() {
-    let server = EtcdServer::start().await;
-    let url = format!("etcd://{}/chat?new=yes&calls=127.0.0.1:0", server.endpoint());
+async fn runs_on_a_store(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), "chat", "calls=127.0.0.1:0");
     survives_a_rolling_restart(&url, &url).await;
 }
 
-#[tokio::test]
-async fn runs_on_redis() {
-    let server = RedisServer::start().await;
-    let url = format!("redis://{}/chat?new=yes&calls=127.0.0.1:0", server.endpoint());
-    survives_a_rolling_restart(&url, &url).await;
+on_each_store! {
+    etcd: default, redis: soak, postgres: default;
+    runs_on_a_store,
 }

@@ -1,15 +1,19 @@
 //! Tests etcd claims that are deleted externally, and children whose exclusivity changes while they
 //! run (R25).
+//!
+//! Only etcd reports an external deletion. The feed of the other stores has only the changes that members make.
 
 use std::num::NonZeroU32;
 
 use pogo::{ChildId, Event, Exclusivity, FencingToken, Status, StopReason, Supervisor};
 
 use crate::{
+    each_store::{Store, StoreServer, on_each_store},
     etcd::EtcdServer,
     members::WITHIN,
     supervisors::{
         Ledger, SCOPE, listen, member, next, owned_by, shows, spec, started, wait_for_members,
+        with_kind,
     },
     wait::eventually,
 };
@@ -21,12 +25,12 @@ fn claims(cluster: &str) -> String {
 }
 
 /// Waits until the claims in the store are those of these children.
-async fn claimed(server: &EtcdServer, cluster: &str, children: &[&ChildId]) {
-    let prefix = claims(cluster);
-    let mut expected: Vec<_> = children.iter().map(|id| format!("{prefix}{id}")).collect();
+async fn claimed(server: &dyn StoreServer, cluster: &str, children: &[&ChildId]) {
+    let mut expected: Vec<_> = children.iter().map(ToString::to_string).collect();
     expected.sort();
     eventually("the claims are those of strict children", WITHIN, || async {
-        let keys = server.keys(&prefix).await;
+        let mut keys = server.claims(cluster).await;
+        keys.sort();
         if keys == expected { Ok(()) } else { Err(keys) }
     })
     .await;
@@ -95,7 +99,7 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
     assert!(runs.windows(2).all(|pair| pair[0].token < pair[1].token), "{runs:#?}");
     let stop_reason: Vec<_> = runs.iter().filter_map(|run| run.stop_reason.clone()).collect();
     assert!(stop_reason.iter().all(|reason| *reason == StopReason::OwnershipLost), "{runs:#?}");
-    claimed(&server, cluster, &[&child]).await;
+    claimed(&*server, cluster, &[&child]).await;
 }
 
 /// The delete event is compacted before the holder can receive it.
@@ -119,17 +123,17 @@ async fn claim_deleted_while_its_holder_is_disconnected_stops_the_child_on_recon
     assert_eq!(stopped_as(&mut events, &child).await, StopReason::OwnershipLost);
     let token = runs_above(&[&ash], &child, token).await;
     assert_eq!(ledger.of(&child).last().expect("a run").token, token);
-    claimed(&server, cluster, &[&child]).await;
+    claimed(&*server, cluster, &[&child]).await;
 }
 
 /// The scope defaults to available mode, and individual children override it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_runs() {
-    let server = EtcdServer::start().await;
+async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_runs(store: Store) {
+    let server = store.start().await;
     let cluster = "modes";
     let ledger = Ledger::default();
-    let endpoints = [server.endpoint()];
-    let [ash, birch, cedar] = NAMES.map(|name| started(member(&endpoints, cluster, name, &ledger)));
+    let endpoints = server.endpoints();
+    let [ash, birch, cedar] =
+        NAMES.map(|name| started(with_kind(store.builder(&endpoints, cluster, name), &ledger)));
     let (ash, birch, cedar) = tokio::join!(ash, birch, cedar);
     let all = [&ash, &birch, &cedar];
     wait_for_members(&all).await;
@@ -151,7 +155,7 @@ async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_run
     for unclaimed in [&quorum, &available, &changing] {
         runs_unclaimed(&all, unclaimed).await;
     }
-    claimed(&server, cluster, &[&strict]).await;
+    claimed(&*server, cluster, &[&strict]).await;
 
     // Switch to strict mode and back twice. The token must increase.
     let mut token = None;
@@ -160,10 +164,10 @@ async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_run
         let changed = cedar.replace_child(spec().exclusivity(Exclusivity::Strict)).await;
         changed.expect("replace failed");
         token = runs_above(&all, &changing, token).await;
-        claimed(&server, cluster, &[&strict, &changing]).await;
+        claimed(&*server, cluster, &[&strict, &changing]).await;
         cedar.replace_child(spec()).await.expect("replace_child failed");
         runs_unclaimed(&all, &changing).await;
-        claimed(&server, cluster, &[&strict]).await;
+        claimed(&*server, cluster, &[&strict]).await;
     }
     ledger.assert_no_overlap_where(|id| *id == changing);
     let runs = ledger.of(&changing);
@@ -177,18 +181,17 @@ async fn only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_run
 
     // No claim outlives its child.
     ash.terminate_child(&strict).await.expect("terminate_child failed");
-    claimed(&server, cluster, &[]).await;
+    claimed(&*server, cluster, &[]).await;
 }
 
 /// The claim must be released even if the child changes member and mode at the same time.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves() {
-    let server = EtcdServer::start().await;
+async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves(store: Store) {
+    let server = store.start().await;
     let cluster = "leaving";
     let ledger = Ledger::default();
-    let endpoints = [server.endpoint()];
-    let [ash, birch] =
-        ["ash", "birch"].map(|name| started(member(&endpoints, cluster, name, &ledger)));
+    let endpoints = server.endpoints();
+    let [ash, birch] = ["ash", "birch"]
+        .map(|name| started(with_kind(store.builder(&endpoints, cluster, name), &ledger)));
     let (ash, birch) = tokio::join!(ash, birch);
     let all = [&ash, &birch];
     wait_for_members(&all).await;
@@ -199,6 +202,12 @@ async fn claim_is_released_if_a_child_changes_mode_while_its_member_leaves() {
     let (changed, ()) = tokio::join!(birch.replace_child(spec(&child)), ash.shutdown());
     changed.expect("replace failed");
     runs_unclaimed(&[&birch], &child).await;
-    claimed(&server, cluster, &[]).await;
+    claimed(&*server, cluster, &[]).await;
     ledger.assert_no_overlap_where(|id| *id == child);
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    only_strict_children_are_claimed_and_a_mode_change_does_not_overlap_runs,
+    claim_is_released_if_a_child_changes_mode_while_its_member_leaves,
 }

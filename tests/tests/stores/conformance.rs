@@ -16,7 +16,7 @@ use pogo_membership_etcd::{EtcdMembership, Tls};
 use tokio::sync::Mutex;
 
 use crate::{
-    conformance_harness::{Kind, SLACK, Server, Store, means},
+    conformance_harness::{Kind, SLACK, Server, Store, calls, means},
     etcd::{Authority, EtcdServer, PASSWORD, Settings, USER},
     members::{WITHIN, config},
     proxy::Route,
@@ -58,6 +58,10 @@ impl Server for EtcdServer {
     async fn start_for(kind: Kind, authority: &Authority) -> Arc<Self> {
         match kind {
             Kind::Shared | Kind::Own => Self::start().await,
+            Kind::Small => {
+                Self::start_with(Settings { quota_bytes: Some(16 << 20), ..Settings::default() })
+                    .await
+            }
             Kind::WithLogin => {
                 let server = Self::start().await;
                 server.enable_login().await;
@@ -80,9 +84,9 @@ impl Server for EtcdServer {
         _: &ClusterName,
         endpoints: &[String],
     ) -> EtcdMembership {
-        let config = config(endpoints);
+        let config = config(endpoints).calls(calls());
         EtcdMembership::new(match kind {
-            Kind::Shared | Kind::Own => config,
+            Kind::Shared | Kind::Own | Kind::Small => config,
             Kind::WithLogin => config.credentials(USER, PASSWORD),
             Kind::Encrypted => {
                 let me = authority.issue("member");
@@ -134,6 +138,15 @@ impl Server for EtcdServer {
         })));
     }
 
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {
+        if is_full {
+            self.fill().await;
+        } else {
+            self.free_space().await;
+        }
+        Ok(())
+    }
+
     async fn intruder(&self) -> Arc<dyn Membership> {
         let config = config(&[self.endpoint()]).credentials(USER, "wrong");
         Arc::new(EtcdMembership::new(config))
@@ -144,4 +157,12 @@ impl Server for EtcdServer {
     }
 }
 
-conformance_tests! { Etcd, skips: [backend_without_claims_says_so] }
+conformance_tests! {
+    Etcd,
+    skips: [
+        backend_without_claims_says_so,
+        only_a_majority_serves_quorum_requests,
+        quorum_of_one_reads_the_local_replica,
+        contacts_advance_only_while_peers_respond,
+    ],
+}

@@ -16,6 +16,7 @@ use pogo_core::{
     id::{ClusterName, MemberName},
     membership::{Capabilities, Membership},
 };
+use pogo_membership_redis::CallsConfig;
 use tokio::sync::OnceCell;
 
 use crate::{etcd::Authority, proxy::Route};
@@ -32,6 +33,8 @@ pub(crate) enum Kind {
     /// A dedicated server that requires authentication.
     WithLogin,
     Encrypted,
+    /// A dedicated server with little space.
+    Small,
 }
 
 /// Administration and fault injection for a store server.
@@ -71,6 +74,9 @@ pub(crate) trait Server: Send + Sync + Sized + 'static {
     /// `routes`.
     async fn discard_unread_changes(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>);
 
+    /// Exhausts or frees the space of a [`Kind::Small`] server.
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError>;
+
     /// Returns a backend with a wrong password.
     async fn intruder(&self) -> Arc<dyn Membership>;
 
@@ -105,8 +111,18 @@ pub(crate) fn means() -> BTreeSet<Means> {
         Means::Intruder,
         Means::OtherWire,
         Means::Measure,
+        Means::DelayReplies,
+        Means::DropReplies,
+        Means::Fill,
+        Means::Calls,
     ]
     .into()
+}
+
+/// Returns the settings for calls on a free loopback port.
+/// Members do not expel each other, because some cases need a dropped session to keep its lease.
+pub(crate) fn calls() -> CallsConfig {
+    CallsConfig::new(([127, 0, 0, 1], 0).into(), None).expect("loopback needs no key").expel(false)
 }
 
 impl Kind {
@@ -120,8 +136,18 @@ impl Kind {
         if case.needs.contains(&Need::Means(Means::Intruder)) {
             return Self::WithLogin;
         }
+        if case.needs.contains(&Need::Means(Means::Fill)) {
+            return Self::Small;
+        }
         let is_harmless = |need: &Need| match need {
-            Need::Means(means) => matches!(means, Means::CutOff | Means::OtherWire),
+            Need::Means(means) => matches!(
+                means,
+                Means::CutOff
+                    | Means::OtherWire
+                    | Means::DelayReplies
+                    | Means::DropReplies
+                    | Means::Calls
+            ),
             _ => true,
         };
         if case.needs.iter().all(is_harmless) { Self::Shared } else { Self::Own }
@@ -202,6 +228,35 @@ impl<S: Server> Cluster for Store<S> {
             route.reconnect();
         }
         Ok(())
+    }
+
+    async fn delay_replies(
+        &self,
+        member: &MemberName,
+        delay: Duration,
+    ) -> Result<(), HarnessError> {
+        for route in self.routes(member) {
+            route.set_reply_delay(delay);
+        }
+        Ok(())
+    }
+
+    async fn drop_replies(
+        &self,
+        member: &MemberName,
+        is_dropping: bool,
+    ) -> Result<(), HarnessError> {
+        for route in self.routes(member) {
+            if !is_dropping {
+                route.break_connections();
+            }
+            route.set_replies_held(is_dropping);
+        }
+        Ok(())
+    }
+
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {
+        self.server().await.set_full(is_full).await
     }
 
     async fn set_outage(&self, outage: bool) -> Result<(), HarnessError> {

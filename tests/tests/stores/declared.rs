@@ -1,18 +1,16 @@
-//! Deploys of declared children on etcd and Redis.
+//! Deploys of declared children on each store.
 
 #[path = "../declared/deploy.rs"]
 mod deploy;
 
-use crate::{etcd::EtcdServer, redis::RedisServer};
+use crate::each_store::{Store, on_each_store};
 
-#[tokio::test(flavor = "multi_thread")]
-async fn update_and_rollback_on_etcd() {
-    let server = EtcdServer::start().await;
-    deploy::update_and_rollback(|| format!("etcd://{}/shop?new=yes", server.endpoint())).await;
+async fn update_and_rollback(store: Store) {
+    let server = store.start().await;
+    deploy::update_and_rollback(|| store.url(&server.endpoints(), "shop", "")).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn update_and_rollback_on_redis() {
-    let server = RedisServer::start().await;
-    deploy::update_and_rollback(|| format!("redis://{}/shop?new=yes", server.endpoint())).await;
+on_each_store! {
+    etcd: default, redis: soak, postgres: default;
+    update_and_rollback,
 }

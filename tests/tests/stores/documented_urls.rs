@@ -7,12 +7,15 @@ use pogo_conformance::free_address;
 use rustix::process::Signal;
 
 use crate::{
-    etcd::EtcdServer, postgres::PostgresServer, redis::RedisServer, strict::Process,
-    support::program, wait::eventually,
+    each_store::{Store, on_each_store},
+    strict::Process,
+    support::program,
+    wait::eventually,
 };
 
 const WITHIN: Duration = Duration::from_secs(60);
 const README: &str = include_str!("../../../README.md");
+const CRATE_README: &str = include_str!("../../../pogo/README.md");
 const BACKENDS: &str = include_str!("../../../docs/backends/choosing.md");
 
 /// Replaces the members' addresses in `page` with free ones.
@@ -22,10 +25,10 @@ fn with_free_ports(page: &str) -> String {
     })
 }
 
-fn readme_urls() -> [String; 2] {
-    let page = with_free_ports(README);
+fn urls_in<const N: usize>(readme: &str) -> [String; N] {
+    let page = with_free_ports(readme);
     let urls = page.lines().filter_map(|it| it.strip_prefix("cargo run -- '")?.strip_suffix('\''));
-    urls.map(str::to_owned).collect::<Vec<_>>().try_into().expect("two commands")
+    urls.map(str::to_owned).collect::<Vec<_>>().try_into().expect("one command for each member")
 }
 
 async fn prints(process: &Process, text: &str) {
@@ -42,7 +45,18 @@ async fn succeeds(process: &mut Process) {
     assert!(exit.success(), "{exit}: {:#?}", process.since(None));
 }
 
-/// Returns how often the README's example has started and stopped the monitor of each service.
+#[tokio::test]
+async fn readme_singleton_starts_with_the_documented_urls() {
+    let members = urls_in::<3>(README).map(|url| Process::start("singleton", &[&url]));
+
+    eventually("a member runs the singleton", WITHIN, || {
+        let line = members.iter().find_map(|it| it.last("relaying outbox"));
+        ready(line.ok_or_else(|| members.each_ref().map(|it| it.since(None))))
+    })
+    .await;
+}
+
+/// Returns how often `quick_start` has started and stopped the monitor of each service.
 fn monitors(member: &Process) -> [(usize, usize); 3] {
     let lines = member.since(None);
     let count = |start: String| lines.iter().filter(|(_, it)| it.starts_with(&start)).count();
@@ -59,7 +73,7 @@ async fn has_monitored(member: &Process, expected: [(usize, usize); 3]) {
 
 #[tokio::test]
 async fn readme_example_monitors_each_service_once_and_drains_on_either_signal() {
-    let [first, second] = readme_urls();
+    let [first, second] = urls_in(CRATE_README);
     let mut a = Process::start("quick_start", &[&first]);
     has_monitored(&a, [(1, 0); 3]).await;
 
@@ -78,7 +92,7 @@ async fn readme_example_monitors_each_service_once_and_drains_on_either_signal()
 
 #[tokio::test]
 async fn readme_example_exits_after_an_operator_has_drained_it() {
-    let [first, second] = readme_urls();
+    let [first, second] = urls_in(CRATE_README);
     let mut a = Process::start("quick_start", &[&first]);
     has_monitored(&a, [(1, 0); 3]).await;
     let operator = Supervisor::builder("shop").backend(second).client().start().await.unwrap();
@@ -89,7 +103,7 @@ async fn readme_example_exits_after_an_operator_has_drained_it() {
 
 #[tokio::test]
 async fn readme_example_prints_the_remedy_for_a_taken_port_or_name() {
-    let [first, second] = readme_urls();
+    let [first, second] = urls_in(CRATE_README);
     let a = Process::start("quick_start", &[&first]);
     prints(&a, "monitoring billing on a").await;
     for (url, remedy) in [
@@ -104,7 +118,7 @@ async fn readme_example_prints_the_remedy_for_a_taken_port_or_name() {
 
 #[tokio::test]
 async fn readme_example_logs_that_it_waits_for_a_seed_or_a_store() {
-    let [_, second] = readme_urls();
+    let [_, second] = urls_in(CRATE_README);
     prints(&Process::start("quick_start", &[&second]), "start another member").await;
     let store = format!("etcd://{}", free_address().unwrap());
     prints(&Process::start("quick_start", &[&store]), "is etcd running there").await;
@@ -157,21 +171,19 @@ async fn counter_runs_on_libp2p() {
     counter_survives_a_stop(&with_free_ports(BACKENDS), "libp2p").await;
 }
 
-#[tokio::test]
-async fn counter_runs_on_etcd() {
-    let server = EtcdServer::start().await;
-    counter_survives_a_stop(&BACKENDS.replace("127.0.0.1:2379", &server.endpoint()), "etcd").await;
+async fn counter_runs_on_a_store(store: Store) {
+    let server = store.start().await;
+    let [endpoint] = server.endpoints();
+    let documented = match store {
+        Store::Etcd => "127.0.0.1:2379",
+        Store::Redis => "127.0.0.1:6379",
+        Store::Postgres => "127.0.0.1:5432",
+    };
+
+    counter_survives_a_stop(&BACKENDS.replace(documented, &endpoint), store.scheme()).await;
 }
 
-#[tokio::test]
-async fn counter_runs_on_redis() {
-    let server = RedisServer::start().await;
-    counter_survives_a_stop(&BACKENDS.replace("127.0.0.1:6379", &server.endpoint()), "redis").await;
-}
-
-#[tokio::test]
-async fn counter_runs_on_postgres() {
-    let server = PostgresServer::start().await;
-    counter_survives_a_stop(&BACKENDS.replace("127.0.0.1:5432", &server.endpoint()), "postgres")
-        .await;
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    counter_runs_on_a_store,
 }

@@ -9,10 +9,9 @@ use pogo_core::{
 };
 
 use crate::{
-    etcd::EtcdServer,
-    members::{Member, WITHIN, process},
-    postgres::{self, PostgresServer},
-    redis::{self, RedisServer},
+    each_store::{Store, on_each_store},
+    members::{Member, WITHIN},
+    redis::RedisServer,
     state_summaries::checkpoints_of,
 };
 
@@ -26,7 +25,7 @@ fn states(count: usize) -> Vec<String> {
     (0..count).map(|it| format!("state/{it}")).collect()
 }
 
-async fn store(member: &Member, keys: Vec<String>, hlc: u64, bytes: usize) -> Records {
+async fn write(member: &Member, keys: Vec<String>, hlc: u64, bytes: usize) -> Records {
     let mut puts = checkpoints_of(bytes, member, keys.into_iter());
     for put in &mut puts {
         put.record.stamp.version.hlc = hlc;
@@ -79,74 +78,61 @@ impl Dump {
 
 /// Changes, creates and deletes records during a dump. Returns the records before and after that, and those of the dump.
 async fn dump_during_changes(member: &Member) -> [Records; 3] {
-    let before = store(member, states(STATES), 1, 100).await;
+    let before = write(member, states(STATES), 1, 100).await;
     let dump = Dump::begin(member).await;
-    let mut after = store(member, states(STATES + 50), 2, 100).await;
+    let mut after = write(member, states(STATES + 50), 2, 100).await;
     let deleted = dump.records.keys().take(5);
     let deleted = deleted.map(|key| (key.clone(), after.remove(key).unwrap().stamp)).collect();
     member.records.collect(deleted).await.unwrap();
     [before, after, dump.finish(member).await.unwrap().records]
 }
 
-#[tokio::test]
-async fn etcd_returns_the_records_of_the_first_revision() {
-    let server = EtcdServer::start().await;
-    let member = Member::join(&process(&[server.endpoint()]), CLUSTER, "ash").await;
-    let [before, _, dumped] = dump_during_changes(&member).await;
-    assert!(dumped == before);
+async fn dump_has_the_records_of_one_instant_or_fails(store: Store) {
+    let server = store.start().await;
+    let member = store.join(&server.endpoints(), CLUSTER, "ash").await;
+
+    // etcd reads at the revision of the first page. The others catch up with their log in the last one.
+    let [before, after, dumped] = dump_during_changes(&member).await;
+    let (expected, cause) = match store {
+        Store::Etcd => (before, "compacted"),
+        Store::Redis | Store::Postgres => (after, "trimmed"),
+    };
+    assert!(dumped == expected);
 
     let dump = Dump::begin(&member).await;
-    store(&member, states(1), 3, 100).await;
+    for hlc in [3, 4] {
+        write(&member, states(1), hlc, 100).await;
+    }
     server.compact().await;
-    assert!(dump.finish(&member).await.err().unwrap().contains("compacted"));
+    let error = dump.finish(&member).await.err().unwrap();
+    assert!(error.contains(cause), "{error}");
 }
 
+/// The other stores always keep their newest change.
 #[tokio::test]
-async fn redis_returns_the_records_of_the_last_page() {
+async fn dump_fails_if_the_log_of_redis_is_emptied() {
     let server = RedisServer::start().await;
-    let member = Member::join(&redis::process(&[server.endpoint()]), CLUSTER, "ash").await;
-    let [_, after, dumped] = dump_during_changes(&member).await;
-    assert!(dumped == after);
+    let member = Store::Redis.join(&[server.endpoint()], CLUSTER, "ash").await;
+    write(&member, states(STATES), 1, 100).await;
 
     let dump = Dump::begin(&member).await;
-    store(&member, states(1), 3, 100).await;
+    write(&member, states(1), 2, 100).await;
     let log = server.keys("*:log").await.remove(0);
     server.admin(&["XTRIM", &log, "MAXLEN", "0"]).await;
     assert!(dump.finish(&member).await.err().unwrap().contains("trimmed"));
 }
 
-#[tokio::test]
-async fn redis_rereads_a_bounded_number_of_bytes_per_script() {
-    let server = RedisServer::start().await;
-    let member = Member::join(&redis::process(&[server.endpoint()]), CLUSTER, "ash").await;
-    rereads_are_bounded(&member).await;
-}
+async fn rereads_are_bounded(store: Store) {
+    let server = store.start().await;
+    let member = store.join(&server.endpoints(), CLUSTER, "ash").await;
 
-#[tokio::test]
-async fn postgres_returns_the_records_of_the_last_page_in_bounded_replies() {
-    let server = PostgresServer::start().await;
-    let backend = postgres::backend(&server.url(""));
-    rereads_are_bounded(&Member::join(&backend, "bounded", "ash").await).await;
-    let member = Member::join(&backend, CLUSTER, "ash").await;
-    let [_, after, dumped] = dump_during_changes(&member).await;
-    assert!(dumped == after);
-
+    let mut expected = write(&member, states(STATES), 1, 100).await;
     let dump = Dump::begin(&member).await;
-    for hlc in [3, 4] {
-        store(&member, states(1), hlc, 100).await;
-    }
-    server.trim_log().await;
-    assert!(dump.finish(&member).await.err().unwrap().contains("trimmed"));
-}
-
-async fn rereads_are_bounded(member: &Member) {
-    let mut expected = store(member, states(STATES), 1, 100).await;
-    let dump = Dump::begin(member).await;
     // The scan has passed these records, and one entry of the log names them all.
     let scanned: Vec<_> = dump.records.keys().take(20).map(Key::to_string).collect();
-    store(member, scanned.clone(), 2, 100).await;
-    expected.extend(store(member, scanned, 3, 500_000).await);
-    let dump = dump.finish(member).await.unwrap();
+    write(&member, scanned.clone(), 2, 100).await;
+    expected.extend(write(&member, scanned, 3, 500_000).await);
+    let dump = dump.finish(&member).await.unwrap();
     assert!(dump.records == expected);
     assert!(dump.most_bytes < 5_000_000, "{}", dump.most_bytes);
 }
@@ -159,10 +145,9 @@ async fn keep_much((): (), cx: ChildContext<String>) -> Exit {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_download_outlasts_the_history_of_the_store() {
-    let server = RedisServer::start().await;
-    let url = format!("redis://{}/{CLUSTER}?new=yes", server.endpoint());
+async fn slow_download_outlasts_the_history_of_the_store(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), CLUSTER, "");
     let builder = Supervisor::builder("test").backend(&url).kind_fn("k", keep_much);
     let member = builder.start().await.unwrap();
     // These states exceed what a save keeps in memory, even without its last page.
@@ -185,4 +170,21 @@ async fn slow_download_outlasts_the_history_of_the_store() {
         let state = snapshot.saved_child(id).unwrap().saved_state().unwrap();
         assert!(state.len() > 500_000 && state[1..].starts_with(id.as_str().as_bytes()));
     }
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    dump_has_the_records_of_one_instant_or_fails,
+}
+
+on_each_store! {
+    etcd: "it reads one revision, and so reads nothing twice",
+    redis: default,
+    postgres: default;
+    rereads_are_bounded,
+}
+
+on_each_store! {
+    etcd: soak, redis: default, postgres: soak;
+    slow_download_outlasts_the_history_of_the_store,
 }

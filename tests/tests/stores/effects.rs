@@ -1,4 +1,4 @@
-//! A rolling restart under slow effects repeats none, on gossip, libp2p, etcd and Redis.
+//! A rolling restart under slow effects repeats none, on every backend.
 
 use std::{
     collections::BTreeSet,
@@ -18,7 +18,10 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::wait::eventually;
+use crate::{
+    each_store::{Store, on_each_store},
+    wait::eventually,
+};
 
 const ORDERS: usize = 30;
 const EFFECT_TIME: Duration = Duration::from_secs(4);
@@ -102,15 +105,15 @@ async fn between_peers(scheme: &str, seeds: &str) {
     .await;
 }
 
-async fn on_store(scheme: &str, endpoint: &str) {
-    let url = |_| format!("{scheme}://{endpoint}/shop?new=yes&calls=127.0.0.1:0");
+async fn rolling_restart_repeats_no_effect_on_a_store(store: Store) {
+    let server = store.start().await;
+    let url = |_| store.url(&server.endpoints(), "shop", "calls=127.0.0.1:0");
     rolling_restart_repeats_no_effect(url).await;
 }
 
 /// The default tier has this test on the simulated backends, in `pogo-entity`.
 mod soak {
-    use super::{between_peers, on_store};
-    use crate::{etcd::EtcdServer, redis::RedisServer};
+    use super::between_peers;
 
     #[tokio::test]
     async fn rolling_restart_repeats_no_effect_on_gossip() {
@@ -121,16 +124,9 @@ mod soak {
     async fn rolling_restart_repeats_no_effect_on_libp2p() {
         between_peers("libp2p", "bootstrap").await;
     }
+}
 
-    #[tokio::test]
-    async fn rolling_restart_repeats_no_effect_on_etcd() {
-        let server = EtcdServer::start().await;
-        on_store("etcd", &server.endpoint()).await;
-    }
-
-    #[tokio::test]
-    async fn rolling_restart_repeats_no_effect_on_redis() {
-        let server = RedisServer::start().await;
-        on_store("redis", &server.endpoint()).await;
-    }
+on_each_store! {
+    etcd: soak, redis: soak, postgres: soak;
+    rolling_restart_repeats_no_effect_on_a_store,
 }

@@ -1,7 +1,7 @@
-//! Wallets under load go through a rolling restart and a kill of each member, on gossip, libp2p, etcd and Redis.
+//! Wallets under load go through a rolling restart and a kill of each member, on every backend.
 
 #[path = "../../programs/wallet_member/wallet.rs"]
-mod wallet;
+pub(crate) mod wallet;
 
 use std::{
     future::ready,
@@ -24,7 +24,11 @@ use tokio::{
 };
 
 use self::wallet::Wallet;
-use crate::{etcd::EtcdServer, redis::RedisServer, strict::Process, wait::eventually};
+use crate::{
+    each_store::{Store, on_each_store},
+    strict::Process,
+    wait::eventually,
+};
 
 const WALLETS: usize = 40;
 const WITHIN: Duration = Duration::from_secs(90);
@@ -125,20 +129,15 @@ async fn between_peers(scheme: &str, seeds: &str) {
     deposits_and_alarms_count_once(&format!("{scheme}://{seed}?preset=lan"), &members).await;
 }
 
-async fn on_store(scheme: &str, endpoint: &str) {
-    let url = format!("{scheme}://{endpoint}/bank?new=yes&ttl=3s&calls=127.0.0.1:0");
+async fn wallets_survive_restarts_and_kills(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), "bank", "ttl=3s&calls=127.0.0.1:0");
     deposits_and_alarms_count_once(&url, &url).await;
-}
-
-#[tokio::test]
-async fn wallets_survive_restarts_and_kills_on_etcd() {
-    let server = EtcdServer::start().await;
-    on_store("etcd", &server.endpoint()).await;
 }
 
 /// The fault tests restart and kill members on these backends too.
 mod soak {
-    use super::{RedisServer, between_peers, on_store};
+    use super::between_peers;
 
     #[tokio::test]
     async fn wallets_survive_restarts_and_kills_on_gossip() {
@@ -149,10 +148,9 @@ mod soak {
     async fn wallets_survive_restarts_and_kills_on_libp2p() {
         between_peers("libp2p", "bootstrap").await;
     }
+}
 
-    #[tokio::test]
-    async fn wallets_survive_restarts_and_kills_on_redis() {
-        let server = RedisServer::start().await;
-        on_store("redis", &server.endpoint()).await;
-    }
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    wallets_survive_restarts_and_kills,
 }

@@ -1,39 +1,66 @@
 //! Tests a store whose fencing token epoch is unknown (R18).
 
-use std::sync::Arc;
-
-use pogo_core::{id::ClusterName, membership::ClaimOutcome, record::Key};
-use pogo_membership_etcd::{Epoch, EpochError, EtcdConfig, EtcdMembership};
+use pogo_core::{membership::ClaimOutcome, record::Key, store::EpochError};
 
 use crate::{
-    etcd::EtcdServer,
-    members::{Member, TTL, WITHIN},
+    each_store::{Store, on_each_store, open, short_ttl},
+    members::{Member, WITHIN, joining},
     wait::eventually,
 };
 
-#[tokio::test]
-async fn claims_wait_until_an_operator_sets_an_unknown_epoch() {
-    let server = EtcdServer::start().await;
-    let config = EtcdConfig::new([server.endpoint()]).expect("valid endpoints");
-    let config = config.ttl(TTL).expect("valid TTL");
-    let cluster = ClusterName::new("unknown").expect("valid name");
-    let store = Arc::new(EtcdMembership::new(config.clone()));
-    let member = Member::join(&store, "unknown", "ash").await;
-    let claims = member.claims.as_ref().expect("etcd has claims");
+/// Calls a function of the store's `Epoch`. These types share no trait.
+macro_rules! call_epoch {
+    ($store:ident, $url:ident, $function:ident $(, $argument:ident)?) => {
+        match $store {
+            Store::Etcd => {
+                let (config, cluster) = pogo::etcd::EtcdConfig::from_url($url).unwrap();
+                Box::pin(pogo::etcd::Epoch::$function(&config, &cluster $(, $argument)?)).await
+            }
+            Store::Redis => {
+                let (config, cluster) = pogo::redis::RedisConfig::from_url($url).unwrap();
+                Box::pin(pogo::redis::Epoch::$function(&config, &cluster $(, $argument)?)).await
+            }
+            Store::Postgres => {
+                let (config, cluster) = pogo::postgres::PostgresConfig::from_url($url).unwrap();
+                Box::pin(pogo::postgres::Epoch::$function(&config, &cluster $(, $argument)?)).await
+            }
+        }
+    };
+}
+
+async fn read_epoch(store: Store, url: &str) -> Option<u64> {
+    call_epoch!(store, url, read).expect("read failed")
+}
+
+pub(crate) async fn bump_epoch(
+    store: Store,
+    url: &str,
+    to: Option<u64>,
+) -> Result<u64, EpochError> {
+    call_epoch!(store, url, bump, to)
+}
+
+async fn claims_wait_until_an_operator_sets_an_unknown_epoch(store: Store) {
+    let server = store.start().await;
+    // The first cluster on PostgreSQL creates the schema.
+    store.join(&server.endpoints(), "another", "ash").await;
+
+    let url = store.url(&server.endpoints(), "unknown", &short_ttl()).replace("new=yes&", "");
+    let member = Member::join_with(&open(&url), joining("unknown", "ash")).await;
+    let claims = member.claims.as_ref().expect("the store has claims");
     let key = Key::new("claim");
     let refused =
         claims.acquire(std::slice::from_ref(&key)).await.expect_err("claims should need an epoch");
     assert!(refused.is_retryable() && refused.to_string().contains("pogo epoch"), "{refused}");
 
-    assert_eq!(Epoch::read(&config, &cluster).await.expect("read failed"), None);
-    let unsaid = Epoch::bump(&config, &cluster, None)
-        .await
-        .expect_err("an unknown epoch needs an explicit value");
+    assert_eq!(read_epoch(store, &url).await, None);
+    let unsaid =
+        bump_epoch(store, &url, None).await.expect_err("an unknown epoch needs an explicit value");
     assert!(matches!(unsaid, EpochError::Unknown), "{unsaid}");
-    assert_eq!(Epoch::bump(&config, &cluster, Some(7)).await.expect("epoch bump failed"), 7);
+    assert_eq!(bump_epoch(store, &url, Some(7)).await.expect("epoch bump failed"), 7);
 
     let member = member.back().await;
-    let claims = member.claims.as_ref().expect("etcd has claims");
+    let claims = member.claims.as_ref().expect("the store has claims");
     let token = eventually("a claim is held, one lease time later", WITHIN, || async {
         match claims.acquire(std::slice::from_ref(&key)).await.as_deref() {
             Ok([ClaimOutcome::Held { token }]) => Ok(*token),
@@ -42,10 +69,14 @@ async fn claims_wait_until_an_operator_sets_an_unknown_epoch() {
     })
     .await;
     assert_eq!(token.get() >> 48, 7);
-    let lower = Epoch::bump(&config, &cluster, Some(3))
-        .await
-        .expect_err("a lower epoch should be rejected");
+    let lower =
+        bump_epoch(store, &url, Some(3)).await.expect_err("a lower epoch should be rejected");
     assert!(matches!(lower, EpochError::NotHigher { there: 7 }), "{lower}");
-    assert_eq!(Epoch::bump(&config, &cluster, None).await.expect("epoch bump failed"), 8);
-    assert_eq!(Epoch::read(&config, &cluster).await.expect("read failed"), Some(8));
+    assert_eq!(bump_epoch(store, &url, None).await.expect("epoch bump failed"), 8);
+    assert_eq!(read_epoch(store, &url).await, Some(8));
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: default;
+    claims_wait_until_an_operator_sets_an_unknown_epoch,
 }

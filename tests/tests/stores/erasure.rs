@@ -1,4 +1,6 @@
 //! An overwritten record leaves the history of a quiet store.
+//!
+//! Each store has its own mechanism for that. The test for PostgreSQL is in `postgres::tables`.
 
 use std::sync::Arc;
 

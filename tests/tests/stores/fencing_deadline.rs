@@ -19,12 +19,12 @@ use rustix::{
 };
 
 use crate::{
-    etcd::EtcdServer,
+    each_store::{Store, StoreServer, on_each_store, short_ttl},
     members::{TTL, WITHIN},
     proxy::Route,
     strict::{Process, token},
     supervisors::{
-        KIND, Ledger, bare, listen, member, next, owned_by, shows, spec, started, wait_for_members,
+        KIND, Ledger, listen, next, owned_by, shows, spec, started, wait_for_members, with_kind,
     },
     wait::{eventually, throughout},
 };
@@ -43,18 +43,17 @@ struct Pair {
 }
 
 impl Pair {
-    async fn over(server: &EtcdServer, cluster: &str) -> Self {
+    async fn over(store: Store, server: &dyn StoreServer, cluster: &str) -> Self {
         let [child] = owned_by("ash", &NAMES);
         let route = server.route().await;
-        let [endpoint] = route.endpoints().try_into().expect("one server");
-        let url = format!("etcd://{endpoint}/{cluster}?new=yes&ttl={}s", TTL.as_secs());
+        let url = store.url(&route.endpoints(), cluster, &short_ttl());
         let ash = Process::start("blocking_member", &[&url, "ash", child.as_str()]);
         let (_, line) = eventually("its child runs", WITHIN, || async {
             ash.last("runs with token").ok_or_else(|| ash.since(None))
         })
         .await;
         let ledger = Ledger::default();
-        let birch = member(&[server.endpoint()], cluster, "birch", &ledger);
+        let birch = with_kind(store.builder(&server.endpoints(), cluster, "birch"), &ledger);
         let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
         let runs = |status: &Status| *status == Status::Running;
         shows(&birch, &child, "the child runs on ash", |it| runs(&it.status)).await;
@@ -108,19 +107,17 @@ fn last_act(process: &Process) -> Duration {
     Duration::from_nanos(acts.max().expect("no action recorded"))
 }
 
-#[tokio::test]
-async fn isolated_process_aborts_before_its_blocked_child_is_taken_over() {
-    let server = EtcdServer::start().await;
-    let mut pair = Pair::over(&server, "cut-off").await;
+async fn isolated_process_aborts_before_its_blocked_child_is_taken_over(store: Store) {
+    let server = store.start().await;
+    let mut pair = Pair::over(store, &*server, "cut-off").await;
     pair.route.cut_off();
     pair.ends_itself().await;
     pair.is_taken_over().await;
 }
 
-#[tokio::test]
-async fn process_aborts_if_the_store_is_paused_while_its_child_blocks() {
-    let server = EtcdServer::start().await;
-    let mut pair = Pair::over(&server, "frozen").await;
+async fn process_aborts_if_the_store_is_paused_while_its_child_blocks(store: Store) {
+    let server = store.start().await;
+    let mut pair = Pair::over(store, &*server, "frozen").await;
     server.pause().await;
     pair.ends_itself().await;
     server.unpause().await;
@@ -128,10 +125,9 @@ async fn process_aborts_if_the_store_is_paused_while_its_child_blocks() {
 }
 
 /// The deadline must still be enforced for a child that is already marked as stuck.
-#[tokio::test]
-async fn process_aborts_if_its_child_was_stuck_before_the_deadline() {
-    let server = EtcdServer::start().await;
-    let mut pair = Pair::over(&server, "stuck").await;
+async fn process_aborts_if_its_child_was_stuck_before_the_deadline(store: Store) {
+    let server = store.start().await;
+    let mut pair = Pair::over(store, &*server, "stuck").await;
     let other = spec(&pair.child).restart(pogo::Restart::Transient);
     pair.birch.replace_child(other).await.expect("replace_child failed");
     let stuck = |status: &Status| *status == Status::Stuck;
@@ -148,10 +144,9 @@ async fn process_aborts_if_its_child_was_stuck_before_the_deadline() {
 }
 
 /// The deadline must still be enforced after the supervisor has shut down.
-#[tokio::test]
-async fn process_aborts_if_its_child_still_blocks_after_shutdown() {
-    let server = EtcdServer::start().await;
-    let mut pair = Pair::over(&server, "shut-down").await;
+async fn process_aborts_if_its_child_still_blocks_after_shutdown(store: Store) {
+    let server = store.start().await;
+    let mut pair = Pair::over(store, &*server, "shut-down").await;
     pair.ash.signal(Signal::TERM);
     eventually("ash is shut down", WITHIN, || async {
         pair.ash.last("is shut down").ok_or_else(|| pair.ash.since(None))
@@ -162,11 +157,11 @@ async fn process_aborts_if_its_child_still_blocks_after_shutdown() {
 }
 
 /// Returns a builder whose strict child blocks its thread until the returned sender is dropped.
-fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mpsc::Sender<()>) {
+fn blocking(builder: pogo::Builder, ledger: &Ledger) -> (pogo::Builder, mpsc::Sender<()>) {
     let (let_go, held) = mpsc::channel::<()>();
     let held = Arc::new(Mutex::new(held));
     let ledger = ledger.clone();
-    let builder = bare(&route.endpoints(), cluster, "ash").exclusivity(Exclusivity::Strict);
+    let builder = builder.exclusivity(Exclusivity::Strict);
     let builder = builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let held = Arc::clone(&held);
         let ledger = ledger.clone();
@@ -184,7 +179,7 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
 
 /// Disconnects a member from the store. Asserts that it reports the outage, asks its child to stop,
 /// and lists the child as stuck.
-async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId) {
+async fn is_stuck_once_cut_off(store: Store, ash: &Supervisor, route: &Route, child: &ChildId) {
     let mut events = listen(ash).await;
     route.cut_off();
     let mut is_away = false;
@@ -197,6 +192,16 @@ async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId)
             _ => {}
         }
     };
+
+    // The request timeout of PostgreSQL does not shrink with the lease, and exceeds this one.
+    if store == Store::Postgres && !is_away {
+        is_away = next(&mut events, "the health changes", |event| match event {
+            Event::Health { health } => Some(*health != Health::Healthy),
+            _ => None,
+        })
+        .await;
+    }
+
     assert!(is_away, "the store outage should be reported");
     assert_eq!(stop_reason, Some(StopReason::OwnershipLost));
     assert_eq!(ash.lookup(child).await.expect("lookup failed"), Some(stuck.clone()));
@@ -204,24 +209,25 @@ async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId)
     assert_eq!(listed, [stuck]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_member() {
-    let server = EtcdServer::start().await;
+async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_member(
+    store: Store,
+) {
+    let server = store.start().await;
     let cluster = "goes-on";
     let [child] = owned_by("ash", &NAMES);
     let route = server.route().await;
     let here = Ledger::default();
-    let (builder, let_go) = blocking(&route, cluster, &here);
+    let (builder, let_go) = blocking(store.builder(&route.endpoints(), cluster, "ash"), &here);
     let ash = started(builder).await;
     ash.start_child(spec(&child)).await.expect("start_child failed");
     let first =
         shows(&ash, &child, "the child runs", |it| it.status == Status::Running).await.token;
     let there = Ledger::default();
-    let birch = member(&[server.endpoint()], cluster, "birch", &there);
+    let birch = with_kind(store.builder(&server.endpoints(), cluster, "birch"), &there);
     let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
     wait_for_members(&[&ash, &birch]).await;
 
-    is_stuck_once_cut_off(&ash, &route, &child).await;
+    is_stuck_once_cut_off(store, &ash, &route, &child).await;
 
     // After the lease expires, `birch` acquires the claim.
     let is_there = |status: &Status, member: Option<&MemberName>| {
@@ -266,4 +272,13 @@ async fn blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_
     here.assert_no_overlap_where(|id| *id == child);
     let tokens: Vec<Option<FencingToken>> = here.of(&child).iter().map(|run| run.token).collect();
     assert_eq!(tokens, [first, third]);
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    isolated_process_aborts_before_its_blocked_child_is_taken_over,
+    process_aborts_if_the_store_is_paused_while_its_child_blocks,
+    process_aborts_if_its_child_was_stuck_before_the_deadline,
+    process_aborts_if_its_child_still_blocks_after_shutdown,
+    blocked_child_is_stuck_after_its_deadline_and_is_not_duplicated_on_its_member,
 }

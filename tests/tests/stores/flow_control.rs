@@ -12,15 +12,13 @@ use pogo::{
     prelude::*,
     schedule::{Schedule, ScheduleState},
 };
-use pogo_core::membership::{Membership, PutOutcome};
+use pogo_core::membership::PutOutcome;
 use pogo_test_support::by_tier;
 
 use crate::{
-    etcd::EtcdServer,
+    each_store::{Store, on_each_store},
     fenced_writers::{Table, with_writers},
-    members::{Member, TTL, WITHIN, process},
-    proxy::Route,
-    redis::{self, RedisServer},
+    members::{TTL, WITHIN},
     supervisors::{accepted, started, wait_for_members},
     wait::{eventually, throughout},
 };
@@ -32,22 +30,10 @@ const BYTES_PER_SECOND: usize = 3_000_000;
 /// Timeout for starting or running all jobs in a debug build on a busy machine.
 const JOBS_WITHIN: Duration = Duration::from_secs(180);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_state_delays_no_small_write_on_etcd() {
-    let server = EtcdServer::start().await;
+async fn bulk_state_delays_no_small_write(store: Store) {
+    let server = store.start().await;
     let route = server.route().await;
-    small_writes_overtake(&process(&route.endpoints()), &route).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_state_delays_no_small_write_on_redis() {
-    let server = RedisServer::start().await;
-    let route = server.route().await;
-    small_writes_overtake(&redis::process(&route.endpoints()), &route).await;
-}
-
-async fn small_writes_overtake(store: &Arc<impl Membership>, route: &Route) {
-    let member = Member::join(store, "flow", "ash").await;
+    let member = store.join(&route.endpoints(), "flow", "ash").await;
     route.set_rate_limit(BYTES_PER_SECOND);
     let keys: Vec<_> = (0..STATES).map(|n| format!("fork/0/{n}")).collect();
     let write = async |keys: &[String], value: &str| {
@@ -69,13 +55,12 @@ async fn small_writes_overtake(store: &Arc<impl Membership>, route: &Route) {
     assert_eq!(member.observed().reasons, [""; 0], "the connection never failed");
 }
 
-/// The watch delivers forks in full, and all states while an older member is live.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_state_of_another_member_delays_no_renewal_on_etcd() {
-    let server = EtcdServer::start().await;
+/// The feed delivers forks in full, and all states while an older member is live.
+async fn bulk_state_of_another_member_delays_no_renewal(store: Store) {
+    let server = store.start().await;
     let route = server.route().await;
-    let reader = Member::join(&process(&route.endpoints()), "flow", "ash").await;
-    let writer = Member::join(&process(&[server.endpoint()]), "flow", "elm").await;
+    let reader = store.join(&route.endpoints(), "flow", "ash").await;
+    let writer = store.join(&server.endpoints(), "flow", "elm").await;
     route.set_rate_limit(BYTES_PER_SECOND / 10);
     let state = "v".repeat(STATE_BYTES);
     for n in 0..STATES {
@@ -111,13 +96,12 @@ impl Jobs {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn jobs_due_together_restart_no_strict_child_on_etcd() {
-    let server = EtcdServer::start().await;
+async fn jobs_due_together_restart_no_strict_child(store: Store) {
+    let server = store.start().await;
     let table = Table::default();
     let jobs = Jobs::default();
     let member = |name| {
-        let url = format!("etcd://{}/jobs?new=yes", server.endpoint());
+        let url = store.url(&server.endpoints(), "jobs", "");
         let member = Supervisor::builder("jobs").backend(&url).name(name);
         let jobs = jobs.clone();
         started(with_writers(member, &table).kind_fn("job", move |(): (), cx| jobs.clone().run(cx)))
@@ -153,4 +137,15 @@ async fn jobs_due_together_restart_no_strict_child_on_etcd() {
     // The jobs now write their outcomes, and a lease that was not renewed expires.
     throughout("the strict children run on", by_tier(TTL, WITHIN), || table.runs_on(&strict)).await;
     assert!(strict.iter().all(|id| table.of(id).len() == 1));
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    bulk_state_delays_no_small_write,
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    bulk_state_of_another_member_delays_no_renewal,
+    jobs_due_together_restart_no_strict_child,
 }

@@ -11,14 +11,11 @@ use pogo::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    each_store::{Setup, Store, on_each_store},
     etcd::{EtcdCluster, EtcdServer, Settings},
     fenced_writers::{Table, writing},
     members::{TTL, WITHIN},
-    postgres::PostgresServer,
-    redis::RedisServer,
-    supervisors::{
-        KIND, Ledger, accepted, bare, health, member_at, owned_by, started, wait_for_members,
-    },
+    supervisors::{KIND, Ledger, accepted, health, member_at, owned_by, started, wait_for_members},
     wait::{eventually, throughout},
 };
 
@@ -26,6 +23,7 @@ const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
 const QUOTA: u64 = 16 << 20;
 const RECOVERED_WITHIN: Duration = Duration::from_secs(30);
 
+/// Only etcd raises an alarm that also blocks the write of a reconnecting member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_survive_reconnects_to_a_full_store() {
     let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
@@ -88,62 +86,45 @@ impl Tally {
     }
 }
 
-/// Awaits `fill`, and checks that entities serve reads and name `cause` when they refuse a write or a creation.
-async fn refuses_only_writes(url: String, fill: impl Future, cause: &str) -> Supervisor {
+/// Returns the text by which errors name the lack of space.
+const fn cause(store: Store) -> &'static str {
+    match store {
+        Store::Etcd => "NOSPACE",
+        Store::Redis => "`maxmemory`",
+        Store::Postgres => "disk is full",
+    }
+}
+
+async fn entity_serves_reads_and_refuses_writes_until_the_store_has_space(store: Store) {
+    let server = store.start_with(Setup::Fillable).await;
+    let url = store.url(&server.endpoints(), "full", "ttl=10s");
     let member = started(Supervisor::builder("shop").backend(url).kind(Tally::kind())).await;
     let [tally, new, missing] =
         ["a", "b", "c"].map(|it| Tally::named(&member, it).expect("valid name"));
     tally.add().await.expect("the store has space");
 
-    fill.await;
+    server.fill().await;
     let (write, creation) = tokio::join!(tally.add().within(WITHIN), new.add().within(WITHIN / 2));
     let error = write.expect_err("the store is full");
     assert_eq!(error.cause(), Some(Cause::StoreRefused), "{error}");
     for error in [error, creation.expect_err("the store is full")] {
-        assert!(error.to_string().contains(cause), "{error}");
+        assert!(error.to_string().contains(cause(store)), "{error}");
     }
     assert_eq!(tally.count().await, Ok(1));
     assert_eq!(missing.count().await, Err(EntityError::Missing));
-    member
-}
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entity_refuses_writes_and_serves_reads_on_a_full_store() {
-    let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
-    let server = EtcdServer::start_with(settings).await;
-    let url = format!("etcd://{}/full?ttl=10s", server.endpoint());
-    Box::pin(refuses_only_writes(url, server.fill(), "NOSPACE")).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entity_refuses_writes_and_serves_reads_on_a_full_redis() {
-    let server = RedisServer::start().await;
-    let url = format!("redis://{}/full?ttl=10s", server.endpoint());
-    let fill = server.admin(&["config", "set", "maxmemory", "1"]);
-    Box::pin(refuses_only_writes(url, fill, "`maxmemory`")).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn entity_refuses_writes_until_a_full_postgres_has_space() {
-    const FILL: &str = "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'; \
-        CREATE TRIGGER is_full BEFORE INSERT OR UPDATE ON pogo.records EXECUTE FUNCTION fail()";
-    let server = PostgresServer::start().await;
-    let member =
-        Box::pin(refuses_only_writes(server.url(""), server.sql(FILL), "disk is full")).await;
-    server.sql("DROP TRIGGER is_full ON pogo.records").await;
+    server.free_space().await;
     eventually("the member is healthy", WITHIN, || async {
         let health = health(&member).await;
         if health == Health::Healthy { Ok(()) } else { Err(health) }
     })
     .await;
-    Tally::named(&member, "a").expect("valid name").add().await.expect("the store has space");
+    tally.add().await.expect("the store has space");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
+async fn available_child_fails_over_with_its_checkpoint_on_a_full_store(store: Store) {
     const CHECKPOINT: u32 = 7;
-    let settings = Settings { quota_bytes: Some(QUOTA), ..Settings::default() };
-    let server = EtcdServer::start_with(settings).await;
+    let server = store.start_with(Setup::Fillable).await;
     let ledger = Ledger::default();
     let member = |endpoints: &[String], name: &str| {
         let ledger = ledger.clone();
@@ -160,11 +141,11 @@ async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
                 Ok(())
             }
         };
-        bare(endpoints, "full", name).kind_fn(KIND, child)
+        store.builder(endpoints, "full", name).kind_fn(KIND, child)
     };
     let route = server.route().await;
     let ash = started(member(&route.endpoints(), "ash")).await;
-    let birch = started(member(&[server.endpoint()], "birch")).await;
+    let birch = started(member(&server.endpoints(), "birch")).await;
     wait_for_members(&[&ash, &birch]).await;
     let ids = owned_by::<1>("ash", &["ash", "birch"]);
     accepted(&ash, &ids).await;
@@ -179,10 +160,18 @@ async fn available_child_fails_over_with_its_checkpoint_on_a_full_store() {
     })
     .await;
     assert_eq!(run.args, CHECKPOINT);
-    let health = health(&birch).await;
-    assert!(matches!(&health, Health::Degraded { reason } if reason.contains("NOSPACE")));
+
+    // The other stores still accept status reports, so no write of this member has been refused.
+    if store == Store::Etcd {
+        let health = health(&birch).await;
+        assert!(
+            matches!(&health, Health::Degraded { reason } if reason.contains(cause(store))),
+            "{health:?}"
+        );
+    }
 }
 
+/// `redis::memory` tests the warning of Redis. PostgreSQL has no quota.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn filling_store_is_reported_and_compacted_only_on_request() {
     // Newer servers report their quota, so the URL must give the same one.
@@ -219,4 +208,14 @@ async fn filling_store_is_reported_and_compacted_only_on_request() {
     .await;
     let error = server.etcdctl(&["get", "any", &first]).await.expect_err("it was compacted");
     assert!(error.contains("compacted"), "{error}");
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    entity_serves_reads_and_refuses_writes_until_the_store_has_space,
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    available_child_fails_over_with_its_checkpoint_on_a_full_store,
 }

@@ -5,7 +5,12 @@ use std::time::Duration;
 use pogo::{Args, Batch, prelude::*};
 use pogo_test_support::by_tier;
 
-use crate::{backend_change::joining, etcd::EtcdServer, redis::RedisServer, wait::eventually};
+use crate::{
+    backend_change::joining,
+    each_store::{Store, on_each_store},
+    supervisors::SCOPE,
+    wait::eventually,
+};
 
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -17,7 +22,7 @@ async fn member(url: &str, name: &str) -> Supervisor {
         cx.stopping().await;
         Ok(())
     };
-    let builder = Supervisor::builder("s").backend(url).name(name).kind_fn("worker", worker);
+    let builder = Supervisor::builder(SCOPE).backend(url).name(name).kind_fn("worker", worker);
     let builder =
         builder.retention(Duration::from_secs(1)).sync_interval(Duration::from_millis(200));
     let member = builder.start().await.unwrap();
@@ -69,25 +74,19 @@ async fn churn(url: &str, records: impl AsyncFn() -> usize) {
     tokio::join!(first.shutdown(), second.shutdown());
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn etcd_forgets_stopped_children() {
-    let server = EtcdServer::start().await;
-    let records = async || {
-        let mirrors = server.keys("/pogo/c/v1/s/d/").await;
-        server.keys("/pogo/c/v1/s/s/").await.len() + mirrors.len()
-    };
-    churn(&format!("etcd://{}/c", server.endpoint()), records).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn redis_forgets_stopped_children() {
-    let server = RedisServer::start().await;
-    let records = async || server.admin(&["HLEN", "{pogo:c}:v1:s:shared"]).await.parse().unwrap();
-    churn(&format!("redis://{}/c", server.endpoint()), records).await;
+async fn store_forgets_stopped_children(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), "churn", "");
+    churn(&url, async || server.count_records("churn").await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn gossip_forgets_stopped_children() {
     // The members have the only copies.
     churn("gossip://127.0.0.1:0?preset=lan", async || 0).await;
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    store_forgets_stopped_children,
 }

@@ -1,6 +1,6 @@
 //! Checks that an idle cluster only renews its leases, regardless of the child count.
 //!
-//! The test uses etcd's own message counters.
+//! The test uses etcd's own message counters. Members of the other stores also poll their log while they are idle.
 
 use std::time::Duration;
 

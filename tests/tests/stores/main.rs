@@ -28,9 +28,13 @@ mod conformance_harness;
 #[cfg(test)]
 mod declared;
 #[cfg(test)]
+mod diagnostics;
+#[cfg(test)]
 mod documented_urls;
 #[cfg(test)]
 mod dumps;
+#[cfg(test)]
+mod each_store;
 #[cfg(test)]
 mod effects;
 #[cfg(test)]
@@ -50,6 +54,8 @@ mod etcd_slow_login;
 #[cfg(test)]
 mod etcd_token_expiry;
 #[cfg(test)]
+mod expulsion;
+#[cfg(test)]
 mod fenced_writers;
 #[cfg(test)]
 mod fencing_deadline;
@@ -66,6 +72,7 @@ mod hung_disk;
 #[cfg(test)]
 mod idle;
 #[cfg(test)]
+mod jobs;
 mod lost_renewal;
 #[cfg(test)]
 mod members;

@@ -145,7 +145,7 @@ impl Member {
         Self::join_with(&store, joining(cluster, name)).await
     }
 
-    async fn join_with(store: &Arc<dyn Membership>, joining: Join) -> Self {
+    pub(crate) async fn join_with(store: &Arc<dyn Membership>, joining: Join) -> Self {
         let session = eventually("the member joins", WITHIN, || store.join(joining.clone()));
         let member = Self::of(session.await, Arc::clone(store), joining);
         member.sees("the first snapshot", |observed| observed.synced > 0).await;
@@ -165,10 +165,20 @@ impl Member {
         cluster: &str,
         routes: [Route; N],
     ) -> [Self; N] {
+        Self::several_with(|endpoints| process(endpoints), cluster, routes).await
+    }
+
+    /// Like `several_over`, for backends of any type.
+    pub(crate) async fn several_with<const N: usize>(
+        process: impl Fn(&[String]) -> Arc<dyn Membership>,
+        cluster: &str,
+        routes: [Route; N],
+    ) -> [Self; N] {
         let mut members = Vec::new();
         for (at, route) in routes.into_iter().enumerate() {
             let store = process(&route.endpoints());
-            let mut member = Self::join(&store, cluster, &format!("member-{at}")).await;
+            let mut member =
+                Self::join_with(&store, joining(cluster, &format!("member-{at}"))).await;
             member.route = Some(route);
             members.push(member);
         }

@@ -1,4 +1,6 @@
-//! Tests how members handle etcd server failures.
+//! Tests how members handle server failures.
+//!
+//! The tests with three servers cover the elections of etcd. The failovers of the other stores are in `redis` and `postgres`.
 
 use std::sync::Arc;
 
@@ -8,12 +10,14 @@ use pogo_conformance::free_address;
 use pogo_core::{membership::ClaimOutcome, record::Key};
 
 use crate::{
-    etcd::{EtcdCluster, EtcdServer},
+    each_store::{Store, StoreServer, on_each_store},
+    etcd::EtcdCluster,
     members::{
         Member, TTL, WITHIN, all_are_degraded, all_recover, all_work, assert_no_member_lost,
         process,
     },
-    supervisors::{Ledger, health, member, owned_by, spec, started, wait_for_members},
+    proxy::Route,
+    supervisors::{Ledger, health, owned_by, spec, started, wait_for_members, with_kind},
     wait::{eventually, throughout},
 };
 
@@ -24,16 +28,16 @@ async fn three_members(cluster: &EtcdCluster, name: &str) -> [Member; 3] {
 }
 
 /// Joins three members through a single server.
-async fn three_over(server: &EtcdServer, name: &str) -> [Member; 3] {
+async fn three_over(store: Store, server: &dyn StoreServer, name: &str) -> [Member; 3] {
     let routes = [server.route().await, server.route().await, server.route().await];
-    Member::several(name, routes).await
+    Member::several_with(|endpoints| store.backend(endpoints), name, routes).await
 }
 
 /// Acquires one claim per member, retrying until each is held.
 async fn claims(members: &[Member]) -> Vec<ClaimOutcome> {
     let mut held = Vec::new();
     for member in members {
-        let claims = member.claims.as_ref().expect("etcd has claims");
+        let claims = member.claims.as_ref().expect("the store has claims");
         let key = Key::new(format!("claim/{}", member.me.name));
         let outcome = eventually("a claim is held", WITHIN, || async {
             match claims.acquire(std::slice::from_ref(&key)).await {
@@ -63,9 +67,9 @@ async fn members_and_claims_survive_a_leader_crash() {
     all_recover(&members).await;
 }
 
-/// Pauses the servers for longer than the TTL. etcd expires all leases on resuming, so every member
+/// Pauses the servers for longer than the TTL. etcd expires all leases on resuming, so its members
 /// must rejoin.
-async fn frozen_for_long(servers: &[Arc<EtcdServer>], members: Vec<Member>) {
+async fn frozen_for_long(servers: &[Arc<impl StoreServer + ?Sized>], members: Vec<Member>) {
     for server in servers {
         server.pause().await;
     }
@@ -89,22 +93,21 @@ async fn members_degrade_and_recover_after_a_long_pause_of_all_servers() {
     frozen_for_long(cluster.servers(), members.into()).await;
 }
 
-#[tokio::test]
-async fn members_degrade_and_recover_after_a_long_pause_of_the_only_server() {
-    let server = EtcdServer::start().await;
-    let members = three_over(&server, "pause").await;
+async fn members_degrade_and_recover_after_a_long_pause_of_the_only_server(store: Store) {
+    let server = store.start().await;
+    let members = three_over(store, &*server, "pause").await;
     frozen_for_long(&[server], members.into()).await;
 }
 
-/// All leases expire during the pause. The first member to rejoin must wait for the others instead
+/// etcd expires all leases in the pause. The first member to rejoin must wait for the others instead
 /// of taking their children (R22).
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
-    let server = EtcdServer::start().await;
-    let endpoints = [server.endpoint()];
+async fn most_children_stay_in_place_after_a_pause_outlasts_all_leases(store: Store) {
+    let server = store.start().await;
+    let endpoints = server.endpoints();
     let ledger = Ledger::default();
     let names = ["ash", "birch", "cedar", "elm", "fir"];
-    let members = names.map(|name| started(member(&endpoints, "mass", name, &ledger)));
+    let members =
+        names.map(|name| started(with_kind(store.builder(&endpoints, "mass", name), &ledger)));
     let members = join_all(members).await;
     let members: Vec<&Supervisor> = members.iter().collect();
     wait_for_members(&members).await;
@@ -148,10 +151,9 @@ async fn all_are_healthy(members: &[&Supervisor]) {
     }
 }
 
-#[tokio::test]
-async fn pause_shorter_than_the_ttl_evicts_no_member() {
-    let server = EtcdServer::start().await;
-    let members = three_over(&server, "pause").await;
+async fn pause_shorter_than_the_ttl_evicts_no_member(store: Store) {
+    let server = store.start().await;
+    let members = three_over(store, &*server, "pause").await;
     server.pause().await;
     assert_no_member_lost(&members, TTL / 3).await;
     server.unpause().await;
@@ -171,24 +173,24 @@ async fn members_degrade_when_etcd_loses_quorum_and_recover_when_it_returns() {
     all_recover(&members).await;
 }
 
-#[tokio::test]
-async fn restart_of_the_only_server_evicts_no_member() {
-    let server = EtcdServer::start().await;
-    let members = three_over(&server, "restart").await;
+async fn restart_of_the_only_server_evicts_no_member(store: Store) {
+    let server = store.start().await;
+    let members = three_over(store, &*server, "restart").await;
+    let held = claims(&members).await;
+
     server.kill().await;
     all_are_degraded(&members).await;
     server.start_again().await;
     all_recover(&members).await;
+    assert_eq!(claims(&members).await, held, "tokens should not change");
 }
 
-#[tokio::test]
-async fn dead_endpoint_is_skipped() {
-    let server = EtcdServer::start().await;
+async fn dead_endpoint_is_skipped(store: Store) {
+    let server = store.start().await;
     let nobody = free_address().expect("a free port");
     let route = server.route().await;
     let endpoints = [vec![nobody.to_string()], route.endpoints()].concat();
-    let store = process(&endpoints);
-    let members = [Member::join(&store, "dead", "one").await];
+    let members = [store.join(&endpoints, "dead", "one").await];
     route.break_connections();
     all_recover(&members).await;
 }
@@ -207,25 +209,24 @@ async fn silent_endpoint_is_skipped() {
     members[0].sees("the newcomer", |observed| observed.up.contains_key(&newcomer.me.name)).await;
 }
 
-#[tokio::test]
-async fn member_fails_over_from_an_unresponsive_endpoint_at_any_position() {
-    let server = EtcdServer::start().await;
-    let route = server.routes(3).await;
-    let member = Member::join(&process(&route.endpoints()), "silent", "one").await;
+async fn member_fails_over_from_an_unresponsive_endpoint_at_any_position(store: Store) {
+    let server = store.start().await;
+    let routes = [server.route().await, server.route().await, server.route().await];
+    let endpoints: Vec<_> = routes.iter().flat_map(Route::endpoints).collect();
+    let member = store.join(&endpoints, "silent", "one").await;
     let members = [member];
     // This order exercises failover from each endpoint, whichever one the member started on.
     for at in [2, 0, 1] {
-        route.set_held(at, true);
+        routes[at].cut_off();
         assert_no_member_lost(&members, TTL * 2).await;
         all_work(&members).await;
-        route.set_held(at, false);
+        routes[at].reconnect();
     }
 }
 
-#[tokio::test]
-async fn compaction_does_not_disturb_live_watches() {
-    let server = EtcdServer::start().await;
-    let members = three_over(&server, "compaction").await;
+async fn compaction_does_not_disturb_live_watches(store: Store) {
+    let server = store.start().await;
+    let members = three_over(store, &*server, "compaction").await;
     // etcd needs up to 100 ms to bring a new watch up to date, and a compaction in that time cancels it.
     all_work(&members).await;
     for round in 0..10 {
@@ -245,10 +246,9 @@ async fn compaction_does_not_disturb_live_watches() {
     }
 }
 
-#[tokio::test]
-async fn member_disconnected_during_a_compaction_reloads_the_snapshot() {
-    let server = EtcdServer::start().await;
-    let members = three_over(&server, "away").await;
+async fn member_disconnected_during_a_compaction_reloads_the_snapshot(store: Store) {
+    let server = store.start().await;
+    let members = three_over(store, &*server, "away").await;
     let [one, _, away] = &members;
     let route = away.route.as_ref().expect("member has a route");
     route.cut_off();
@@ -268,4 +268,26 @@ async fn member_disconnected_during_a_compaction_reloads_the_snapshot() {
     })
     .await;
     all_recover(&members).await;
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    members_degrade_and_recover_after_a_long_pause_of_the_only_server,
+    most_children_stay_in_place_after_a_pause_outlasts_all_leases,
+    pause_shorter_than_the_ttl_evicts_no_member,
+    dead_endpoint_is_skipped,
+    member_fails_over_from_an_unresponsive_endpoint_at_any_position,
+    member_disconnected_during_a_compaction_reloads_the_snapshot,
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: soak;
+    restart_of_the_only_server_evicts_no_member,
+}
+
+on_each_store! {
+    etcd: default,
+    redis: "its members trim the log themselves, up to the slowest reader",
+    postgres: "its members trim the log themselves, up to the slowest reader";
+    compaction_does_not_disturb_live_watches,
 }

@@ -1,11 +1,13 @@
-//! Kills and restarts all members and etcd servers at once.
+//! Kills and restarts all members and servers at once.
 
 use std::time::Duration;
 
+use pogo::Supervisor;
 use tempfile::TempDir;
 
 use crate::{
-    etcd::{EtcdCluster, EtcdServer},
+    each_store::{Store, on_each_store, short_ttl},
+    etcd::EtcdCluster,
     strict::Process,
     temp_dirs::temp_dir,
     wait::eventually,
@@ -15,9 +17,6 @@ const MEMBERS: usize = 12;
 /// Timeout for twelve processes to rejoin after their old leases expire.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
 
-/// Key prefix of the member records in etcd.
-const PRESENCES: &str = "/pogo/power-cut/v1/singleton/m/";
-
 struct Members {
     url: String,
     database: String,
@@ -25,8 +24,8 @@ struct Members {
 }
 
 impl Members {
-    fn new(endpoints: &[String], dir: &TempDir) -> Self {
-        let url = format!("etcd://{}/power-cut?new=yes&ttl=3s", endpoints.join(","));
+    fn new(store: Store, endpoints: &[String], dir: &TempDir) -> Self {
+        let url = store.url(endpoints, "power-cut", &short_ttl());
         let database = dir.path().join("ledger.db").display().to_string();
         Self { url, database, running: Vec::new() }
     }
@@ -40,7 +39,7 @@ impl Members {
     }
 
     /// Waits until all members have joined, and asserts that none has exited.
-    async fn all_take_part(&mut self, server: &EtcdServer) {
+    async fn all_take_part(&mut self) {
         let running = std::sync::Mutex::new(&mut self.running);
         eventually("all members are active", BACK_WITHIN, || async {
             let mut away = Vec::new();
@@ -56,37 +55,55 @@ impl Members {
             if away.is_empty() { Ok(()) } else { Err(away) }
         })
         .await;
-        let names = (0..MEMBERS).map(|at| format!("{PRESENCES}member-{at:02}"));
-        assert_eq!(server.keys(PRESENCES).await, names.collect::<Vec<_>>());
+
+        // On a busy machine, a member can lose its short lease, and is not listed until it has rejoined.
+        let client = Supervisor::builder("singleton").backend(&self.url).client();
+        let client = client.join_timeout(BACK_WITHIN).start().await.expect("start failed");
+        let expected: Vec<_> = (0..MEMBERS).map(|at| format!("member-{at:02}")).collect();
+
+        eventually("all members have their names", BACK_WITHIN, || async {
+            let members = client.members().await.expect("members failed");
+            let others = members.iter().filter(|member| !member.is_me);
+            let mut names: Vec<_> = others.map(|member| member.id.name.to_string()).collect();
+            names.sort();
+            if names == expected { Ok(()) } else { Err(names) }
+        })
+        .await;
+        client.shutdown().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_regain_their_names_after_a_power_failure_with_one_server() {
-    let server = EtcdServer::start().await;
+async fn members_regain_their_names_after_a_power_failure_with_one_server(store: Store) {
+    let server = store.start().await;
     let dir = temp_dir();
-    let mut members = Members::new(&[server.endpoint()], &dir);
+    let mut members = Members::new(store, &server.endpoints(), &dir);
     members.start();
-    members.all_take_part(&server).await;
+    members.all_take_part().await;
 
     members.running.clear();
     server.kill().await;
-    server.launch().await;
     members.start();
-    members.all_take_part(&server).await;
+    server.start_again().await;
+    members.all_take_part().await;
 }
 
+/// Only etcd elects a leader after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_regain_their_names_after_a_power_failure_with_three_servers() {
     let cluster = EtcdCluster::start().await;
     let dir = temp_dir();
-    let mut members = Members::new(&cluster.endpoints(), &dir);
+    let mut members = Members::new(Store::Etcd, &cluster.endpoints(), &dir);
     members.start();
-    members.all_take_part(&cluster.servers()[0]).await;
+    members.all_take_part().await;
 
     members.running.clear();
     cluster.kill().await;
     cluster.launch().await;
     members.start();
-    members.all_take_part(&cluster.servers()[0]).await;
+    members.all_take_part().await;
+}
+
+on_each_store! {
+    etcd: soak, redis: soak, postgres: default;
+    members_regain_their_names_after_a_power_failure_with_one_server,
 }

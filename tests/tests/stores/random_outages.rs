@@ -3,6 +3,8 @@
 //!
 //! After each fault heals, every accepted child must run exactly once and write successfully. Set
 //! `POGO_OUTAGE_SEEDS=0..100` to run 100 sequences.
+//!
+//! The faults need a leader and its followers. The failovers of the other stores are in `redis` and `postgres`.
 
 use std::{env, ops::Range, sync::Arc, time::Duration};
 

@@ -1,15 +1,13 @@
 //! Tests that members pick up rotated passwords and certificates without losing their sessions.
 
-use std::{fs, sync::Arc};
+use std::fs;
 
-use pogo_membership_etcd::{EtcdConfig, EtcdMembership};
-use pogo_membership_redis::{RedisConfig, RedisMembership};
 use tempfile::{TempDir, tempdir};
 
 use crate::{
-    etcd::{self, Authority, EtcdServer},
-    members::{Member, all_work, refusal},
-    redis::{self, RedisServer},
+    each_store::{Setup, Store, on_each_store, open},
+    etcd::Authority,
+    members::{Member, all_work, joining, refusal},
 };
 
 /// A member's password and TLS files.
@@ -31,57 +29,59 @@ impl Files {
         }
     }
 
-    fn url(&self, scheme: &str, endpoint: &str, user: &str) -> String {
+    fn url(&self, store: Store, endpoints: &[String], user: &str) -> String {
         let dir = self.0.path().display();
-        let tls = format!("ca={dir}/ca&cert={dir}/cert&key={dir}/key");
-        format!("{scheme}://{endpoint}?ttl=30s&user={user}&password_file={dir}/password&{tls}")
+        let login = format!("ttl=30s&user={user}&password_file={dir}/password");
+        let url = store.url(endpoints, "rotation", &login);
+
+        match store {
+            Store::Etcd | Store::Redis => {
+                let url = url.replace("://", "s://");
+                format!("{url}&ca={dir}/ca&cert={dir}/cert&key={dir}/key")
+            }
+            Store::Postgres => format!("{url}&sslmode=verify-full&sslrootcert={dir}/ca"),
+        }
     }
 }
 
-#[tokio::test]
-async fn redis_member_reconnects_with_rotated_files() {
-    let old = Authority::new("old");
-    let new = Authority::new("new");
-    let tls = Some((old.issue("redis"), old.pem.clone()));
-    let lines = vec!["user ann on >first ~* +@all".to_owned()];
-    let server =
-        RedisServer::start_with(redis::Settings { tls, lines, ..Default::default() }).await;
+async fn member_reconnects_with_rotated_files(store: Store) {
+    let outdated = Authority::new("outdated");
+    let current = Authority::new("current");
+    let server = store.start_with(Setup::Secured(&current)).await;
+    let user = server.set_password("first").await;
     let route = server.route().await;
-    let files = Files::new("first", &old);
-    let url = files.url("rediss", &route.endpoints()[0], "ann");
-    let (config, _) = RedisConfig::from_url(&url).expect("a valid URL");
-    let member = Member::join(&Arc::new(RedisMembership::new(config)), "rotation", "a").await;
+    let remedy = if store == Store::Postgres { "`sslrootcert`" } else { "`ca`" };
 
-    server.admin(&["acl", "setuser", "ann", "resetpass", ">second"]).await;
-    server.rotate_certificates(&new.issue("redis"), &new.pem).await;
-    route.break_connections();
-    member.sees("the lockout", |it| it.reasons.iter().any(|reason| reason.contains("`ca`"))).await;
-    files.rotate("second", &new);
-    all_work(&[member]).await;
-}
+    // A join reads the files again.
+    let files = Files::new("first", &outdated);
+    let backend = open(&files.url(store, &route.endpoints(), user));
+    let error = refusal(&*backend).await.to_string();
+    assert!(error.contains(remedy), "{error}");
+    files.rotate("first", &current);
+    let member = Member::join_with(&backend, joining("rotation", "a")).await;
 
-#[tokio::test]
-async fn etcd_member_reconnects_with_rotated_files() {
-    let old = Authority::new("old");
-    let new = Authority::new("new");
-    let tls = Some(new.server(true));
-    let server = EtcdServer::start_with(etcd::Settings { tls, ..Default::default() }).await;
-    server.enable_login().await;
-    let files = Files::new(etcd::PASSWORD, &old);
-    let url = files.url("etcds", &server.endpoint(), etcd::USER);
-    let backend = Arc::new(EtcdMembership::new(EtcdConfig::from_url(&url).expect("a valid URL").0));
-    assert!(refusal(&*backend).await.to_string().contains("`ca`"));
-    files.rotate(etcd::PASSWORD, &new);
-    let member = Member::join(&backend, "rotation", "a").await;
     // The feed connects after the join. It would be denied while the file is ahead of the server.
     member.writes("before", "").await;
     member.sees("its write", |it| !it.shared.is_empty()).await;
 
-    files.rotate("second", &new);
-    server.change_password("second").await;
-    // The change invalidates the member's token. A write in that moment must not be given up.
+    // On etcd, this invalidates the member's token. A write in that moment must not be given up.
+    files.rotate("second", &current);
+    server.set_password("second").await;
     if let Err(error) = member.records.put(vec![member.record("key", "value")]).await {
         assert!(error.is_retryable(), "{error}");
     }
+    member.writes("between", "").await;
+
+    // A session outlasts the time in which the files do not match the server.
+    files.rotate("second", &outdated);
+    route.break_connections();
+    member.sees("the lockout", |it| it.reasons.iter().any(|reason| reason.contains(remedy))).await;
+    server.set_password("third").await;
+    files.rotate("third", &current);
     all_work(&[member]).await;
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    member_reconnects_with_rotated_files,
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use pogo_core::membership::{Event, Membership, PutOutcome};
+use pogo_core::membership::{Event, PutOutcome};
 use tokio::time::timeout;
 
 use crate::{
-    etcd::EtcdServer,
-    members::{Member, joining, process},
+    each_store::{Store, on_each_store},
+    members::joining,
 };
 
 const RECORDS: usize = 200;
@@ -17,10 +17,9 @@ const BYTES_PER_SECOND: usize = 20_000_000;
 /// Join timeout. The transfer alone takes ten seconds.
 const JOINS_WITHIN: Duration = Duration::from_secs(60);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_loads_a_large_snapshot_over_a_slow_link() {
-    let server = EtcdServer::start().await;
-    let writer = Member::join(&process(&[server.endpoint()]), "slow", "writer").await;
+async fn member_loads_a_large_snapshot_over_a_slow_link(store: Store) {
+    let server = store.start().await;
+    let writer = store.join(&server.endpoints(), "slow", "writer").await;
     let value = "v".repeat(BYTES);
     for at in 0..RECORDS {
         let put = writer.record(&format!("spec/{at}"), &value);
@@ -30,10 +29,10 @@ async fn member_loads_a_large_snapshot_over_a_slow_link() {
 
     let route = server.route().await;
     route.set_rate_limit(BYTES_PER_SECOND);
-    let store = process(&route.endpoints());
+    let backend = store.backend(&route.endpoints());
     let mut join = joining("slow", "newcomer");
     join.within = JOINS_WITHIN;
-    let joining = timeout(JOINS_WITHIN, store.join(join));
+    let joining = timeout(JOINS_WITHIN, backend.join(join));
     let mut session = joining.await.expect("join timed out").expect("join failed");
     let synced = async {
         let mut observed = 0;
@@ -49,4 +48,9 @@ async fn member_loads_a_large_snapshot_over_a_slow_link() {
     };
     let observed = timeout(JOINS_WITHIN, synced).await.expect("timed out waiting for Synced");
     assert_eq!(observed, RECORDS);
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    member_loads_a_large_snapshot_over_a_slow_link,
 }

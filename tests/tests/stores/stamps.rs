@@ -1,4 +1,6 @@
 //! Reads of stamps are current, transfer no state, and work on a full store.
+//!
+//! PostgreSQL has stored the stamp apart from the state since its first release, so it needs no test of an older one.
 
 use pogo_core::{
     membership::{Expect, Put, PutOutcome},
@@ -6,7 +8,8 @@ use pogo_core::{
 };
 
 use crate::{
-    etcd::{EtcdServer, Settings},
+    each_store::{Setup, Store, on_each_store},
+    etcd::EtcdServer,
     members::{Member, process},
     proxy::Route,
     redis::{self, RedisServer},
@@ -21,7 +24,7 @@ const STATE_BYTES: usize = 5_000;
 const BUDGET: u64 = 300_000;
 
 /// Stores states with distinct stamps.
-async fn store(member: &Member) -> Vec<Put> {
+async fn write_states(member: &Member) -> Vec<Put> {
     let mut puts = checkpoints_of(STATE_BYTES, member, (0..STATES).map(|it| format!("state/{it}")));
     for (put, hlc) in puts.iter_mut().zip(1..) {
         put.record.stamp.version.hlc = hlc;
@@ -43,18 +46,29 @@ async fn assert_stamps_within_budget(member: &Member, route: &Route, puts: &[Put
     route.break_after(u64::MAX);
 }
 
-#[tokio::test]
-async fn etcd_transfers_no_state_even_if_it_is_full() {
-    let settings = Settings { quota_bytes: Some(8 << 20), ..Settings::default() };
-    let server = EtcdServer::start_with(settings).await;
+async fn read_transfers_no_state_even_if_the_store_is_full(store: Store) {
+    let server = store.start_with(Setup::Fillable).await;
     let route = server.route().await;
-    let member = Member::join(&process(&route.endpoints()), CLUSTER, "ash").await;
-    let puts = store(&member).await;
-    let revision = server.revision().await;
-    assert_stamps_within_budget(&member, &route, &puts).await;
-    assert_eq!(server.revision().await, revision);
+    let member = store.join(&route.endpoints(), CLUSTER, "ash").await;
+    let puts = write_states(&member).await;
+
     server.fill().await;
     assert_stamps_within_budget(&member, &route, &puts).await;
+
+    server.free_space().await;
+    assert_stamps_within_budget(&member, &route, &puts).await;
+}
+
+/// On etcd, a read repairs outdated mirrors.
+#[tokio::test]
+async fn etcd_writes_nothing_to_read_current_stamps() {
+    let server = EtcdServer::start().await;
+    let member = Store::Etcd.join(&[server.endpoint()], CLUSTER, "ash").await;
+    let puts = write_states(&member).await;
+
+    let revision = server.revision().await;
+    assert_stamps(&member, &puts).await;
+    assert_eq!(server.revision().await, revision);
 }
 
 #[tokio::test]
@@ -76,18 +90,6 @@ async fn etcd_transfers_a_state_of_an_older_release_once() {
 }
 
 #[tokio::test]
-async fn redis_transfers_no_state_even_if_it_is_full() {
-    let server = RedisServer::start().await;
-    let route = server.route().await;
-    let member = Member::join(&redis::process(&route.endpoints()), CLUSTER, "ash").await;
-    let puts = store(&member).await;
-    for limit in ["1", "0"] {
-        server.admin(&["config", "set", "maxmemory", limit]).await;
-        assert_stamps_within_budget(&member, &route, &puts).await;
-    }
-}
-
-#[tokio::test]
 async fn redis_ignores_index_entries_that_an_older_release_has_outdated() {
     // Replaces a record, and counts a log entry as 0.3.0 does.
     const OLDER: &str = "redis.call('HSET', KEYS[1], 'state/0', redis.call('HGET', KEYS[1], 'state/1')) \
@@ -95,7 +97,7 @@ async fn redis_ignores_index_entries_that_an_older_release_has_outdated() {
     let [shared, meta] = ["shared", "meta"].map(|it| format!("{{pogo:stamps}}:v1:test:{it}"));
     let server = RedisServer::start().await;
     let member = Member::join(&redis::process(&[server.endpoint()]), CLUSTER, "ash").await;
-    let mut puts = store(&member).await;
+    let mut puts = write_states(&member).await;
     let replace = async |mut put: Put| {
         put.expect = Expect::Exactly(put.record.stamp);
         put.record.stamp.version.hlc = 1_000;
@@ -114,6 +116,7 @@ async fn redis_ignores_index_entries_that_an_older_release_has_outdated() {
     assert_stamps(&member, &puts).await;
 }
 
+/// `FLUSHALL` closes no connection, unlike the wipe of another store.
 #[tokio::test]
 async fn wiped_redis_does_not_report_a_record_as_absent() {
     let server = RedisServer::start().await;
@@ -122,4 +125,9 @@ async fn wiped_redis_does_not_report_a_record_as_absent() {
     member.applies(vec![put.clone()]).await;
     server.admin(&["flushall"]).await;
     member.records.stamps(&[put.key]).await.expect_err("the session has ended");
+}
+
+on_each_store! {
+    etcd: default, redis: default, postgres: default;
+    read_transfers_no_state_even_if_the_store_is_full,
 }

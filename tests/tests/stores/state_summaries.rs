@@ -1,4 +1,6 @@
 //! Feeds and joins carry summaries instead of the children's state, unless a member of 0.2.0 is live.
+//!
+//! That release has no PostgreSQL backend.
 
 use std::{cell::Cell, sync::Arc};
 
@@ -13,9 +15,9 @@ use pogo_core::{
 use tokio::time::timeout;
 
 use crate::{
+    each_store::{Store, on_each_store},
     etcd::EtcdServer,
     members::{Member, Observed, WITHIN, joining, process},
-    proxy::Route,
     redis::{self, RedisServer},
 };
 
@@ -149,17 +151,15 @@ async fn etcd_records_without_a_valid_mirror_reach_feeds_and_joins_and_are_colle
     assert!(receives_state(&joiner, &large).await);
 }
 
-/// `direct` creates backends. Only the backend `routed` connects through `route`.
-async fn join_finishes_under_writes<M: Membership>(
-    direct: impl Fn() -> Arc<M>,
-    routed: Arc<M>,
-    route: &Route,
-) {
-    let writer = Member::join(&direct(), CLUSTER, "writer").await;
+async fn join_omits_state_and_finishes_under_continuous_writes(store: Store) {
+    let server = store.start().await;
+    let writer = store.join(&server.endpoints(), CLUSTER, "writer").await;
     for puts in checkpoints(&writer, (0..STATES).map(|n| format!("state/{n}"))).chunks(500) {
         writer.applies(puts.to_vec()).await;
     }
 
+    let route = server.route().await;
+    let routed = store.backend(&route.endpoints());
     route.break_after(u64::try_from(STATES * STATE_BYTES / 2).expect("value out of range"));
     let frugal = routed.join(joining(CLUSTER, "frugal")).await;
     drop(frugal.expect("a join should receive less than half of the state"));
@@ -173,7 +173,7 @@ async fn join_finishes_under_writes<M: Membership>(
         }
     };
     let join = async {
-        let joiner = timeout(WITHIN, Member::join(&direct(), CLUSTER, "joiner")).await;
+        let joiner = timeout(WITHIN, store.join(&server.endpoints(), CLUSTER, "joiner")).await;
         has_joined.set(true);
         joiner.expect("the join should not wait for a pause in the writes")
     };
@@ -182,18 +182,7 @@ async fn join_finishes_under_writes<M: Membership>(
     assert!(joiner.observed().shared.is_empty());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_join_omits_state_and_finishes_under_continuous_writes() {
-    let server = EtcdServer::start().await;
-    let route = server.route().await;
-    let direct = || process(&[server.endpoint()]);
-    Box::pin(join_finishes_under_writes(direct, process(&route.endpoints()), &route)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn redis_join_omits_state_and_finishes_under_continuous_writes() {
-    let server = RedisServer::start().await;
-    let route = server.route().await;
-    let direct = || redis::process(&[server.endpoint()]);
-    Box::pin(join_finishes_under_writes(direct, redis::process(&route.endpoints()), &route)).await;
+on_each_store! {
+    etcd: default, redis: default, postgres: soak;
+    join_omits_state_and_finishes_under_continuous_writes,
 }

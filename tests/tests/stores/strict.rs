@@ -1,4 +1,4 @@
-//! Tests strict mode end to end, with real processes, etcd, and a database that checks fencing
+//! Tests strict mode end to end, with real processes, a store, and a database that checks fencing
 //! tokens.
 
 use std::{
@@ -14,7 +14,10 @@ use pogo_test_support::by_tier;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    etcd::EtcdServer, redis::RedisServer, support::program, temp_dirs::temp_dir, wait::eventually,
+    each_store::{Store, on_each_store},
+    support::program,
+    temp_dirs::temp_dir,
+    wait::eventually,
 };
 
 const TTL: Duration = Duration::from_secs(2);
@@ -100,6 +103,13 @@ pub(crate) fn token(line: &str) -> u64 {
     words.next().and_then(|word| word.parse().ok()).unwrap_or_else(|| panic!("no token: {line}"))
 }
 
+/// Returns the position in the ledger, if the line reports a write.
+fn entry(line: &str) -> Option<u64> {
+    let (_, rest) = line.split_once("wrote entry ")?;
+    let number = rest.split(' ').next().and_then(|word| word.parse().ok());
+    Some(number.unwrap_or_else(|| panic!("no entry number: {line}")))
+}
+
 fn valid_for(line: &str) -> Duration {
     let mut words = line.split(' ').skip_while(|word| *word != "for").skip(1);
     let millis = words.next().and_then(|word| word.parse().ok());
@@ -133,10 +143,9 @@ async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
 
 /// Pauses the writer for three lease TTLs, then resumes it. Returns how long after its deadline the
 /// other member took over.
-async fn freeze(endpoint: String, cluster: String) -> Duration {
+async fn freeze(url: String) -> Duration {
     let dir = temp_dir();
     let database = dir.path().join("ledger.db").display().to_string();
-    let url = format!("etcd://{endpoint}/{cluster}?new=yes&ttl={}s", TTL.as_secs());
     let members = members(&url, &database).await;
     for _ in 0..TRIES {
         let (old, new) = writer_and_other(&members).await;
@@ -166,7 +175,7 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     .await;
 
     // A writer that froze inside a transaction keeps the table locked until it resumes.
-    let has_written = new.since(Some(stopped)).iter().any(|(_, it)| it.contains("wrote entry"));
+    let first_entry = new.since(Some(stopped)).iter().find_map(|(_, it)| entry(it));
     let woken = Instant::now();
     old.signal(Signal::CONT);
     let is_refused =
@@ -185,7 +194,9 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
         })
         .await;
     let acted = old.since(Some(woken)).into_iter().find(|(_, line)| {
-        let acts = line.contains("polled") || (has_written && line.contains("wrote entry"));
+        // A writer that froze after a commit prints that earlier entry on waking.
+        let follows_successor = first_entry.is_some() && entry(line) > first_entry;
+        let acts = line.contains("polled") || follows_successor;
         acts && token(line) == stale
     });
     // If the process froze between reading its lease and printing it, it finishes that poll on waking.
@@ -206,14 +217,14 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
 }
 
 /// Checks self-fencing (R16) and fencing tokens (R18) in batches of parallel clusters.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frozen_writer_is_fenced_and_dropped_when_it_resumes() {
-    let server = EtcdServer::start().await;
+async fn frozen_writer_is_fenced_and_dropped_when_it_resumes(store: Store) {
+    let server = store.start().await;
     let (batches, clusters) = by_tier((1, 3), (5, 10));
+    let query = format!("ttl={}s", TTL.as_secs());
     let mut late = Vec::new();
     for batch in 0..batches {
-        let runs = (0..clusters)
-            .map(|run| tokio::spawn(freeze(server.endpoint(), format!("strict-{batch}-{run}"))));
+        let url = |run| store.url(&server.endpoints(), &format!("strict-{batch}-{run}"), &query);
+        let runs = (0..clusters).map(|run| tokio::spawn(freeze(url(run))));
         for run in runs.collect::<Vec<_>>() {
             late.push(run.await.expect("the freeze task panicked"));
         }
@@ -228,24 +239,38 @@ async fn frozen_writer_is_fenced_and_dropped_when_it_resumes() {
 }
 
 /// The same binary must work on every backend, selected only by URL.
+async fn service_monitor_finishes(urls: &[String]) {
+    let arguments: Vec<&str> = urls.iter().map(String::as_str).collect();
+    let process = Process::start("service_monitor", &arguments);
+    eventually("the example finishes", WITHIN, || async {
+        process.last("gone on all of them").ok_or_else(|| process.since(None))
+    })
+    .await;
+
+    let lines = process.since(None);
+    assert!(lines.iter().any(|(_, line)| line.contains("of 6")), "{urls:?}: {lines:?}");
+}
+
 #[tokio::test]
-async fn service_monitor_runs_on_every_backend_selected_by_url() {
-    let server = EtcdServer::start().await;
-    let other = RedisServer::start().await;
-    let [gossip, libp2p] = ["gossip", "libp2p"].map(|scheme| {
+async fn service_monitor_runs_on_gossip_and_libp2p() {
+    for scheme in ["gossip", "libp2p"] {
         let all @ [seed, ..] = [(); 3].map(|()| free_address().expect("a free port"));
-        all.map(|address| format!("{scheme}://{address}?seeds={seed}"))
-    });
-    let etcd = [format!("etcd://{}/monitors", server.endpoint())];
-    let redis = [format!("redis://{}/monitors", other.endpoint())];
-    for urls in [&gossip[..], &libp2p, &etcd, &redis] {
-        let arguments: Vec<&str> = urls.iter().map(String::as_str).collect();
-        let process = Process::start("service_monitor", &arguments);
-        eventually("the example finishes", WITHIN, || async {
-            process.last("gone on all of them").ok_or_else(|| process.since(None))
-        })
-        .await;
-        let lines = process.since(None);
-        assert!(lines.iter().any(|(_, line)| line.contains("of 6")), "{urls:?}: {lines:?}");
+        let urls = all.map(|address| format!("{scheme}://{address}?seeds={seed}"));
+        service_monitor_finishes(&urls).await;
     }
+}
+
+async fn service_monitor_runs_on_a_store(store: Store) {
+    let server = store.start().await;
+    service_monitor_finishes(&[store.url(&server.endpoints(), "monitors", "")]).await;
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    frozen_writer_is_fenced_and_dropped_when_it_resumes,
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: default;
+    service_monitor_runs_on_a_store,
 }

@@ -30,7 +30,8 @@ pub(crate) fn member_at(url: &str, name: &str, ledger: &Ledger) -> Builder {
     with_kind(Supervisor::builder(SCOPE).backend(url).name(name), ledger)
 }
 
-fn with_kind(builder: Builder, ledger: &Ledger) -> Builder {
+/// Registers a kind whose children run until they are asked to stop.
+pub(crate) fn with_kind(builder: Builder, ledger: &Ledger) -> Builder {
     let ledger = ledger.clone();
     builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let ledger = ledger.clone();

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use pogo_core::{id::ClusterName, store::first_epoch, time::WallTime};
-use pogo_membership_etcd::{Epoch, EtcdConfig};
+use pogo_core::{store::first_epoch, time::WallTime};
 
 use crate::{
-    etcd::EtcdServer,
-    fenced_writers::{Table, writing},
+    each_store::{Store, on_each_store},
+    epoch::bump_epoch,
+    fenced_writers::{Table, with_writers},
     members::WITHIN,
+    redis::claim,
     supervisors::{owned_by, spec, started, wait_for_members},
     wait::eventually,
 };
@@ -18,27 +19,32 @@ const BACK_WITHIN: Duration = Duration::from_secs(45);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Sets the epoch as if the store had been created a day ago.
-async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
+async fn begin_yesterday(store: Store, url: &str) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("clock is before 1970");
     let yesterday =
         u64::try_from(now.saturating_sub(DAY).as_millis()).expect("timestamp out of range");
     let epoch = first_epoch(WallTime::from_millis(yesterday));
-    let config = EtcdConfig::new([server.endpoint()]).expect("valid endpoints");
-    let cluster = ClusterName::new(cluster).expect("valid name");
-    Epoch::bump(&config, &cluster, Some(epoch)).await.expect("epoch bump failed");
+    bump_epoch(store, url, Some(epoch)).await.expect("epoch bump failed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
-    let server = EtcdServer::start().await;
+async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new(store: Store) {
+    let server = store.start().await;
     let cluster = "wiped";
     let table = Table::default();
-    Box::pin(begin_yesterday(&server, cluster)).await;
+    begin_yesterday(store, &store.url(&server.endpoints(), cluster, "")).await;
+
+    // Advance the counter of tokens beyond what the wiped store will reach.
+    let earlier = store.join(&server.endpoints(), cluster, "earlier").await;
+    for number in 0..100 {
+        claim(&earlier, &format!("earlier/{number}")).await;
+    }
+    earlier.presence.leave().await.expect("leave failed");
+    drop(earlier);
+
     let route = server.route().await;
-    let ash = started(writing(&route.endpoints(), cluster, "ash", &table)).await;
+    let ash =
+        started(with_writers(store.builder(&route.endpoints(), cluster, "ash"), &table)).await;
     let [child] = owned_by("ash", &NAMES);
-    // Advance the revision, so that the claim's revision exceeds those of the wiped store.
-    server.advance_revision(100).await;
     ash.start_child(spec(&child)).await.expect("start_child failed");
     let all = [child];
     eventually("the child writes", WITHIN, || async { table.takes_writes_of(&all) }).await;
@@ -48,7 +54,8 @@ async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     route.cut_off();
     server.wipe().await;
     // `birch` has its own backend instance, so it knows nothing about the store before the wipe.
-    let birch = started(writing(&[server.endpoint()], cluster, "birch", &table)).await;
+    let birch =
+        started(with_writers(store.builder(&server.endpoints(), cluster, "birch"), &table)).await;
     birch.start_child(spec(child)).await.expect("start_child failed");
     let latter = eventually("the child runs on birch", BACK_WITHIN, || async {
         let runs = table.of(child);
@@ -65,4 +72,9 @@ async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     eventually("the child writes again", BACK_WITHIN, || async { table.takes_writes_of(&all) })
         .await;
     table.assert_tokens_grow();
+}
+
+on_each_store! {
+    etcd: default, redis: soak, postgres: soak;
+    tokens_increase_after_a_day_old_store_is_wiped_and_declared_new,
 }

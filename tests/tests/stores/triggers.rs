@@ -9,14 +9,19 @@ use pogo::{
 };
 use tokio::time::timeout;
 
-use crate::{etcd::EtcdServer, redis::RedisServer, supervisors::shows};
+use crate::{
+    each_store::{Store, on_each_store},
+    supervisors::shows,
+};
 
 async fn job((): (), cx: ChildContext<ScheduleState>) -> Exit {
     Schedule::new("0 0 29 2 */7")?.run(&cx, |_| async { Ok(()) }).await
 }
 
-async fn trigger_through(url: &str) {
-    let member = |name| Supervisor::builder("jobs").backend(url).name(name);
+async fn job_is_triggered(store: Store) {
+    let server = store.start().await;
+    let url = store.url(&server.endpoints(), "triggers", "");
+    let member = |name| Supervisor::builder("jobs").backend(&url).name(name);
     let worker = member("worker").kind_fn("job", job).start().await.unwrap();
     let client = member("client").start().await.unwrap();
     let id: ChildId = "report".parse().unwrap();
@@ -32,14 +37,7 @@ async fn trigger_through(url: &str) {
     client.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn job_is_triggered_through_etcd() {
-    let etcd = EtcdServer::start().await;
-    trigger_through(&format!("etcd://{}/triggers?new=yes", etcd.endpoint())).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn job_is_triggered_through_redis() {
-    let redis = RedisServer::start().await;
-    trigger_through(&format!("redis://{}/triggers?new=yes", redis.endpoint())).await;
+on_each_store! {
+    etcd: default, redis: soak, postgres: default;
+    job_is_triggered,
 }

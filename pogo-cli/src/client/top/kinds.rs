@@ -11,7 +11,7 @@ use ratatui::{
 
 use super::rows::{BOLD, FAILING};
 use crate::{
-    client::kinds::{rate, time},
+    client::kinds::{child_count, rate, time},
     text::{printable, printable_name},
 };
 
@@ -149,7 +149,7 @@ fn row<const N: usize>(texts: [&str; N], names: usize) -> Row<'_> {
 
 fn kind_row(line: &KindLine) -> Row<'_> {
     let cells = line.texts.iter().zip(KIND_COLUMNS).enumerate().map(|(column, (text, title))| {
-        let is_bad = matches!(title, "UNHEALTHY" | "ERR/S") && text != "0";
+        let is_bad = matches!(title, "UNHEALTHY" | "ERR/S") && text != "0" && text != "-";
         let content = Line::raw(text.as_str());
         let content = if column == 0 { content } else { content.right_aligned() };
         Cell::new(content).style(if is_bad { FAILING } else { Style::new() })
@@ -164,9 +164,9 @@ fn lines_of(kind: &KindSummary) -> Vec<KindLine> {
     };
     let texts = [
         printable(&kind.kind),
-        kind.running.to_string(),
-        kind.idle.to_string(),
-        kind.unhealthy.to_string(),
+        child_count(kind, kind.running),
+        child_count(kind, kind.idle),
+        child_count(kind, kind.unhealthy),
         total(|it| it.per_second),
         total(|it| it.errors_per_second),
         total(|it| it.rejections_per_second),

@@ -6,6 +6,8 @@ mod options;
 mod plain_writes;
 mod report;
 mod rolling;
+#[cfg(feature = "postgres")]
+mod sharded;
 mod traffic;
 mod trial;
 mod wallets;
@@ -102,7 +104,7 @@ pub enum BenchError {
         /// The lower limit of each agent's load.
         least: usize,
     },
-    /// A phase of the `entities` scenario failed.
+    /// A phase of the `entities` or `sharded` scenario failed.
     #[error("the {name} phase failed: {reason}")]
     Workload {
         /// The name of the phase.
@@ -137,8 +139,14 @@ pub enum BenchError {
     #[error(transparent)]
     System(#[from] io::Error),
     /// The scenario has no setting for its callers.
-    #[error("--callers needs --scenario entities")]
+    #[error("--callers needs --scenario entities or sharded")]
     Callers,
+    /// The scenario loads no rows.
+    #[error("--rows needs --scenario sharded")]
+    Rows,
+    /// The `sharded` scenario has no rows or no entities to measure.
+    #[error("--scenario sharded needs a postgres:// backend, and --children 1 or more")]
+    Sharded,
 }
 
 impl BenchError {
@@ -153,6 +161,8 @@ impl BenchError {
                 | Self::Children { .. }
                 | Self::Stateless
                 | Self::Callers
+                | Self::Rows
+                | Self::Sharded
                 | Self::Looks
                 | Self::NoMeter { .. }
         )
@@ -164,14 +174,29 @@ impl BenchError {
 /// # Errors
 /// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
 pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
-    run_with(BenchCommand { args, state: StateOptions::default(), is_entities: false }).await
+    run_with(BenchCommand {
+        args,
+        state: StateOptions::default(),
+        is_entities: false,
+        is_sharded: false,
+    })
+    .await
 }
 
 /// Like [`run`], with all flags of the command line.
 pub(crate) async fn run_with(command: BenchCommand) -> Result<Verdict, BenchError> {
     let plan = plan(&command)?;
-    let BenchCommand { args, state, is_entities } = command;
     let mut interrupts = Interrupts::listen()?;
+
+    #[cfg(feature = "postgres")]
+    if command.is_sharded {
+        return tokio::select! {
+            outcome = sharded::run(&plan, &command) => outcome.map(|()| Verdict::Kept),
+            () = interrupts.next() => Err(BenchError::Interrupted),
+        };
+    }
+
+    let BenchCommand { args, state, is_entities, .. } = command;
     let mut printer = Printer::new(args.json);
     let mut verdict = Verdict::Kept;
     for number in 1..=args.trials {
@@ -210,19 +235,26 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
     if args.nodes < least {
         return Err(BenchError::Nodes { scenario, least });
     }
+    if command.is_sharded && (args.children == 0 || !args.backend.starts_with("postgres")) {
+        return Err(BenchError::Sharded);
+    }
+    if state.rows.is_some() && !command.is_sharded {
+        return Err(BenchError::Rows);
+    }
     if args.children == 0 && scenario != Scenario::Idle && !is_entities {
         return Err(BenchError::Children { scenario });
     }
     if state.state_bytes.is_some() && scenario != Scenario::Rolling && !is_entities {
         return Err(BenchError::Stateless);
     }
-    if state.callers.is_some() && !is_entities {
+    let has_callers = is_entities || command.is_sharded;
+    if state.callers.is_some() && !has_callers {
         return Err(BenchError::Callers);
     }
     if args.looks < Duration::from_secs(1) {
         return Err(BenchError::Looks);
     }
-    let backend = if is_entities { with_calls(&args.backend) } else { args.backend.clone() };
+    let backend = if has_callers { with_calls(&args.backend) } else { args.backend.clone() };
     let template = Template::new(&backend)?;
     AllBackends::open(&backend)?;
     let meter = Meter::of(&backend)?;
@@ -231,9 +263,6 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
         return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
     }
     let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let nodes = args.nodes;
-    let children = args.children;
-    let looks = args.looks;
     let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
     Ok(Plan {
         program,
@@ -242,11 +271,11 @@ fn plan(command: &BenchCommand) -> Result<Plan, BenchError> {
         #[cfg(any(feature = "etcd", feature = "redis"))]
         backend,
         template,
-        nodes,
-        children,
+        nodes: args.nodes,
+        children: args.children,
         state_bytes: state.state_bytes,
         callers: state.callers,
-        looks,
+        looks: args.looks,
         max_load: args.max_load,
         meter,
         run_id,

@@ -23,7 +23,7 @@ use crate::text::{backend, duration, parsed};
 /// - start: time until all children run, until every agent lists them, and to list them.
 /// - failover: kills one agent with SIGKILL. `detected` is the time to the first restart,
 ///   `all_running` to the last, and `restarting` the time in between. With a store, detection
-///   waits for the lease to expire.
+///   waits for the lease to expire, unless the URL has `calls`.
 /// - join: adds one agent. Compares the number of moved children with the minimum possible.
 /// - idle: CPU, memory and traffic in steady state. With gossip, the agents count traffic. etcd and
 ///   Redis count the traffic of all their clients, so use a dedicated server. PostgreSQL counts none.
@@ -42,6 +42,10 @@ use crate::text::{backend, duration, parsed};
 ///   The second has linearizable entities, with a majority quorum on gossip and libp2p. A client with
 ///   50 callers measures their reads, writes, wakes and completed transfers, and checks the total of
 ///   their balances. The names of these results begin with `entity_`.
+/// - sharded: prints the costs of sharded entities beside those of children and plain SQL. It creates
+///   and wakes --children entities, writes to running ones, also with four times the agents and
+///   callers, and adds an agent before and after a bulk load of --rows. CPU times include the client
+///   and the server. It needs Linux, and a superuser's URL for a local PostgreSQL server without TLS.
 ///
 /// With a store, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
@@ -71,7 +75,8 @@ pub struct BenchArgs {
     /// Number of trials
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     pub trials: u32,
-    /// Measurement time of the `idle` scenario, at least 1s; also of each phase of `entities`, up to 3s
+    /// Measurement time of the `idle` scenario, at least 1s; also of each phase of `entities`, up to 3s,
+    /// and of `sharded`, up to 8s
     #[arg(long = "for", value_name = "DURATION", default_value = "20s", value_parser = duration)]
     pub looks: Duration,
     /// Run the agents with another pogo binary, to compare builds
@@ -89,13 +94,17 @@ pub(crate) struct StateOptions {
     /// [default: a few bytes in `rolling`, 100 in `entities`]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub(super) state_bytes: Option<u32>,
-    /// Number of concurrent callers and writers in the `entities` scenario, up to 10000 [default: 50]
+    /// Number of concurrent callers and writers in the `entities` and `sharded` scenarios, up to 10000 [default: 50]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=10_000))]
     pub(super) callers: Option<u32>,
+    /// Number of rows that the `sharded` scenario loads in bulk [default: 100000]
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=1_000_000_000))]
+    pub(super) rows: Option<u32>,
 }
 
-/// The name of the scenario that [`Scenario`] cannot gain without breaking its users.
+// The names of the scenarios that `Scenario` cannot gain without breaking its users.
 pub(super) const ENTITIES: &str = "entities";
+pub(super) const SHARDED: &str = "sharded";
 
 /// The complete command line of `pogo bench`.
 #[derive(Debug, Clone)]
@@ -105,15 +114,19 @@ pub(crate) struct BenchCommand {
     /// Whether the scenario is `entities`. If so, `args.scenario` is `Start`, which also needs only
     /// one agent.
     pub(super) is_entities: bool,
+    /// The same for `sharded`.
+    pub(super) is_sharded: bool,
 }
 
 impl BenchCommand {
-    fn accept_entities(command: Command) -> Command {
+    fn accept_all_scenarios(command: Command) -> Command {
         let entities = PossibleValue::new(ENTITIES).help(
             "Measure calls to entities, and wakes, checkpoints and a join with many idle children",
         );
+        let sharded = PossibleValue::new(SHARDED)
+            .help("Compare sharded entities on PostgreSQL with children and plain SQL");
         let others = Scenario::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-        let parser = PossibleValuesParser::new(others.chain([entities]))
+        let parser = PossibleValuesParser::new(others.chain([entities, sharded]))
             .map(|name: String| Scenario::from_str(&name, true).unwrap_or(Scenario::Start));
         command.mut_arg("scenario", |arg| arg.value_parser(parser))
     }
@@ -121,7 +134,7 @@ impl BenchCommand {
 
 impl Args for BenchCommand {
     fn augment_args(cmd: Command) -> Command {
-        Self::accept_entities(BenchArgs::augment_args(StateOptions::augment_args(cmd)))
+        Self::accept_all_scenarios(BenchArgs::augment_args(StateOptions::augment_args(cmd)))
     }
 
     fn augment_args_for_update(cmd: Command) -> Command {
@@ -136,6 +149,7 @@ impl FromArgMatches for BenchCommand {
             args: BenchArgs::from_arg_matches(matches)?,
             state: StateOptions::from_arg_matches(matches)?,
             is_entities: scenario.is_some_and(|name| name.eq_ignore_ascii_case(ENTITIES)),
+            is_sharded: scenario.is_some_and(|name| name.eq_ignore_ascii_case(SHARDED)),
         })
     }
 

@@ -110,7 +110,7 @@ impl Plan {
     }
 
     /// Returns an empty fleet for a new cluster, whose name ends with `suffix`.
-    fn fleet(&self, suffix: &str, ledger: Ledger) -> Result<Fleet, BenchError> {
+    pub(super) fn fleet(&self, suffix: &str, ledger: Ledger) -> Result<Fleet, BenchError> {
         let template = self.template.apart(&format!("{}-{suffix}", self.run_id));
         let mut fleet = Fleet::of(self.program.clone(), template, ledger)?;
         fleet.flags.extend(self.max_load.map(|bound| format!("--max-load={bound}")));

@@ -3,6 +3,10 @@
 //! The wrapper first blocks all traffic, as `kill -9` would. It then drops the session, so peers
 //! see a failure instead of a graceful leave. After that, the supervisor can be stopped without any
 //! effect on the cluster.
+//!
+//! The cluster fixture in `tests/` includes this file, so it must not use the rest of this crate.
+
+#![warn(clippy::missing_trait_methods, reason = "a wrapper must forward every method")]
 
 use std::{
     future::{Future, pending},
@@ -12,18 +16,20 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future::BoxFuture, stream};
 use pogo::{
     BootId, MemberId,
     membership::{
-        Capabilities, ClaimOutcome, Claims, DumpCursor, DumpPage, Event, Join, MemberStatus,
-        Membership, MembershipError, OwnedUpdate, Presence, Put, PutOutcome, Session,
-        SharedRecords, TokenEpoch,
+        Capabilities, ChallengeRecords, ClaimOutcome, Claims, DumpCursor, DumpPage, Event,
+        ExpelOutcome, Incoming, Join, MemberStatus, Membership, MembershipError, MissingSetting,
+        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, Storage, Stream,
+        TokenEpoch,
+        rows::{RowRequest, RowResponse, Rows},
     },
     record::{Key, Record, Stamp},
     time::Timestamp,
 };
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// A membership backend wrapper that can simulate a crash.
 #[derive(Debug)]
@@ -84,6 +90,16 @@ impl Crash {
 }
 
 impl SessionProxy {
+    /// Returns the session's presence, unless the session has been dropped.
+    fn presence(&self) -> Option<Arc<dyn Presence>> {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.as_ref().map(|handles| Arc::clone(&handles.presence))
+    }
+
+    fn is_connected(&self) -> bool {
+        *self.state.borrow() == State::Connected
+    }
+
     /// Waits until the session is dropped.
     async fn gone(&self) {
         let mut state = self.state.subscribe();
@@ -101,7 +117,7 @@ impl SessionProxy {
         F: Future<Output = Result<T, MembershipError>> + Send,
     {
         let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_connected = *self.state.borrow() == State::Connected;
+        let is_connected = self.is_connected();
         let response = async {
             match handles.filter(|_| is_connected) {
                 Some(handles) => forward(handles).await,
@@ -125,8 +141,32 @@ impl Membership for Crashable {
         self.backend.capabilities()
     }
 
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.backend.accepts_best_effort_claims()
+    }
+
+    fn votes(&self) -> bool {
+        self.backend.votes()
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.backend.waits_for_others()
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.backend.is_join_progressing()
+    }
+
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        self.backend.missing_settings(join).await
+    }
+
+    async fn flush(&self) {
+        self.backend.flush().await;
+    }
+
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        if *self.proxy.state.borrow() != State::Connected {
+        if !self.proxy.is_connected() {
             self.proxy.gone().await;
             return Err(MembershipError::SessionEnded);
         }
@@ -187,19 +227,46 @@ impl Presence for SessionProxy {
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-        handles.as_ref().and_then(|handles| handles.presence.lease_deadline())
+        self.presence()?.lease_deadline()
     }
 
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
-        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
-        handles.as_ref().map(|handles| handles.presence.contacts()).unwrap_or_default()
+        self.presence().map(|presence| presence.contacts()).unwrap_or_default()
     }
 
     fn probe_all(&self, on: bool) {
-        if let Some(handles) = &*self.handles.lock().unwrap_or_else(PoisonError::into_inner) {
-            handles.presence.probe_all(on);
+        if let Some(presence) = self.presence() {
+            presence.probe_all(on);
         }
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        self.presence()?.storage()
+    }
+
+    async fn addresses(&self) -> Vec<(BootId, String)> {
+        let addresses =
+            self.forward(|handles| async move { Ok(handles.presence.addresses().await) });
+        addresses.await.unwrap_or_default()
+    }
+
+    fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
+        match self.presence() {
+            Some(presence) if self.is_connected() => presence.open_stream(to),
+            _ => Box::pin(async { Err(MembershipError::SessionEnded) }),
+        }
+    }
+
+    fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
+        self.presence()?.incoming_streams()
+    }
+
+    async fn expel(&self, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        self.forward(|handles| async move { handles.presence.expel(member).await }).await
+    }
+
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
+        self.presence()?.challenge_records()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
@@ -225,6 +292,24 @@ impl SharedRecords for SessionProxy {
         self.forward(|handles| async move { handles.records.stamps(keys).await }).await
     }
 
+    async fn put_to_quorum(
+        &self,
+        batch: Vec<Put>,
+        size: NonZeroU32,
+    ) -> Result<Vec<PutOutcome>, MembershipError> {
+        self.forward(|handles| async move { handles.records.put_to_quorum(batch, size).await })
+            .await
+    }
+
+    async fn get_from_quorum(
+        &self,
+        keys: &[Key],
+        size: NonZeroU32,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        self.forward(|handles| async move { handles.records.get_from_quorum(keys, size).await })
+            .await
+    }
+
     async fn collect(
         &self,
         batch: Vec<(Key, Stamp)>,
@@ -238,6 +323,21 @@ impl SharedRecords for SessionProxy {
         quorum: Option<NonZeroU32>,
     ) -> Result<DumpPage, MembershipError> {
         self.forward(|handles| async move { handles.records.dump(cursor, quorum).await }).await
+    }
+
+    fn rows(&self) -> Option<&dyn Rows> {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.as_ref()?.records.rows().is_some().then_some(self)
+    }
+}
+
+#[async_trait]
+impl Rows for SessionProxy {
+    async fn execute(&self, request: RowRequest) -> Result<RowResponse, MembershipError> {
+        self.forward(|handles| async move {
+            handles.records.rows().ok_or(MembershipError::SessionEnded)?.execute(request).await
+        })
+        .await
     }
 }
 

@@ -101,8 +101,8 @@ impl DemoCluster for InProcessCluster {
             crash.freeze();
             runtime.stop().await;
             crash.drop_session();
-            // The supervisor has no children or session left, and exits on its own.
-            drop(supervisor);
+            // The supervisor has no children or session left, so the demo need not wait for its exit.
+            tokio::spawn(async move { supervisor.shutdown().await });
         }
         Ok(at)
     }

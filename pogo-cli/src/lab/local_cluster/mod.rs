@@ -281,11 +281,17 @@ impl Fleet {
 
     /// Shuts down an agent gracefully, starts it again and waits until all agents see it.
     pub(crate) async fn restart(&mut self, name: &str) -> Result<(), FleetError> {
+        self.shut_down(name).await?;
+        self.start(name).await.map(drop)
+    }
+
+    /// Shuts down an agent gracefully.
+    pub(crate) async fn shut_down(&mut self, name: &str) -> Result<(), FleetError> {
         if let Some((number, process)) = self.processes.remove(name) {
             process.stop(CONVERGE_TIMEOUT).await;
             self.reader().end_process(number, monotonic())?;
         }
-        self.start(name).await.map(drop)
+        Ok(())
     }
 
     /// Pauses an agent with SIGSTOP, or resumes it with SIGCONT.

@@ -11,7 +11,7 @@ use pogo::{
     Membership, MembershipError,
     id::{ClusterName, MemberName, Scope},
     libp2p::{Form, Libp2pConfig, Libp2pMembership},
-    membership::{Capabilities, Join, Session},
+    membership::{Capabilities, Join, MissingSetting, Session},
 };
 use pogo_conformance::{Cluster, Harness, HarnessError, Means, Need, Process, run};
 use tokio::{runtime::Builder, task::spawn_blocking};
@@ -39,6 +39,7 @@ struct Member {
     backend: Libp2pMembership,
 }
 
+#[warn(clippy::missing_trait_methods)]
 #[async_trait]
 impl Membership for Member {
     fn name(&self) -> &'static str {
@@ -51,6 +52,26 @@ impl Membership for Member {
 
     fn waits_for_others(&self) -> bool {
         self.backend.waits_for_others()
+    }
+
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.backend.accepts_best_effort_claims()
+    }
+
+    fn votes(&self) -> bool {
+        self.backend.votes()
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.backend.is_join_progressing()
+    }
+
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        self.backend.missing_settings(join).await
+    }
+
+    async fn flush(&self) {
+        self.backend.flush().await;
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {

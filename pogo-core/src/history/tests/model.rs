@@ -11,6 +11,7 @@ use std::{
 use super::*;
 use crate::{
     history::state_key,
+    id::StateSequence,
     membership::Expect,
     record::{Record, Stamp},
     time::WallTime,
@@ -24,6 +25,15 @@ enum Backend {
     Store,
 }
 
+/// What a start does if the store has gone back to an older checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum AfterRollback {
+    Continues,
+    /// It waits if its own member has seen the lost checkpoint, as in 0.6.0.
+    WaitsIfSeen,
+    WaitsIfAnnounced,
+}
+
 /// The scenario, and how many more of each event may happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Setup {
@@ -32,6 +42,7 @@ struct Setup {
     is_exclusive: bool,
     /// Whether the latest launch wins and nothing is written back, as in 0.2.0.
     has_old_order: bool,
+    after_rollback: AfterRollback,
     starts: u8,
     writes: u8,
     crashes: u8,
@@ -80,6 +91,8 @@ enum Action {
     Send(usize, usize),
     Feed(usize),
     Repair(usize),
+    /// Writes the sequence number of a lost checkpoint to the spec record.
+    Announce(StateSequence),
     Crash(usize),
     /// Puts the store back to its state before so many writes.
     RollBack(usize),
@@ -95,6 +108,8 @@ struct World {
     store: Vec<Stored>,
     is_stopped: bool,
     has_rolled_back: bool,
+    /// The sequence number in the spec record.
+    announced: Option<StateSequence>,
     /// The checkpoints that were acknowledged, that forks retain, and that belong to the first life.
     acknowledged: u8,
     retained: u8,
@@ -110,6 +125,7 @@ impl World {
             store: vec![None],
             is_stopped: false,
             has_rolled_back: false,
+            announced: None,
             acknowledged: 0,
             retained: 0,
             first_life: 0,
@@ -139,6 +155,23 @@ impl World {
     fn repair(&self, at: usize) -> Option<(Record, Expect)> {
         let repair = self.members[at].replica.repair(self.life(at), self.is_store());
         repair.filter(|_| !self.left.has_old_order)
+    }
+
+    fn announcement(&self, at: usize) -> Option<StateSequence> {
+        let lost = self.members[at].replica.rolled_back_from(self.life(at), &kind());
+        let announces = self.left.after_rollback == AfterRollback::WaitsIfAnnounced;
+        lost.filter(|_| announces && lost > self.announced)
+    }
+
+    /// Returns whether a member knows that the stored checkpoint is outdated, and has nothing left to write about that.
+    fn is_loss_known(&self) -> bool {
+        (0..MEMBERS).any(|at| {
+            let replica = &self.members[at].replica;
+            replica.stamp() == self.stored(at).as_ref().map(|it| it.0)
+                && replica.is_lost(self.life(at), &kind())
+                && self.repair(at).is_none()
+                && self.announcement(at).is_none()
+        })
     }
 
     fn actions(&self) -> Vec<Action> {
@@ -180,6 +213,7 @@ impl World {
         }
         (1..self.store.len()).for_each(|writes| add(rollbacks > 0, Action::RollBack(writes)));
         add(stops > 0 && !is_first, Action::Stop);
+        actions.extend((0..MEMBERS).filter_map(|at| self.announcement(at)).map(Action::Announce));
         actions
     }
 
@@ -203,6 +237,7 @@ impl World {
                     self.put(at, &record, expect);
                 }
             }
+            Action::Announce(sequence) => self.announced = Some(sequence),
             Action::Crash(at) => {
                 self.left.crashes -= 1;
                 let Member { boot, disk, knows_stop, .. } = self.members[at].clone();
@@ -238,11 +273,24 @@ impl World {
             self.put(at, &record, Expect::Newer);
         }
         self.observe_as(at, Observer { keeps_value: true, ..self.observer(at) });
+        if let Some(sequence) = self.announced {
+            self.members[at].replica.announce(sequence);
+        }
         let life = self.life(at);
         let replica = &self.members[at].replica;
         let inheritance = replica.inheritance(life, &kind());
         if inheritance.is_lost && inheritance.state.is_none() && self.left.is_exclusive {
             return Ok(());
+        }
+        if self.left.after_rollback != AfterRollback::Continues {
+            let has_every_write = replica.head(life).map(bits) == Some(self.first_life);
+            if inheritance.is_behind && has_every_write {
+                return Err("a start waits although nothing is lost".to_owned());
+            } else if inheritance.is_behind {
+                return Ok(());
+            } else if self.is_loss_known() && self.repair(at).is_none() {
+                return Err("a start ignores a known loss".to_owned());
+            }
         }
         let state = inheritance.state.map_or(0, |it| it[0]);
         let writer = Writer::new(replica, life);
@@ -444,6 +492,7 @@ const GOSSIP: Setup = Setup {
     backend: Backend::Gossip,
     is_exclusive: false,
     has_old_order: false,
+    after_rollback: AfterRollback::Continues,
     starts: 3,
     writes: 3,
     crashes: 1,
@@ -476,6 +525,15 @@ fn rollback_of_a_store_loses_nothing_that_a_member_has() {
     check(Setup { starts: 2, ..STORE });
     check(Setup { crashes: 0, ..STRICT });
     check(Setup { starts: 2, ..STRICT });
+}
+
+#[test]
+fn no_start_ignores_an_announced_loss() {
+    let setup = |after_rollback| Setup { after_rollback, starts: 2, ..STRICT };
+    check(setup(AfterRollback::WaitsIfAnnounced));
+
+    let violation = explore(setup(AfterRollback::WaitsIfSeen)).unwrap_err();
+    assert!(violation.ends_with("a known loss"), "{violation}");
 }
 
 #[test]

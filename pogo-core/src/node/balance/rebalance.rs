@@ -8,6 +8,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use super::{
     loads::{GroupKey, Loads},
     planner::{Limits, Occasion, Planner},
@@ -102,7 +104,15 @@ impl Pass<'_> {
             });
             let is_replica = matches!(self.loads.group_of(id), Some((GroupKey::Spread { .. }, _)));
             let is_serving = !is_replica || child.is_some_and(Child::is_ready);
-            Reverse((child.is_some_and(Child::is_hard_to_move), is_serving, matched, id.clone()))
+            // Similar children have similar ids, so in the order of ids they would all move to the same members.
+            let shuffled = self.planner.policy.max_load.map(|_| xxh3_64(id.as_str().as_bytes()));
+            Reverse((
+                child.is_some_and(Child::is_hard_to_move),
+                is_serving,
+                matched,
+                shuffled,
+                id.clone(),
+            ))
         });
         let mut movable = BTreeMap::<_, Vec<_>>::new();
         let mut listed = BTreeSet::new();

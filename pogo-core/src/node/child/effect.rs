@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Evidence, state::RecordWrite};
 use crate::{
     node::{
-        Output,
+        ExitReason, Output,
         disruption::{Condition, StopProgress},
         send_queue::Lookup,
         takeover::Requirement,
@@ -74,6 +74,8 @@ pub(in crate::node) enum Effect {
     /// Publish that this member cannot run the child, which changes its owner (R31).
     Reject(String, Evidence),
     WithdrawRejection,
+    /// A run has failed. The other children of its kind may show that this member is the cause (R31).
+    Failed(ExitReason),
     /// Report that state was lost for this reason.
     StateLost(String),
     /// Record this for the result of a drain (R23).

@@ -43,7 +43,16 @@ impl Members {
         if may_have_lost_setting {
             return stored.clone().exclusivity(Exclusivity::Singleton) == *wanted;
         }
+        if wanted.exclusivity.is_none() && self.names_mode_of_kind(stored) {
+            return ChildSpec { exclusivity: None, ..stored.clone() } == *wanted;
+        }
         stored == wanted
+    }
+
+    /// Returns whether an entity's spec names the mode of its kind, as it does if a call or an older release wrote it.
+    fn names_mode_of_kind(&self, spec: &ChildSpec) -> bool {
+        let mut modes = self.iter().filter_map(|it| it.record.as_ref()?.modes.get(&spec.kind));
+        spec.exclusivity.is_some() && modes.any(|it| spec.resolved_exclusivity() == Some(*it))
     }
 
     /// Returns whether a member takes rejections into account when it computes owners.

@@ -1,6 +1,10 @@
 //! The state of this member's backend session.
 
-use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    sync::Arc,
+};
 
 use crate::{
     id::{MemberId, MemberName},
@@ -21,6 +25,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) health: Health,
     /// The state of the voters, if the backend lists them (R42).
     pub(in crate::node) quorum: Option<Arc<QuorumHealth>>,
+    /// The listed voters whose latest departure this member has seen to be graceful.
+    pub(in crate::node) left_voters: BTreeSet<MemberName>,
     /// The role that such a backend has given this member in place of the configured one.
     pub(in crate::node) granted_role: Option<Role>,
     /// Whether the admissions of voters that were in progress at the first join have ended.
@@ -80,6 +86,7 @@ impl Default for Session {
             diff: ViewDiff::default(),
             health: Health::Healthy,
             quorum: None,
+            left_voters: BTreeSet::new(),
             granted_role: None,
             have_admissions_ended: false,
             degraded_at: None,

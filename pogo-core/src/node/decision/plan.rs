@@ -333,7 +333,9 @@ fn plan_move(
         Some(owner) if owner == context.me => None,
         // A cordoned member keeps its children, even if another member is eligible.
         _ if context.cordoned && !draining => {
-            only_waits_for_its_claim(child, local).then_some(Step::Drop(DropReason::Cordoned))
+            // While a release names this member, it would prepare the child again at once.
+            let gives_up = only_waits_for_its_claim(child, local) && !context.is_recipient(child);
+            gives_up.then_some(Step::Drop(DropReason::Cordoned))
         }
         _ if spec.restart == Restart::Temporary => None,
         None if !draining => None,

@@ -121,7 +121,7 @@ impl PlanContext<'_> {
         self.takeover.wait_before_move(&child, self.now).map(StartBlocker::Takeover)
     }
 
-    fn is_recipient(&self, child: &Child) -> bool {
+    pub(super) fn is_recipient(&self, child: &Child) -> bool {
         let is_released_here = child.releases().any(|it| it.released_to() == Some(self.me));
         // Since the release, the spec may have been replaced by one that cannot run here.
         is_released_here && self.can_run(self.me, child)

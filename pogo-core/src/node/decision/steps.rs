@@ -30,6 +30,7 @@ impl Node {
             self.update_group(&id);
             self.track_arrival(&id);
             self.limit_idle_state(&id);
+            self.announce_rollback(&id);
             self.departure.track_successor(&id, &self.children);
             if self.children.get(&id).is_some_and(Child::has_alarm_or_completion) {
                 let may_start = self.departure.leaving() == Leaving::No

@@ -6,12 +6,14 @@ mod takeover;
 use super::{
     Event, Node, RunEnd,
     child::{ChildView, Effect, MemberFacts, run},
+    rollout,
     takeover::Event::{RunEnded, RunStarted},
     timers::Timer,
     wire::state_key,
 };
 use crate::{
     id::{ChildId, RunId},
+    mutant::is_mutated,
     time::WallTime,
 };
 
@@ -105,13 +107,19 @@ impl Node {
             Effect::OfferChanged | Effect::QuorumReleaseEnded(_) => {}
             Effect::Reject(reason, evidence) => self.publish_rejection(id, reason, evidence),
             Effect::WithdrawRejection => self.remove_rejection(id),
+            Effect::Failed(reason) => rollout::on_failure(self, id, &reason),
             Effect::StateLost(reason) => self.report_state_lost(id, reason),
             Effect::Drain(note) => self.departure.record(id, note),
         }
     }
 
     /// Handles the exit of a run, and consults placement if the `run` machine needs that.
-    pub(super) fn on_exited(&mut self, id: &ChildId, run: RunId, end: RunEnd) {
+    pub(super) fn on_exited(&mut self, id: &ChildId, run: RunId, mut end: RunEnd) {
+        if is_mutated("handover is dropped while a member is down") {
+            let mut lost = self.takeover.lost().names(self.now.mono);
+            end.state.take_if(|_| lost.any(|name| self.members.by_name(name).is_none()));
+        }
+
         let unplaced = self.with_child(id, |view| run::on_exited(view, run, end));
         let stays = |child| self.balance().is_replaced_in_place(child);
         match unplaced {

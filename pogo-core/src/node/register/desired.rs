@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::version::Form;
 use crate::{
     history::{History, Life, SpecPosition},
-    id::{BootId, Generation, MemberName, SetName},
+    id::{BootId, Generation, MemberName, SetName, StateSequence},
     node::wire::{Activation, Declaration, Encoding, SpecRecord},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
@@ -227,6 +227,18 @@ impl Desired {
             completion,
             ..new
         }
+    }
+
+    /// Returns the state that the live record `next` announces, if it changes nothing else (R9).
+    pub(in crate::node) fn announcement_in(&self, next: &Self) -> Option<StateSequence> {
+        let state =
+            next.activation()?.state.filter(|_| next.version.is_same_change(self.version))?;
+        let old = self.value().filter(|it| it.activation.state != Some(state))?;
+        let new = next.value()?;
+
+        let has_same_mode = old.spec.resolved_exclusivity() == new.spec.resolved_exclusivity();
+        let activation = Activation { state: Some(state), ..old.activation };
+        (has_same_mode && new == SpecRecord { activation, failure: None, ..old }).then_some(state)
     }
 
     /// Returns whether `next` changes only labels, so that a running instance can continue (R30).

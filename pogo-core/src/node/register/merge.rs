@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{desired::Desired, version::Form};
+use super::{desired::Desired, version::Form, write::finished};
 use crate::{
     history::SpecPosition,
     id::{ChildId, SetName},
@@ -42,7 +42,19 @@ pub(in crate::node) fn merge(
         // Even with compare-and-set, records diverge after data loss or in a partition of `memory://`.
         rebased.or_else(|| combine_pause(known, incoming))
     });
-    repair.or_else(|| restore_end(known.filter(|_| context.has_history)?, incoming))
+    repair
+        .or_else(|| finish_again(known.filter(|_| context.is_ordered)?, incoming))
+        .or_else(|| restore_end(known.filter(|_| context.has_history)?, incoming))
+}
+
+/// Repeats a completion that the announcement of a lost checkpoint has replaced (R9).
+fn finish_again(known: &Desired, incoming: &Desired) -> Option<Record> {
+    if known.stamp().stage != Stage::Done {
+        return None;
+    }
+
+    known.announcement_in(incoming)?;
+    finished(incoming, known.value()?.failure, None)
 }
 
 /// Returns `value` with the end of a life, if that is later than the one which it names. Every repair keeps the latest

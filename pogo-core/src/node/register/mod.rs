@@ -24,5 +24,8 @@ mod write;
 pub(in crate::node) use self::{
     desired::Desired,
     merge::{Context, merge},
-    write::{Intent, Put, Transition, Writer, finished, idle, released, revived, woken, write},
+    write::{
+        Intent, Put, Transition, Writer, announcing, finished, idle, released, revived, woken,
+        write,
+    },
 };

@@ -13,7 +13,7 @@
 //!
 //! | Derived version | Changes | Used for |
 //! |---|---|---|
-//! | Successor | A counter in `hash` | Going idle, waking up, a failure, a combined pause |
+//! | Successor | A counter in `hash` | Going idle, waking up, a failure, a combined pause, a lost checkpoint |
 //! | Pinned | `hash` is the maximum | A finished initial child, which is never collected |
 //! | Copy | `author` plus one | Undoing the write of an older list |
 

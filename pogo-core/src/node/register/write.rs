@@ -230,6 +230,22 @@ pub(in crate::node) fn woken(known: &Desired, boot: BootId, time: u64) -> Option
     succeeding(known, Transition::Wake.apply(known.activation()?), boot, time)
 }
 
+/// Returns the record that announces a checkpoint that the store has lost (R9).
+pub(in crate::node) fn announcing(
+    known: &Desired,
+    lost: StateSequence,
+    boot: BootId,
+    time: u64,
+) -> Option<Record> {
+    let current = known.activation().unwrap_or_default();
+    succeeding(
+        known,
+        Activation { state: Some(lost), is_undecodable: false, ..current },
+        boot,
+        time,
+    )
+}
+
 /// Returns the record that ends an expired hold. It equals the record that its owner would write (R41).
 pub(in crate::node) fn released(known: &Desired, boot: BootId, time: u64) -> Option<Record> {
     let current = known.activation()?;

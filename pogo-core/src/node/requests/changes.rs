@@ -11,6 +11,7 @@ use crate::{
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         child::Child,
+        entities,
         register::{self, Desired, Intent, Transition, Writer},
         send_queue::{ChangeId, Lookup, Purpose},
         singletons,
@@ -109,6 +110,12 @@ impl Node {
     /// acknowledged, or the other replicas have failed. "Already present" or "not found" would then
     /// not be durable (R3).
     fn next_durable_step(&self, open: &OpenChange) -> Next {
+        if !open.may_have_applied
+            && let Err(refusal) = self.check_shards(&open.id.child, &open.change)
+        {
+            return Next::Finish(open.change.failed(refusal));
+        }
+
         let next = self.with_resolved_mode(&open.change, self.next_step(open));
         let Next::Finish(reply) = &next else { return next };
         if self.session.has_compare_and_set() || !confirms_state(&open.change, reply) {
@@ -128,13 +135,23 @@ impl Node {
         unshared.and_then(|_| self.children.spec_record(&open.id.child)).map_or(next, Next::Repeat)
     }
 
-    /// Resolves a singleton just before its write. The members and the child's record may have changed since the request.
+    /// Resolves the mode just before its write. The members and the child's record may have changed since the request.
     fn with_resolved_mode(&self, change: &Change, next: Next) -> Next {
         let Next::Write(Some(spec)) = &next else { return next };
-        if !spec.is_singleton() || matches!(change, Change::SwitchMode(_) | Change::Transition(_)) {
+        if !spec.needs_resolution()
+            || matches!(change, Change::SwitchMode(_) | Change::Transition(_))
+        {
             return next;
         }
-        match singletons::resolve(self, ChildSpec::clone(spec)) {
+
+        let resolved = if spec.is_singleton() {
+            singletons::resolve(self, ChildSpec::clone(spec))
+        } else if spec.resolved_exclusivity() == entities::implied_mode(self, spec) {
+            return next;
+        } else {
+            self.check_spec(ChildSpec::clone(spec), true)
+        };
+        match resolved {
             Ok(spec) => Next::Write(Some(Arc::new(spec))),
             Err(_) if matches!(change, Change::Restart) => next,
             Err(refusal) => Next::Finish(Reply::Started(vec![Err(refusal)])),
@@ -200,7 +217,7 @@ impl Node {
             (Change::Terminate, None) => Next::Finish(Reply::Terminated(Ok(Terminated::NotFound))),
             (Change::Restart, Some(spec)) => Next::Write(Some(Arc::clone(spec))),
             (Change::SwitchMode(mode), Some(spec))
-                if spec.is_singleton() && spec.resolved_exclusivity() != Some(*mode) =>
+                if spec.needs_resolution() && spec.resolved_exclusivity() != Some(*mode) =>
             {
                 let resolution = Resolution(Some(*mode));
                 Next::Write(Some(Arc::new(ChildSpec { resolution, ..ChildSpec::clone(spec) })))

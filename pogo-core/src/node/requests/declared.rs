@@ -33,6 +33,8 @@ pub enum ListRequest {
     Applied(SetName, ListId),
     /// Proposes a list that differs from the stored list of its revision. The reply is [`Reply::Member`].
     Propose(SetName, ListId),
+    /// Watches the children whose arguments an agreed list is about to replace. The reply is [`Reply::Member`].
+    Watch(SetName, Vec<Arc<ChildSpec>>),
 }
 
 impl Node {
@@ -58,6 +60,10 @@ impl Node {
                 if self.own_lists.propose(set, list, self.now.mono) {
                     self.refresh_metadata();
                 }
+                return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
+            }
+            ListRequest::Watch(set, specs) => {
+                self.rollout.lists.watch(set, specs, &self.children, self.boot, self.now.mono);
                 return self.emit(Output::Reply(request, Reply::Member(Ok(()))));
             }
             ListRequest::Declare(list, specs) => {

@@ -9,7 +9,7 @@ use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
     node::{
-        Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
+        Node, Output, Reply, Request, RequestError, StartChildError, StartMode, entities,
         is_long_enough_a_lease, register::Transition, send_queue::ChangeId, singletons,
     },
     spec::{ChildSpec, Exclusivity},
@@ -158,7 +158,9 @@ impl Node {
         first: bool,
     ) -> Result<ChildSpec, StartChildError> {
         let spec = singletons::resolve(self, self.config.with_default_mode(spec))?;
+        let spec = entities::resolve(self, spec);
         spec.validate()?;
+        self.check_unsharded(&spec.id)?;
         if !first {
             return Err(StartChildError::Duplicate { id: spec.id });
         }

@@ -30,6 +30,8 @@ pub(in crate::node) struct Departure {
     waiting: Vec<RequestId>,
     /// Whether another member has requested the drain, and may be waiting for its result.
     is_ordered: bool,
+    /// The grace period of the driver's work outside any child. That work counts like a pending write.
+    pub(in crate::node) delay: Option<Duration>,
     pub(super) result: DrainResult,
     pub(super) peer_results: PeerResults,
     /// The first child that was still running at the last check. No child starts during shutdown,
@@ -149,8 +151,10 @@ impl Node {
         if !writes && self.is_flushed() {
             return self.leave();
         }
-        if give_up.is_none() {
-            let until = self.now.mono + self.config.handover_timeout;
+
+        let grace = self.departure.delay.unwrap_or_default();
+        if give_up.is_none() && grace < Duration::MAX {
+            let until = self.now.mono + grace + self.config.handover_timeout;
             self.departure.stage = Stage::Stopping { give_up: Some(until) };
             self.timers.arm(Timer::Leaving, until);
         }
@@ -158,7 +162,8 @@ impl Node {
 
     fn is_flushed(&self) -> bool {
         let is_idle = self.publisher.is_idle() && !self.send_queue.has_puts();
-        !self.session.is_live() || (is_idle && !self.is_needed_by_candidate())
+        let is_needed = self.departure.delay.is_some() || self.is_needed_by_candidate();
+        !self.session.is_live() || (is_idle && !is_needed)
     }
 
     /// Leaves the cluster, which tells the other members that no child runs here.

@@ -61,6 +61,10 @@ impl Inspect<'_> {
         node.stored().verdict(&node.own_lists, set, list, informed_until, uninformed_self)
     }
 
+    pub(crate) fn may_other_caller_store(self, set: &SetName, revision: u64) -> bool {
+        self.node().stored().may_other_caller_store(self.node().boot, set, revision)
+    }
+
     pub(crate) fn list_conflicts(self) -> Vec<ListConflict> {
         self.node().stored().conflicts(self.node().now.mono)
     }
@@ -85,6 +89,8 @@ impl Inspect<'_> {
         listed: &BTreeSet<ChildId>,
         list: &Declaration,
     ) -> Vec<Removal> {
-        self.node().stored().plan_removals(listed, list)
+        let mut removals = self.node().stored().plan_removals(listed, list);
+        removals.retain(|it| !self.node().is_shard(&it.id));
+        removals
     }
 }

@@ -235,6 +235,12 @@ impl<'a> Inspect<'a> {
         self.0.children.len()
     }
 
+    /// Returns the names that an operator has forgotten (R17).
+    #[cfg(feature = "runtime")]
+    pub(crate) fn forgotten_names(self) -> Vec<MemberName> {
+        self.0.members.forgotten().iter().cloned().collect()
+    }
+
     /// Returns whether an operator has forgotten the member `name` (R17).
     #[cfg(feature = "runtime")]
     pub(crate) fn is_forgotten(self, name: &MemberName) -> bool {
@@ -470,9 +476,23 @@ impl Node {
         if child.owner().is_some() || !child.is_pending() {
             return false;
         }
+
+        // The voters may still be starting. Until a candidate is admitted, it looks like a non-voter (R42).
+        let quorum = self.session.quorum.as_ref();
+        if quorum.is_some_and(|it| it.is_lost()) || self.members.voters().next().is_none() {
+            return false;
+        }
+        let may_vote = |name| {
+            quorum.is_some_and(|it| {
+                it.candidates.contains_key(name) || it.unusable.contains_key(name)
+            })
+        };
+
         let mut offering = self.members.iter().filter(|it| it.offers(&spec.kind)).peekable();
         offering.peek().is_some()
-            && offering.all(|it| it.mismatch(spec) == Some(Exclusion::NonVoter))
+            && offering.all(|it| {
+                it.mismatch(spec) == Some(Exclusion::NonVoter) && !may_vote(&it.info.id.name)
+            })
     }
 
     /// Returns why a child has no instance yet.

@@ -15,6 +15,7 @@ mod listing;
 mod member_changes;
 mod outcome;
 mod replies;
+mod shards;
 mod stops;
 mod suspension;
 

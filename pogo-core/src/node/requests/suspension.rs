@@ -11,6 +11,7 @@ use crate::{
     node::{
         Feature, Node, Output, Reply, RequestError, StartMode,
         child::{Child, Local},
+        entities,
         register::Transition,
     },
     spec::{ChildSpec, Restart},
@@ -35,7 +36,12 @@ impl Node {
             // Concurrent callers share one write. Each asks again if the child's status stays the same.
             self.emit(Output::Reply(request, Reply::Restarted(Ok(exists))));
         } else if let Some(spec) = spec.filter(|_| !exists) {
-            self.on_start(request, vec![Arc::unwrap_or_clone(spec)], StartMode::OnDemand, false);
+            let mut spec = self.config.with_default_mode(Arc::unwrap_or_clone(spec));
+            if spec.exclusivity.is_none() && entities::implied_mode(self, &spec).is_some() {
+                // The caller's code has chosen the default for this name, unlike for others of the kind.
+                spec.exclusivity = Some(self.config.exclusivity);
+            }
+            self.on_start(request, vec![spec], StartMode::OnDemand, false);
         } else {
             self.open_one(request, id, Change::Transition(Transition::Wake));
         }

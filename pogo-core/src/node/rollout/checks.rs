@@ -1,96 +1,74 @@
-//! The checks that halt a rolling update (R31).
+//! What the probe, `pogo wait` and `pogo status` read from the published verdicts.
 
-use std::{fmt, time::Duration};
-
-use super::{healthy_holder, new_rejections, predates};
+use super::{predecessors::fault_of, verdict_of};
 use crate::{
-    id::{ChildId, MemberName},
-    membership::Role,
-    node::{Inspect, Node, StopDelay, child::Child},
+    id::{MemberName, SetName},
+    node::{Inspect, Node, cluster::Member, wire::TrialStage},
 };
 
-/// How long after its join a member waits for its share of the children. A move can be blocked indefinitely.
-const TRIAL: Duration = Duration::from_secs(60);
-
-/// A member that cannot run children which an earlier member runs. `Display` gives the cause and the remedy.
+/// A sign of a broken release.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct RejectingMember {
-    /// The member's name.
-    pub name: MemberName,
-    /// Whether this is the local member.
-    pub is_me: bool,
-    count: usize,
-    first: ChildId,
-    reason: String,
-}
-
-impl fmt::Display for RejectingMember {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { count, first, reason, .. } = self;
-        write!(
-            f,
-            "it cannot run {count} of the children that earlier members run, such as {first}: {reason}. Roll this member \
-             back, repair it, or cordon it"
-        )
-    }
+pub struct RolloutProblem {
+    /// The member that has the fault or has applied the list.
+    pub member: MemberName,
+    /// The category: `rejecting` or `failing-list`.
+    pub status: &'static str,
+    /// The cause and the remedy.
+    pub reason: String,
+    /// Whether a rolling update must stop. If not, the update may be the repair.
+    pub halts: bool,
 }
 
 impl Inspect<'_> {
-    /// Returns the members that newly reject children, sorted by name. An operator dismisses one with a cordon.
-    pub(crate) fn rejecting_members(self) -> Vec<RejectingMember> {
-        let node = self.node();
-        let mut found = Vec::new();
-        for member in node.members.iter().filter(|it| !it.rejected.is_empty()) {
-            let is_dismissed = member.keeps() && !member.failures.probation;
-            let mut rejections = new_rejections(node, member);
-            let Some(first) = rejections.next().filter(|_| !is_dismissed) else { continue };
-            found.push(RejectingMember {
-                name: member.info.id.name.clone(),
-                is_me: member.info.id.boot == node.boot,
-                count: 1 + rejections.count(),
-                first: first.id.clone(),
-                reason: first.reason.to_owned(),
-            });
-        }
-        found.sort_by(|one, other| one.name.cmp(&other.name));
-        found
+    pub(crate) const fn trial_stage(self) -> TrialStage {
+        self.node().rollout.trial.stage()
     }
 
-    /// Returns whether this member has just joined, and has yet to show that it can run its share of the children.
-    pub(crate) fn is_on_trial(self) -> bool {
+    /// Returns the problems of all members, sorted by name.
+    pub(crate) fn rollout_problems(self) -> Vec<RolloutProblem> {
         let node = self.node();
-        let Some(me) = node.members.get(node.boot) else { return true };
-        if node.now.mono.since(node.rollout.synced_at) >= TRIAL {
-            return false;
+        let mut problems = Vec::new();
+
+        for member in node.members.iter() {
+            problems.extend(fault_problem(node, member));
+            problems.extend(list_problems(node, member));
         }
-        // A candidate with a seat owns its quorum children only once it votes (R42).
-        let is_candidate = node.config.metadata.role() == Role::Voter && me.role != Role::Voter;
-        let has_seat = self
-            .quorum_health()
-            .is_some_and(|it| it.is_admitting || it.unusable.contains_key(&me.info.id.name));
-        (is_candidate && has_seat)
-            || node.children.iter().any(|(_, child)| predates(child, me) && is_untried(node, child))
+
+        problems.sort_by(|one, other| one.member.cmp(&other.member));
+        problems
     }
 }
 
-fn is_untried(node: &Node, child: &Child) -> bool {
-    if child.suspension().is_some() || child.is_temporary() {
-        return false;
-    }
-    if child.is_rejected_by(node.boot) {
-        // The rejection counts only once the child runs elsewhere again.
-        let fails_elsewhere = child.reports().any(|it| it.report.failures > 0);
-        return !fails_elsewhere && healthy_holder(node, child).is_none();
-    }
-    if let Some(local) = child.local() {
-        return local.is_unproven();
-    }
-    child.owner() == Some(node.boot)
-        && child.reports().any(|it| {
-            let stays = node.members.keeps(it.by)
-                || it.is_stuck()
-                || matches!(it.report.stop_delay(), Some(StopDelay::Busy | StopDelay::Storage));
-            it.report.failures == 0 && !stays
-        })
+fn fault_problem(node: &Node, member: &Member) -> Option<RolloutProblem> {
+    let is_dismissed = member.keeps() && !member.failures.probation;
+    let fault = fault_of(node, member).filter(|_| !is_dismissed)?;
+
+    Some(RolloutProblem {
+        member: member.info.id.name.clone(),
+        status: "rejecting",
+        reason: format!("{}. Roll this member back, repair it, or cordon it", fault.description),
+        halts: fault.has_earlier_witness,
+    })
+}
+
+fn list_problems(node: &Node, writer: &Member) -> impl Iterator<Item = RolloutProblem> {
+    let lists = verdict_of(writer).into_iter().flat_map(|it| &it.failing_lists);
+
+    lists.map(move |(set, child)| RolloutProblem {
+        member: writer.info.id.name.clone(),
+        status: "failing-list",
+        reason: format!(
+            "all children that its list for the set {set} has changed now fail, such as {child}. Roll the release back"
+        ),
+        halts: !has_other_list(node, writer, set),
+    })
+}
+
+/// Returns whether this member's list differs from the writer's, as in a rollback.
+fn has_other_list(node: &Node, writer: &Member, set: &SetName) -> bool {
+    let theirs = writer.record.as_ref().and_then(|it| it.lists.get(set));
+    let declares_other = node.config.declared_lists.get(set).is_some_and(|it| Some(it) != theirs);
+
+    declares_other || node.own_lists.proposals().contains_key(set)
 }

@@ -1,119 +1,193 @@
-//! Distinguishes the rejections of a broken release from those that are normal for a cluster (R31).
+//! Tells a broken release or member from a problem that all members have (R31).
 //!
-//! The result only informs operators and probes. It never affects placement.
+//! The rules are in `design/algorithm/ownership.md`. A *review* reads the cluster state, advances the state machines, and
+//! publishes the verdict. Reviews are rate-limited, and a proven process without rejections or new lists needs none.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `trial`, `retries` | The state machines |
+//! | `condition`, `faults`, `predecessors` | The evidence for the trial |
+//! | `relocation` | Rejects failing children, and executes the retries |
+//! | `lists` | Watches the children that an agreed list has changed |
+//! | `checks` | Reads the verdicts of all members |
 
 #[cfg(feature = "runtime")]
 pub(crate) mod checks;
+pub(crate) mod condition;
+mod faults;
+mod lists;
+mod predecessors;
+mod relocation;
+mod retries;
+mod trial;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use xxhash_rust::xxh3::xxh3_64;
-
-use super::{Node, child::Child, cluster::Member};
+use self::{
+    condition::{Condition, Survey, holder_in},
+    faults::Observer,
+    lists::WatchedLists,
+    retries::Retries,
+    trial::{Observation, Trial},
+};
+pub(super) use self::{predecessors::before_departure, relocation::on_failure};
+#[cfg_attr(
+    not(feature = "runtime"),
+    expect(unreachable_pub, reason = "the runtime exports it")
+)]
+pub use super::wire::TrialStage;
+use super::{
+    Inspect, Node,
+    child::{Child, Evidence},
+    cluster::Member,
+    timers::Timer,
+    wire::{Suspension, TrialRecord},
+};
 use crate::{
-    id::{BootId, ChildId, MemberName},
+    id::{ChildId, MemberName},
+    membership::Role,
     time::Timestamp,
 };
 
-/// The limits on the departed members whose rejections are remembered, and on the reasons of each.
-const FORMER_MEMBERS: usize = 16;
-const FORMER_REASONS: usize = 256;
+/// The time from an input to the next review. A review may scan all children, so each child adds to it.
+const REVIEW_DELAY: Duration = Duration::from_millis(200);
+const REVIEW_DELAY_PER_CHILD: Duration = Duration::from_micros(2);
+/// The time between reviews while a round of retries is in progress or postponed.
+const RETRY_POLL: Duration = Duration::from_secs(1);
 
-/// What this member knows about the order of joins, and about earlier processes.
+/// This process's trial and retries, and what it knows about earlier processes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rollout {
     /// A hybrid clock time that is later than the children and members in the first snapshot.
     pub(super) joined_at: Option<u64>,
-    /// When this process read its first snapshot.
-    synced_at: Timestamp,
     /// Hashes of the reasons that each departed member gave, oldest member first.
     pub(super) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
+    pub(super) lists: WatchedLists,
+    /// The children of the first snapshot that are not part of the baseline.
+    unwell_at_join: BTreeSet<ChildId>,
+    trial: Trial,
+    retries: Retries,
+    /// The latest survey for failing children, with its expiry.
+    survey: Option<(Timestamp, Survey)>,
+    is_review_requested: bool,
 }
 
-/// A member's rejection of a child that runs well on another member.
-struct Rejection<'a> {
-    id: &'a ChildId,
-    reason: &'a str,
-    holder: &'a Member,
+impl Rollout {
+    pub(super) fn verdict(&self) -> TrialRecord {
+        TrialRecord {
+            stage: self.trial.stage(),
+            fault: self.trial.fault().cloned(),
+            failing_lists: self.lists.failing(),
+        }
+    }
 }
 
+/// Begins the trial, if this is the first snapshot of the process.
 pub(super) fn on_snapshot(node: &mut Node) {
-    if node.rollout.joined_at.is_none() {
-        let latest_member = node.members.iter().filter_map(joined_at).max().unwrap_or_default();
-        node.rollout.joined_at =
-            Some(latest_member.max(node.generators.hlc.last()).saturating_add(1));
-        node.rollout.synced_at = node.now.mono;
-    }
-}
-
-/// Remembers the normal rejections of a member, so that they do not count against its next process.
-pub(super) fn before_departure(node: &mut Node, boot: BootId) {
-    let Some(member) = node.members.get(boot) else { return };
-    let name = member.info.id.name.clone();
-    let mut reasons = BTreeSet::new();
-    // A restart must not clear a broken release.
-    if new_rejections(node, member).next().is_none() {
-        reasons.extend(rejections(node, member).map(|it| xxh3_64(it.reason.as_bytes())));
-    }
-    let former = &mut node.rollout.former_rejections;
-    if reasons.is_empty() && former.iter().all(|(it, _)| *it != name) {
+    if node.rollout.joined_at.is_some() {
         return;
     }
-    former.retain(|(it, _)| *it != name);
-    if !reasons.is_empty() {
-        former.push((name, reasons.into_iter().take(FORMER_REASONS).collect()));
+
+    let latest_member = node.members.iter().filter_map(joined_at).max().unwrap_or_default();
+    node.rollout.joined_at = Some(latest_member.max(node.generators.hlc.last()).saturating_add(1));
+
+    let mut has_baseline = false;
+    for (id, child) in node.children.iter().filter(|(_, it)| it.live_spec().is_some()) {
+        // On a failing member, the cause is probably not the child.
+        let holder =
+            holder_in(Condition::Unwell, child, node.boot).and_then(|it| node.members.get(it));
+        if holder.is_some_and(|it| stage_of(it) != Some(TrialStage::Failing)) {
+            node.rollout.unwell_at_join.insert(id.clone());
+        } else {
+            has_baseline |= child.suspension() != Some(Suspension::Paused);
+        }
     }
-    if former.len() > FORMER_MEMBERS {
-        former.remove(0);
-    }
-    node.refresh_metadata();
+
+    let role = node.config.metadata.role();
+    has_baseline &= role != Role::Client;
+    node.rollout.trial = Trial::begin(node.now.mono, has_baseline);
+
+    // Even without a baseline, a candidate waits for its vote.
+    let awaits_share = has_baseline || node.granted_metadata().role() != role;
+    node.rollout
+        .trial
+        .observe(node.now.mono, Observation { awaits_share, ..Observation::default() });
 }
 
-/// Returns `None` for an older release, which thus counts as having joined first.
+/// Schedules a review if the last input may have changed its result.
+pub(super) fn request_review(node: &mut Node) {
+    let rollout = &node.rollout;
+    let is_settled = rollout.trial.is_proven()
+        && node.rejections.is_empty()
+        && rollout.trial.fault().is_none()
+        && rollout.retries.due_at().is_none()
+        && rollout.lists.is_empty();
+    if is_settled || rollout.is_review_requested || !node.session.is_live() {
+        return;
+    }
+
+    node.rollout.is_review_requested = true;
+    node.timers.arm_by(Timer::Review, node.now.mono + review_interval(node));
+}
+
+pub(super) fn review(node: &mut Node) {
+    node.rollout.is_review_requested = false;
+
+    // The verdict of a leaving member must outlast its children, because its successor depends on it.
+    if !node.session.is_live() || node.is_leaving() {
+        return;
+    }
+
+    let now = node.now.mono;
+    relocation::retry_rejections(node);
+    node.rollout.lists.review(&node.children, node.boot, now);
+
+    let Some(me) = node.members.get(node.boot) else { return };
+    let observation = Observer { node, me }.observe();
+    node.rollout.trial.observe(now, observation);
+    if verdict_of(me) != Some(&node.rollout.verdict()) {
+        node.refresh_metadata();
+    }
+
+    let rollout = &node.rollout;
+    let next_poll = now + RETRY_POLL.max(review_interval(node));
+    let next_retry = rollout.retries.due_at().map(|at| at.max(next_poll));
+    let deadlines = [rollout.trial.deadline(now), rollout.lists.deadline(), next_retry];
+    if let Some(at) = deadlines.into_iter().flatten().min() {
+        node.timers.arm_by(Timer::Review, at);
+    }
+}
+
+impl Inspect<'_> {
+    /// Returns whether this member is retrying its rejections, or may do so until `time`.
+    #[doc(hidden)]
+    pub fn retries_by(self, time: Timestamp) -> bool {
+        let node = self.node();
+        let is_unscheduled = || node.rejections.values().any(|it| *it == Evidence::Run);
+
+        node.rollout.retries.due_at().map_or_else(is_unscheduled, |at| at <= time)
+    }
+}
+
+fn review_interval(node: &Node) -> Duration {
+    REVIEW_DELAY + REVIEW_DELAY_PER_CHILD * u32::try_from(node.children.len()).unwrap_or(u32::MAX)
+}
+
+/// Returns `None` for a release before 0.6.0, which thus counts as having joined first.
 fn joined_at(member: &Member) -> Option<u64> {
     member.record.as_ref()?.joined_at
 }
 
-/// Returns whether the child was created before the member joined. Only a start raises this clock value.
-fn predates(child: &Child, member: &Member) -> bool {
-    child.live_spec().is_some_and(|(_, version)| Some(version.hlc) < joined_at(member))
+/// Returns `None` for a release up to 0.6.0.
+fn verdict_of(member: &Member) -> Option<&TrialRecord> {
+    member.record.as_ref()?.trial.as_ref()
 }
 
-/// Returns the member on which the child's current spec runs without recent failures.
-fn healthy_holder<'a>(node: &'a Node, child: &Child) -> Option<&'a Member> {
-    let (_, version) = child.live_spec()?;
-    if child
-        .local()
-        .is_some_and(|it| it.is_running() && it.version() == version && it.failures().is_clear())
-    {
-        return node.members.get(node.boot);
-    }
-    let mut running = child.reports().filter(|it| it.is_running());
-    node.members.get(running.find(|it| it.report.version == version && it.report.failures == 0)?.by)
+fn stage_of(member: &Member) -> Option<TrialStage> {
+    verdict_of(member).map(|it| it.stage)
 }
 
-fn rejections<'a>(node: &'a Node, member: &'a Member) -> impl Iterator<Item = Rejection<'a>> {
-    member.rejected.iter().filter_map(move |id| {
-        let child = node.children.get(id)?;
-        let (spec, _) = child.live_spec()?;
-        let reason =
-            child.rejection_by(member.info.id.boot).filter(|_| member.mismatch(spec).is_none())?;
-        Some(Rejection { id, reason, holder: healthy_holder(node, child)? })
-    })
-}
-
-/// Returns the rejections that this process of the member has introduced.
-fn new_rejections<'a>(node: &'a Node, member: &'a Member) -> impl Iterator<Item = Rejection<'a>> {
-    let records = node.members.iter().filter_map(|it| it.record.as_deref());
-    let former = records
-        .flat_map(|it| &it.former_rejections)
-        .filter(|(name, _)| *name == member.info.id.name);
-    let known_reasons: BTreeSet<u64> = former.flat_map(|(_, reasons)| reasons).copied().collect();
-    rejections(node, member).filter(move |it| {
-        // If only a later member can run the child, the update is the repair and must continue.
-        let is_later = joined_at(member) > joined_at(it.holder);
-        is_later
-            && node.children.get(it.id).is_some_and(|child| predates(child, member))
-            && !known_reasons.contains(&xxh3_64(it.reason.as_bytes()))
-    })
+/// Returns whether the child was created before a member joined. Only a start raises this clock value.
+fn predates(child: &Child, joined_at: Option<u64>) -> bool {
+    child.live_spec().is_some_and(|(_, version)| Some(version.hlc) < joined_at)
 }

@@ -1,16 +1,18 @@
-//! Decides how a save asks for a dump, which of its records it needs, and whether the result is exact.
+//! Decides how a save asks for a dump, which of its records it needs, and whether the result is exact. Also decides
+//! which quorum a restore needs.
 
 use std::num::NonZeroU32;
 
 use super::{SavedChild, entities::is_entity_state};
 use crate::{
     id::{ChildId, MemberName, SetName},
+    membership::Role,
     node::{
         Consistency, EntityMode, Inspect,
         wire::{MemberRecord, SharedKey, from_json},
     },
     record::{Key, Record},
-    spec::Exclusivity,
+    spec::{ChildSpec, Exclusivity},
 };
 
 /// The key of a record that a snapshot can contain.
@@ -49,6 +51,8 @@ pub(crate) struct DumpPlan {
     pub(crate) quorum: Option<NonZeroU32>,
     /// Whether the backend orders all writes of a record, so that no entity can fork.
     pub(crate) has_store: bool,
+    /// Whether this member has every acknowledged write, because all others have left.
+    is_last: bool,
     default_mode: Exclusivity,
 }
 
@@ -64,7 +68,7 @@ impl DumpPlan {
             Exclusivity::Available => Some(format!(
                 "the entities of the kind {kind:?} can fork, because they have no quorum"
             )),
-            Exclusivity::Quorum { size } if self.quorum.is_some_and(|it| it != size) => Some(
+            Exclusivity::Quorum { size } if !self.is_last && self.quorum != Some(size) => Some(
                 format!("the entities of the kind {kind:?} have another quorum than the cluster"),
             ),
             Exclusivity::Quorum { .. } | Exclusivity::Strict | Exclusivity::Singleton => None,
@@ -77,16 +81,47 @@ impl Inspect<'_> {
         let node = self.node();
         let entity = EntityMode { consistency: Consistency::Deployment, exclusivity: None };
         let size = self.quorum_of(entity).or_else(|| node.takeover.quorum_sizes().min());
-        // A member replicates its writes before it leaves, so the last one has them all.
-        let is_last = |size: &NonZeroU32| {
-            node.members.iter().nth(1).is_none()
-                && !node.takeover.voters().is_any_missing
-                && node.members.most_seen() > size.get() as usize
-        };
+        let is_last = size.is_some_and(|it| self.has_seen_all_voters_leave(it));
         DumpPlan {
-            quorum: size.filter(|it| !is_last(it)),
+            quorum: size.filter(|_| !is_last),
             has_store: self.has_store(),
+            is_last,
             default_mode: node.config.exclusivity,
         }
+    }
+
+    /// A member replicates its writes before it leaves, so the last one has them all.
+    fn has_seen_all_voters_leave(self, size: NonZeroU32) -> bool {
+        let node = self.node();
+        let is_alone = node.members.iter().nth(1).is_none();
+
+        // Only voters publish their failures, so a non-voter needs its own record of them.
+        let has_lost_voter = node.takeover.voters().is_any_missing
+            || node
+                .takeover
+                .lost()
+                .voters(node.now.mono)
+                .any(|it| node.members.by_name(it).is_none());
+
+        let unusable = self.quorum_health().into_iter().flat_map(|it| it.unusable.keys());
+        let mut absent = unusable.filter(|it| node.members.by_name(it).is_none());
+
+        is_alone
+            && !has_lost_voter
+            && node.members.most_seen() > size.get() as usize
+            && absent.all(|it| node.session.left_voters.contains(it))
+    }
+
+    /// Returns the quorum of the voters, unless this member is an observer that has started before them.
+    pub(crate) fn restore_quorum(self) -> Option<NonZeroU32> {
+        let node = self.node();
+        let wants_to_vote = node.config.metadata.role() == Role::Voter;
+        let configured = node.session.configured_quorum().filter(|_| wants_to_vote);
+        node.session.listed_quorum().or(configured)
+    }
+
+    /// Returns whether a cluster with voters stores the state of this child on a quorum.
+    pub(crate) fn stores_on_quorum(self, spec: &ChildSpec) -> bool {
+        spec.is_singleton() || self.node().member_facts().state_quorum(spec).is_some()
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use super::{SavedChild, Stored, is_runnable, life_of};
 use crate::{
     history::Entry,
-    id::Kind,
+    id::{ChildId, Kind},
     node::{
         Consistency, EntityMode, Inspect,
         register::Transition,
@@ -42,7 +42,13 @@ struct Route {
 
 #[derive(Deserialize)]
 struct Target {
+    entity: Option<Receiver>,
     effect: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Receiver {
+    id: ChildId,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +64,8 @@ pub(crate) struct SavedEntity {
     pub(crate) has_alarm: bool,
     /// The number of effects in the outbox.
     pub(crate) effects: usize,
+    /// The entities that the outbox addresses.
+    pub(crate) receivers: Vec<ChildId>,
 }
 
 /// Returns whether a state record has the checkpoint of an entity.
@@ -71,13 +79,13 @@ pub(crate) fn on_demand_spec(record: &Record) -> Option<Arc<ChildSpec>> {
     value.activation.is_on_demand.then_some(value.spec)
 }
 
-/// Returns the resolved mode in the record of a singleton that has not ended.
-pub(crate) fn singleton_mode(record: &Record) -> Option<Exclusivity> {
-    let spec = SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?.spec;
-    spec.resolved_exclusivity().filter(|_| spec.is_singleton())
+/// Returns the spec in a record, unless the child has ended.
+pub(crate) fn live_spec(record: &Record) -> Option<Arc<ChildSpec>> {
+    Some(SpecRecord::read(record.value.as_ref().filter(|_| is_runnable(record))?).ok()?.spec)
 }
 
-/// Returns the spec record with another `mode`, and paused if `pause` is set. A singleton runs in the mode `resolved`.
+/// Returns the spec record with another `mode`, and paused if `pause` is set. A singleton, or a child without a
+/// `mode`, runs in the mode `resolved`.
 pub(crate) fn adapted_spec(
     record: &Record,
     mode: Option<Exclusivity>,
@@ -141,6 +149,7 @@ impl SavedChild {
             has_outbox: !outbox.is_empty(),
             has_alarm: entry.alarm.is_some_and(|it| it.at.is_some()),
             effects: effects.map(|it| it.channel.items.len()).sum(),
+            receivers: outbox.into_iter().filter_map(|it| Some(it.to.entity?.id)).collect(),
             kind: entry.kind,
         })
     }

@@ -7,7 +7,7 @@ use super::{
     own_lists::{OwnLists, set_hash},
 };
 use crate::{
-    id::{MemberName, SetName},
+    id::{BootId, MemberName, SetName},
     node::{Feature, ListId, cluster::Member},
     time::Timestamp,
 };
@@ -74,6 +74,23 @@ impl Stored<'_> {
             self.members.iter().filter(dissents).map(|it| it.info.id.name.clone()).collect();
         names.sort();
         names
+    }
+
+    /// Returns whether a member other than `me` applies the set, and no caller has stored `revision` in full.
+    pub(in crate::node) fn may_other_caller_store(
+        self,
+        me: BootId,
+        set: &SetName,
+        revision: u64,
+    ) -> bool {
+        let is_stored =
+            self.manifest(set).is_some_and(|it| (it.revision, it.prunes) >= (revision, true));
+        let others = self.members.active().filter(|it| it.info.id.boot != me);
+
+        !is_stored
+            && others
+                .filter_map(|it| it.record.as_ref())
+                .any(|it| it.applies.contains(&set_hash(set)))
     }
 
     fn conflicts_with(self, set: &SetName, list: ListId) -> bool {

@@ -1,6 +1,6 @@
 //! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
 //!
-//! The manifests of declared sets, the alarms and the [`Origin`] follow the other content. Older files end before any of them.
+//! The manifests of declared sets, the alarms, the [`Origin`] and the [`Coverage`] follow the other content. Older files end before any of them.
 //! The checksum is the little-endian XXH3-64 of all preceding bytes.
 
 use std::{collections::BTreeMap, fmt};
@@ -38,6 +38,20 @@ pub struct ClusterSnapshot {
     pub(crate) alarms: BTreeMap<ChildId, Record>,
     /// `None` in a file of 0.5.0 or earlier.
     pub(crate) origin: Option<Origin>,
+    /// Only a snapshot with an origin can store it.
+    pub(crate) coverage: Coverage,
+}
+
+/// Whether a snapshot has all children of its scope.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Coverage {
+    /// A file omits this value.
+    #[default]
+    Whole,
+    /// A caller has selected some children.
+    Selection,
+    /// A restore was unfinished at the save.
+    DuringRestore,
 }
 
 /// Where and how a snapshot was saved.
@@ -71,6 +85,9 @@ pub struct SnapshotSummary {
     /// Whether all records are those of one instant. If not, a restore can lose or repeat messages between entities;
     /// [`ClusterSnapshot::why_inexact`] has the reason.
     pub exact: bool,
+    /// Whether a restore was unfinished at the save. The snapshot may then lack children, and must not replace a backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub during_restore: bool,
 }
 
 /// The reason why bytes cannot be read as a [`ClusterSnapshot`].
@@ -107,7 +124,11 @@ impl ClusterSnapshot {
     /// Encodes the parts that follow the children. Earlier releases skip those that they do not know.
     pub(crate) fn appendix(&self) -> Vec<u8> {
         if let Some(origin) = &self.origin {
-            return encode(&(&self.sets, &self.alarms, origin));
+            let mut bytes = encode(&(&self.sets, &self.alarms, origin));
+            if self.coverage != Coverage::Whole {
+                bytes.extend(encode(&self.coverage));
+            }
+            return bytes;
         }
         match (self.sets.is_empty(), self.alarms.is_empty()) {
             (true, true) => Vec::new(),
@@ -137,7 +158,8 @@ impl ClusterSnapshot {
         let sets = take_optional(&mut rest)?.unwrap_or_default();
         let alarms = take_optional(&mut rest)?.unwrap_or_default();
         let origin = take_optional(&mut rest)?;
-        let snapshot = Self { epoch, running, cordons, children, sets, alarms, origin };
+        let coverage = take_optional(&mut rest)?.unwrap_or_default();
+        let snapshot = Self { epoch, running, cordons, children, sets, alarms, origin, coverage };
         if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
             return Err(Unreadable { id: child.id.clone() });
         }
@@ -158,6 +180,7 @@ impl ClusterSnapshot {
             cordons: self.cordons.len(),
             epoch: self.epoch.map(|it| it.number),
             exact: self.why_inexact().is_none(),
+            during_restore: self.coverage == Coverage::DuringRestore,
         }
     }
 

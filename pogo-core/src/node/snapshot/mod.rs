@@ -7,7 +7,7 @@ mod replacement;
 mod state_choice;
 
 pub use self::format::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
-pub(crate) use self::format::{MAGIC, Origin, VERSION, is_readable};
+pub(crate) use self::format::{Coverage, MAGIC, Origin, VERSION, is_readable};
 pub(crate) use self::replacement::{HOLD_TIME, NewState, Obstacle, Source, Subject};
 pub(crate) use self::state_choice::FoundStates;
 pub use self::state_choice::{ChildState, StateChoice, StateVersion};
@@ -15,8 +15,8 @@ pub(crate) use super::saved_child::{
     RestorePlan, SavedChild, Stored,
     dump_plan::{DumpPlan, SavedKey, is_cordon},
     entities::{
-        SavedEntity, adapted_spec, held_spec, is_entity_state, on_demand_spec, released_spec,
-        singleton_mode,
+        SavedEntity, adapted_spec, held_spec, is_entity_state, live_spec, on_demand_spec,
+        released_spec,
     },
     is_runnable, state_json,
 };

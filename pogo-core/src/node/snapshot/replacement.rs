@@ -109,15 +109,6 @@ impl Inspect<'_> {
         let number = self.node().boot.bits().wrapping_add(count.into()) % u128::from(u32::MAX);
         NonZeroU32::MIN.saturating_add(u32::try_from(number).unwrap_or_default())
     }
-
-    /// Returns whether the child is an entity, or a call has created it and no live member runs its kind.
-    pub(super) fn may_be_entity(self, id: &ChildId) -> bool {
-        let node = self.node();
-        let on_demand = node.children.get(id).filter(|it| it.activation().is_on_demand);
-        let is_unknown = |spec: &ChildSpec| !node.members.iter().any(|it| it.offers(&spec.kind));
-        self.is_entity(id)
-            || on_demand.and_then(Child::live_spec).is_some_and(|it| is_unknown(it.0))
-    }
 }
 
 fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
@@ -134,10 +125,7 @@ fn obstacle(node: &Node, child: &Child, spec: &ChildSpec) -> Option<Obstacle> {
     if node.inspect().has_never_reached_cluster() || node.inspect().is_lone_client() {
         return Some(Obstacle::Permanent("this member has not reached its cluster".to_owned()));
     }
-    let members = &node.members;
-    let mut lost = node.takeover.lost().names(node.now.mono);
-    let name =
-        lost.find(|it| members.by_name(it).is_none() && !members.forgotten().contains(*it))?;
+    let name = node.absent_members(Some(spec)).pop_first()?;
     Some(Obstacle::Permanent(format!(
         "the failed member {name} may still run it: restart that member, or use `pogo forget {name}` if its process has ended"
     )))
@@ -196,14 +184,17 @@ impl FoundStates {
                 (state, chosen.content, chosen.alarm)
             }
         };
+
+        // The backend may have lost an earlier decision, of which a member still has a copy. The clock alone does not outrank
+        // it if its author's clock was ahead.
+        let above_known = self.query.highest_decision.saturating_add(1);
         let seconds = u32::try_from(now.as_millis() / 1_000).unwrap_or(u32::MAX);
         let decision = Decision {
             parent: fork.map(|(_, entry)| entry),
             content: if is_entity { Content::Checkpoint } else { content },
             state,
             alarm: next_alarm(current.and_then(|it| it.alarm), alarm, is_entity, now),
-            // The backend may have lost an earlier decision, of which a member still has a copy.
-            min_rank: seconds.min(MAX_CLOCK_RANK),
+            min_rank: seconds.min(MAX_CLOCK_RANK).max(above_known),
         };
         let mut puts = self.apply(decision, now)?;
         puts.extend(fork.map(|(record, entry)| self.deletion(record, entry, now)));

@@ -79,6 +79,8 @@ pub(crate) struct StateQuery {
     pub(super) announced: u64,
     /// The same for its latest idle mark.
     idle: Option<u64>,
+    /// The highest rank of an operator's choice that this member has seen.
+    pub(super) highest_decision: u32,
     /// Whether this member or the holder knows of a lost checkpoint. A rollback to an older entry leaves no marker.
     is_lost: bool,
     forks: Vec<Branch>,
@@ -121,6 +123,7 @@ impl Inspect<'_> {
             boot: self.node().boot,
             announced: child.released_state().max(child.unused_state()).unwrap_or_default().get(),
             idle: child.activation().state.map(crate::id::StateSequence::get),
+            highest_decision: child.stored().replica().map_or(0, |it| it.highest_decision),
             forks: self.node().forks.of(id).unresolved(child).map(|(_, it)| it.branch).collect(),
             deleted_forks: self.node().forks.of(id).deleted().collect(),
         })

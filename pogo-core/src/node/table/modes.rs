@@ -13,6 +13,7 @@ use crate::{
 pub(super) struct Group {
     kind: Kind,
     is_on_demand: bool,
+    follows_kind: bool,
     follows_quorum: bool,
 }
 
@@ -24,15 +25,22 @@ pub(in crate::node) fn follows_quorum(spec: &ChildSpec) -> bool {
     spec.is_singleton() && spec.restart != Restart::Temporary
 }
 
-/// Returns the class of a child, or `None` if it is not counted.
+/// Returns whether the child follows the mode of its kind, if that is a kind of entity.
+pub(in crate::node) fn follows_kind(child: &Child) -> bool {
+    let names_no_mode = child.live_spec().is_some_and(|(spec, _)| spec.exclusivity.is_none());
+    child.activation().is_on_demand || (names_no_mode && !child.is_temporary())
+}
+
+/// Returns the class of a child, or `None` if it has ended.
 pub(super) fn class_of(child: &Child) -> Option<Class> {
     let (spec, _) = child.live_spec()?;
-    let is_on_demand = child.activation().is_on_demand;
-    (is_on_demand || spec.exclusivity.is_some()).then(|| {
-        let group =
-            Group { kind: spec.kind.clone(), is_on_demand, follows_quorum: follows_quorum(spec) };
-        (group, spec.resolved_exclusivity())
-    })
+    let group = Group {
+        kind: spec.kind.clone(),
+        is_on_demand: child.activation().is_on_demand,
+        follows_kind: follows_kind(child),
+        follows_quorum: follows_quorum(spec),
+    };
+    Some((group, spec.resolved_exclusivity()))
 }
 
 type Counts = Vec<(Option<Exclusivity>, usize)>;
@@ -47,12 +55,15 @@ impl ModeCounts {
         }
         for (class, change) in [(old, -1), (new, 1)] {
             let Some((group, mode)) = class else { continue };
-            let counts = self.0.entry(group).or_default();
+            let counts = self.0.entry(group.clone()).or_default();
             match counts.iter_mut().find(|(it, _)| *it == mode) {
                 Some((_, count)) => *count = count.saturating_add_signed(change),
                 None => counts.push((mode, 1)),
             }
             counts.retain(|(_, count)| *count > 0);
+            if counts.is_empty() {
+                self.0.remove(&group);
+            }
         }
     }
 
@@ -65,6 +76,13 @@ impl ModeCounts {
     #[cfg(feature = "runtime")]
     pub(in crate::node) fn on_demand(&self, kind: &Kind) -> Counts {
         let groups = self.0.iter().filter(|(it, _)| it.is_on_demand && it.kind == *kind);
+        groups.flat_map(|(_, counts)| counts).copied().collect()
+    }
+
+    /// Returns the modes of the children that follow the mode of `kind`, each with its count.
+    #[cfg(feature = "runtime")]
+    pub(in crate::node) fn entities(&self, kind: &Kind) -> Counts {
+        let groups = self.0.iter().filter(|(it, _)| it.follows_kind && it.kind == *kind);
         groups.flat_map(|(_, counts)| counts).copied().collect()
     }
 

@@ -286,7 +286,7 @@ impl Takeover {
 }
 
 /// Returns whether a member is live, and has reported every child that it runs.
-fn has_reported(members: &Members, boot: BootId) -> bool {
+pub(super) fn has_reported(members: &Members, boot: BootId) -> bool {
     let Some(member) = members.get(boot) else { return false };
     // A member publishes its view after its reports.
     let has_view = member.view.is_some();

@@ -15,7 +15,7 @@
 
 use std::num::NonZeroU32;
 
-use super::{Facts, QuorumChild, Requirement, Takeover};
+use super::{Facts, QuorumChild, Requirement, Takeover, waits::has_reported};
 use crate::{id::BootId, mutant::is_mutated};
 
 impl Takeover {
@@ -59,11 +59,14 @@ impl Takeover {
             return false;
         }
         let most = size.saturating_add(size.get() - 1);
-        // A joining voter does not count, because it has not reported its children yet.
-        let active = members.active().filter(|it| members.is_voter(it.info.id.boot)).count();
+        // A joining voter does not count, because it has not reported its children yet. A draining voter takes no part
+        // in the agreement, but its status follows the report of its last start.
+        let voters = members.voters().map(|it| it.info.id.boot);
+        let present =
+            voters.filter(|it| members.is_active(*it) || has_reported(members, *it)).count();
         // The list of members is current only if all of them answer.
         let all_answer_until = self.liveness.until(Requirement::Quorum { size: most }, members);
-        active >= most.get() as usize && all_answer_until > facts.now
+        present >= most.get() as usize && all_answer_until > facts.now
     }
 
     /// Returns whether enough peers have waited for every voter that was lost before this process joined.

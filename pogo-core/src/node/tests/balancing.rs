@@ -48,6 +48,20 @@ fn holder_offers_the_children_above_its_weighted_share() {
 }
 
 #[test]
+fn joiner_gets_a_mix_of_children_with_similar_ids() {
+    let mut solo = bounded();
+    for number in 0..24 {
+        solo.running(&format!("consumer/{number}"));
+        solo.running(&format!("task/{number}"));
+    }
+
+    solo.join_with_weight("b", 1);
+    let offered = solo.owned_after_pass("b");
+    let consumers = offered.iter().filter(|it| it.as_str().starts_with("consumer")).count();
+    assert!((8..=16).contains(&consumers), "{offered:?}");
+}
+
+#[test]
 fn idle_and_paused_children_add_no_load() {
     let mut solo = bounded();
     for child in ["idle", "paused", "x"] {

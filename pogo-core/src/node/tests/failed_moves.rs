@@ -85,7 +85,7 @@ fn last_eligible_member_keeps_trying() {
 }
 
 #[test]
-fn move_is_undone_after_three_failures_and_retried_only_on_request() {
+fn move_is_undone_after_three_failures_and_retried_at_once_on_request() {
     let (mut solo, child) = moved_here();
     fail(&mut solo, &child, 3);
     assert_eq!((rejects(&solo, &child), solo.started.len()), (true, 3));
@@ -94,10 +94,82 @@ fn move_is_undone_after_three_failures_and_retried_only_on_request() {
     let release = Report::unpack(release).unwrap();
     assert_eq!((release.released_to(), release.failures), (Some(boot("b")), 0));
     solo.report("b", &child, ReportPhase::Running);
-    solo.advance(Duration::from_secs(3_600));
+    solo.advance(Duration::from_secs(5));
     assert!(rejects(&solo, &child) && solo.checks.is_empty());
     solo.request(Request::Restart(id(&child)));
     assert!(!rejects(&solo, &child));
+}
+
+#[test]
+fn retried_child_is_rejected_again_at_its_first_failure() {
+    let (mut solo, child) = moved_here();
+    fail(&mut solo, &child, 3);
+    solo.report("b", &child, ReportPhase::Running);
+    solo.advance(Duration::from_secs(10));
+    assert!(!rejects(&solo, &child));
+
+    solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    fail(&mut solo, &child, 1);
+    assert_eq!((rejects(&solo, &child), solo.started.len()), (true, 4));
+}
+
+#[test]
+fn undecodable_state_is_never_retried() {
+    let (mut solo, child) = moved_here();
+    let run = solo.run_of(&child);
+    solo.input(Input::ChildUsesState { child: id(&child), run, usage: StateUsage::Undecodable });
+    fail(&mut solo, &child, 1);
+
+    solo.report("b", &child, ReportPhase::Running);
+    solo.advance(Duration::from_secs(3_600));
+    assert!(rejects(&solo, &child));
+}
+
+/// Returns a node that runs a child, while `b` runs another of the same kind.
+fn beside_working_peer() -> (TestNode, String) {
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
+    solo.join("b");
+    solo.upgrade("b");
+    solo.learn_of_remote(spec(&TestNode::child_of("b")));
+    solo.running(&child);
+    (solo, child)
+}
+
+fn fail_for_twenty_seconds(solo: &mut TestNode, child: &str) {
+    for _ in 0..2 {
+        fail(solo, child, 1);
+        solo.advance(Duration::from_secs(8));
+        assert!(!rejects(solo, child));
+    }
+    fail(solo, child, 1);
+}
+
+#[test]
+fn child_that_fails_only_here_moves_with_its_counters() {
+    let (mut solo, child) = beside_working_peer();
+    fail_for_twenty_seconds(&mut solo, &child);
+    solo.want("b", &child);
+
+    let release = solo.published[&OwnedKey::Report(id(&child)).to_key()].as_ref().unwrap();
+    let release = Report::unpack(release).unwrap();
+    assert_eq!((release.released_to(), release.failures), (Some(boot("b")), 3));
+}
+
+#[test]
+fn run_that_consumed_a_handover_and_failed_early_is_never_retried() {
+    for (seconds, is_retried) in [(1, false), (10, true)] {
+        let (mut solo, child) = beside_working_peer();
+        solo.request(Request::Restart(id(&child)));
+        solo.leaves(&child, b"1");
+        solo.ready(&child);
+        solo.advance(Duration::from_secs(seconds));
+        fail_for_twenty_seconds(&mut solo, &child);
+
+        solo.report("b", &child, ReportPhase::Running);
+        solo.advance(Duration::from_secs(3_600));
+        assert_eq!(rejects(&solo, &child), !is_retried);
+    }
 }
 
 #[test]

@@ -11,7 +11,9 @@ use crate::{
 
 impl TestNode {
     pub(super) fn collect(&mut self, batch: &[(Key, Stamp)]) -> Answer {
-        self.store.retain(|key, record| !batch.contains(&(key.clone(), record.stamp)));
+        self.store.retain(|key, record| {
+            self.retains_garbage || !batch.contains(&(key.clone(), record.stamp))
+        });
         Answer::Got(batch.iter().map(|(key, _)| self.store.get(key).cloned()).collect())
     }
 }
@@ -240,4 +242,24 @@ fn job_that_a_shutdown_interrupts_is_remembered_as_failed() {
     solo.exit("x", ExitReason::Normal);
     let reason = "it was stopped before it finished".to_owned();
     assert_eq!(successor(&solo).node.inspect().ending(&id("x")), Some(Ending::Failed { reason }));
+}
+
+#[test]
+#[cfg(feature = "runtime")]
+fn blocked_collection_is_reported_until_it_continues() {
+    let mut solo = member();
+    solo.running("x");
+    stop(&mut solo, "x");
+    solo.join("b");
+    solo.down("b", DownReason::Failed);
+    solo.retains_garbage = true;
+
+    pass_minutes(&mut solo, 59);
+    assert_eq!(solo.node.inspect().collection_notice(), None);
+    pass_minutes(&mut solo, 5);
+    assert!(solo.node.inspect().collection_notice().unwrap().ends_with("`pogo forget`: b"));
+
+    solo.retains_garbage = false;
+    pass_minutes(&mut solo, 3);
+    assert_eq!(solo.node.inspect().collection_notice(), None);
 }

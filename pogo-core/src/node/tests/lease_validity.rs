@@ -541,6 +541,21 @@ fn release_does_not_skip_the_takeover_wait_after_quorum_loss() {
     assert_eq!(solo.started.len(), 1);
 }
 
+#[test]
+fn release_of_a_draining_voter_is_taken_after_a_stall_if_all_voters_answer() {
+    for (answering, starts) in [(&["b", "c", "d", "e"][..], 1), (&["b", "c", "d"], 0)] {
+        let child = TestNode::child_of_then_a("e");
+        let mut solo = TestNode::five(&child);
+        solo.report("e", &child, ReportPhase::Running);
+        solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
+
+        solo.hear_for(WINDOW * 2, &[]);
+        solo.report("e", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+        solo.hear_for(WINDOW / 2, answering);
+        assert_eq!(solo.started.len(), starts);
+    }
+}
+
 /// Cancelling the prepared start must also invalidate its claim.
 #[test]
 fn eviction_invalidates_the_claim_of_a_prepared_start() {

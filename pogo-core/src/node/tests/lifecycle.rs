@@ -64,7 +64,8 @@ fn child_that_is_not_ready_in_time_fails_to_start() {
     solo.advance(Duration::from_secs(30));
     assert_eq!(solo.stopped.len(), 1);
     solo.exit("x", ExitReason::Aborted);
-    assert_eq!(solo.status("x"), Some(Status::Backoff { last: "not ready in time".into() }));
+    let last = "not ready in time: a child written in Rust must call `cx.ready()`".into();
+    assert_eq!(solo.status("x"), Some(Status::Backoff { last }));
 }
 
 #[test]

@@ -48,6 +48,9 @@ fn met_minimum_is_inherited_and_passed_on() {
 
         let record = json!({"format": 1, "met-minimum": met}).to_string();
         solo.owned("b", &OwnedKey::Metadata, Some(record.into()));
+        assert!(solo.started.is_empty(), "b may see the owner, which this member does not");
+
+        solo.agree("b");
         assert_eq!(solo.started.len(), usize::from(is_inherited));
         let own = solo.published[&OwnedKey::Metadata.to_key()].as_ref().unwrap();
         assert_eq!(wire::MetadataRecord::read(own).unwrap().met_minimum.is_some(), is_inherited);

@@ -14,6 +14,7 @@ mod claims;
 mod confirmations;
 mod crash_loops;
 mod crash_suspects;
+mod entity_modes;
 mod eviction;
 mod exits_during_leave;
 mod failed_moves;
@@ -37,6 +38,7 @@ mod read_only;
 mod replaced_members;
 mod requests;
 #[cfg(feature = "runtime")]
+mod rollbacks;
 mod rollout;
 mod safe_stops;
 #[cfg(feature = "runtime")]
@@ -87,6 +89,8 @@ struct TestNode {
     overtaken: Option<Record>,
     /// Whether puts enforce compare-and-set.
     enforces_cas: bool,
+    /// Whether a collection removes nothing.
+    retains_garbage: bool,
     unanswered: Option<RequestId>,
     /// The response to requests for claims. Without one, they stay unanswered.
     claims: Option<ClaimOutcome>,
@@ -203,6 +207,7 @@ impl TestNode {
             get_error: None,
             overtaken: None,
             enforces_cas: false,
+            retains_garbage: false,
             unanswered: None,
             claims: None,
             released: Vec::new(),
@@ -369,6 +374,7 @@ impl TestNode {
             MembershipRequest::Collect(batch) => self.collect(&batch),
             MembershipRequest::Epoch(_) => Answer::Epoch(None),
             MembershipRequest::Dump(..) => panic!("the node reads no dump"),
+            MembershipRequest::Rows(_) => panic!("the node reads no rows"),
         })
     }
 

@@ -1,15 +1,20 @@
-//! The rejections that halt a rolling update (R31).
+//! The trial of a process, and the judgement of older members (R31).
 
 use super::*;
+use crate::node::wire::{
+    TrialRecord,
+    TrialStage::{self, *},
+};
 
 const LATER: u64 = u64::MAX;
 
-/// Adds the member `b`, which rejects the child `x`.
+/// Adds the member `b` of release 0.6.0, which rejects the child `x`.
 fn add_rejecting(solo: &mut TestNode, joined_at: u64, reason: &str) {
     solo.join("b");
     let record = wire::MetadataRecord {
         joined_at: Some(joined_at),
         former_rejections: Vec::new(),
+        trial: None,
         ..solo.node.own_metadata()
     };
     solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&record).unwrap()));
@@ -17,16 +22,48 @@ fn add_rejecting(solo: &mut TestNode, joined_at: u64, reason: &str) {
 }
 
 fn halts(solo: &TestNode) -> bool {
-    !solo.node.inspect().rejecting_members().is_empty()
+    solo.node.inspect().rollout_problems().iter().any(|it| it.halts)
+}
+
+/// Returns the stage after the next review.
+fn stage(solo: &mut TestNode) -> TrialStage {
+    solo.advance(Duration::from_millis(250));
+    solo.node.inspect().trial_stage()
+}
+
+fn is_waiting(solo: &mut TestNode) -> bool {
+    stage(solo) == Waiting
+}
+
+fn set_peer(solo: &mut TestNode, joined_at: u64, stage: Option<TrialStage>) {
+    let trial = stage.map(|stage| TrialRecord { stage, ..TrialRecord::default() });
+    let record =
+        wire::MetadataRecord { joined_at: Some(joined_at), trial, ..solo.node.own_metadata() };
+    solo.owned("b", &OwnedKey::Metadata, Some(wire::to_json(&record).unwrap()));
+}
+
+fn take_over(solo: &mut TestNode, child: &str) {
+    solo.report("b", child, ReportPhase::Released { to: boot("a"), lineage: None });
+    solo.owned("b", &OwnedKey::Report(id(child)), None);
+}
+
+fn reject(solo: &mut TestNode, child: &str) {
+    solo.exit(child, ExitReason::Unstartable("no".to_owned()));
+    solo.report("b", child, ReportPhase::Running);
 }
 
 /// Returns a node that has joined `b`, on which `child` already ran.
 fn joined_later(child: &str) -> TestNode {
+    joined_during(child, ReportPhase::Running)
+}
+
+fn joined_during(child: &str, phase: ReportPhase) -> TestNode {
     let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.join("b");
     solo.upgrade("b");
     solo.learn_of_remote(spec(child));
+    solo.report("b", child, phase);
     solo.event(membership::Event::Synced);
     solo.agree("b");
     solo
@@ -40,7 +77,7 @@ fn later_member_halts_the_update_across_restarts_while_the_child_runs_elsewhere(
     solo.down("b", DownReason::Failed);
     assert!(!halts(&solo));
     add_rejecting(&mut solo, LATER, "missing field");
-    assert!(solo.node.inspect().rejecting_members()[0].to_string().contains("x: missing field"));
+    assert!(solo.node.inspect().rollout_problems()[0].reason.contains("x: missing field"));
     solo.exit("x", ExitReason::Failed("a bad spec".to_owned()));
     assert!(!halts(&solo));
 }
@@ -83,14 +120,14 @@ fn cordon_dismisses_the_member() {
 fn trial_lasts_until_a_rejected_child_runs_elsewhere() {
     let child = TestNode::child_of("a");
     let mut solo = joined_later(&child);
-    assert!(solo.node.inspect().is_on_trial());
+    assert!(is_waiting(&mut solo));
     solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
     solo.owned("b", &OwnedKey::Report(id(&child)), None);
-    assert!(solo.node.inspect().is_on_trial());
+    assert!(is_waiting(&mut solo));
     solo.exit(&child, ExitReason::Unstartable("no".to_owned()));
-    assert!(solo.node.inspect().is_on_trial() && !halts(&solo));
+    assert!(is_waiting(&mut solo) && !halts(&solo));
     solo.report("b", &child, ReportPhase::Running);
-    assert!(!solo.node.inspect().is_on_trial() && halts(&solo));
+    assert!(!is_waiting(&mut solo) && halts(&solo));
 }
 
 #[test]
@@ -99,9 +136,79 @@ fn trial_ends_when_the_child_runs_here_or_after_a_minute() {
     let mut solo = joined_later(&child);
     solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
     solo.ready(&child);
-    assert!(!solo.node.inspect().is_on_trial());
+    assert!(!is_waiting(&mut solo));
 
     let mut solo = joined_later(&child);
     solo.advance(Duration::from_secs(60));
-    assert!(!solo.node.inspect().is_on_trial());
+    assert!(!is_waiting(&mut solo));
+}
+
+#[test]
+fn witness_has_joined_earlier_or_has_no_fault() {
+    let child = TestNode::child_of("a");
+    let mut solo = joined_later(&child);
+    take_over(&mut solo, &child);
+    reject(&mut solo, &child);
+
+    for (joined_at, peer, expected) in [
+        (0, None, (Failing, true)),
+        (0, Some(Failing), (Inconclusive, false)),
+        (0, Some(Inconclusive), (Failing, true)),
+        (LATER, None, (Inconclusive, false)),
+        (LATER, Some(Passing), (Failing, false)),
+        (LATER, Some(Inconclusive), (Inconclusive, false)),
+        (LATER, Some(Proven), (Failing, false)),
+    ] {
+        set_peer(&mut solo, joined_at, peer);
+        assert_eq!((stage(&mut solo), halts(&solo)), expected, "{joined_at} {peer:?}");
+    }
+}
+
+#[test]
+fn verdict_stands_while_the_child_moves_and_ends_if_it_fails_elsewhere() {
+    let child = TestNode::child_of("a");
+    let mut solo = joined_later(&child);
+    take_over(&mut solo, &child);
+    reject(&mut solo, &child);
+    assert_eq!(stage(&mut solo), Failing);
+
+    solo.report("b", &child, ReportPhase::Starting);
+    assert_eq!(stage(&mut solo), Failing);
+    solo.report("b", &child, ReportPhase::Backoff { last: "no".to_owned() });
+    assert_eq!(stage(&mut solo), Inconclusive);
+}
+
+#[test]
+fn cordon_and_reasons_of_the_predecessor_dismiss_the_own_verdict() {
+    let child = TestNode::child_of("a");
+    let mut solo = joined_later(&child);
+    take_over(&mut solo, &child);
+    reject(&mut solo, &child);
+
+    solo.node.session.is_cordon_requested = true;
+    assert_eq!(stage(&mut solo), Inconclusive);
+
+    let reasons = [xxhash_rust::xxh3::xxh3_64(b"no")].into();
+    solo.node.rollout.former_rejections.push((member_id("a").name, reasons));
+    solo.upgrade("b");
+    assert_eq!(stage(&mut solo), Passing);
+}
+
+#[test]
+fn incompatible_child_halts_the_update_but_a_proven_member_stays_ready() {
+    let child = TestNode::child_of("a");
+    let mut solo = joined_later(&child);
+    take_over(&mut solo, &child);
+    solo.ready(&child);
+    assert_eq!(stage(&mut solo), Passing);
+
+    solo.advance(Duration::from_secs(60));
+    reject(&mut solo, &child);
+    assert_eq!((stage(&mut solo), halts(&solo)), (Proven, true));
+}
+
+#[test]
+fn failing_child_is_not_part_of_the_baseline() {
+    let solo = joined_during("x", ReportPhase::Backoff { last: "no".to_owned() });
+    assert_eq!(solo.node.inspect().trial_stage(), Proven);
 }

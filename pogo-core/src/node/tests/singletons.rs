@@ -3,12 +3,12 @@
 use super::*;
 use crate::spec::Exclusivity::{self, Singleton, Strict};
 
-fn quorum(size: u32) -> Exclusivity {
+pub(super) fn quorum(size: u32) -> Exclusivity {
     Exclusivity::Quorum { size: size.try_into().unwrap() }
 }
 
 /// Returns a node whose backend reports these capabilities. A quorum of 0 means none.
-fn on_backend(claims: Guarantee, size: u32, config: &Config) -> TestNode {
+pub(super) fn on_backend(claims: Guarantee, size: u32, config: &Config) -> TestNode {
     let mut solo = TestNode::joining(config);
     let capabilities =
         Capabilities { claims, contacts: true, quorum: size.try_into().ok(), ..capabilities() };
@@ -94,4 +94,14 @@ fn pending_reason_says_that_only_non_voters_have_the_kind() {
     metadata.set_role(membership::Role::NonVoter);
     solo.event(membership::Event::MemberUp(peer));
     assert!(reason(&solo).contains("only non-voters have its kind"));
+
+    // The advice would be wrong while the voters start.
+    for (usable, candidate, is_advised) in [(0, "c", false), (1, "b", false), (1, "c", true)] {
+        let mut health = membership::QuorumHealth::new(std::num::NonZeroU32::MIN);
+        health.usable = usable;
+        health.candidates.insert(member_id(candidate).name, String::new());
+
+        solo.node.session.quorum = Some(Arc::new(health));
+        assert_eq!(reason(&solo).contains("only non-voters"), is_advised);
+    }
 }

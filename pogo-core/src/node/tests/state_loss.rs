@@ -16,19 +16,19 @@ pub(super) fn roll_back(solo: &mut TestNode) {
     solo.event(membership::Event::Synced);
 }
 
-fn node(config: &Config) -> TestNode {
+pub(super) fn node(config: &Config) -> TestNode {
     let mut solo = TestNode::with(config);
     solo.enforces_cas = true;
     solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(1) });
     solo
 }
 
-fn strict() -> Config {
+pub(super) fn strict() -> Config {
     Config { exclusivity: Exclusivity::Strict, ..Config::default() }
 }
 
 /// Returns a node that has seen the member `b` run a child and write two checkpoints, with those two records.
-fn witness(config: &Config) -> (TestNode, String, [Record; 2]) {
+pub(super) fn witness(config: &Config) -> (TestNode, String, [Record; 2]) {
     let mut holder = node(config);
     let child = TestNode::child_of("b");
     holder.running(&child);
@@ -44,7 +44,7 @@ fn witness(config: &Config) -> (TestNode, String, [Record; 2]) {
     (solo, child, records)
 }
 
-fn write(solo: &mut TestNode, child: &str, record: &Record) {
+pub(super) fn write(solo: &mut TestNode, child: &str, record: &Record) {
     solo.store.insert(state_key(&id(child)), record.clone());
     solo.event(membership::Event::Shared(vec![(state_key(&id(child)), record.clone())]));
 }
@@ -55,7 +55,7 @@ fn write_back(solo: &mut TestNode, child: &str, mut record: Record) {
     write(solo, child, &record);
 }
 
-fn waits_for(solo: &TestNode, child: &str) -> Option<String> {
+pub(super) fn waits_for(solo: &TestNode, child: &str) -> Option<String> {
     solo.node.inspect().child(&id(child)).unwrap().waits_for
 }
 

@@ -158,3 +158,22 @@ fn non_voter_on_gossip_names_an_older_member_that_would_count_it() {
     solo.upgrade("b");
     assert_eq!(solo.node.inspect().miscounting_member(), None);
 }
+
+#[test]
+fn failed_non_voter_counts_only_for_children_that_it_can_run() {
+    let mut solo = three_voters();
+    arrive(&mut solo, "d", Role::NonVoter, MemberStatus::Active);
+    arrive(&mut solo, "e", Role::Client, MemberStatus::Active);
+    for name in ["c", "d", "e"] {
+        solo.upgrade(name);
+        solo.down(name, DownReason::Failed);
+    }
+
+    let of_other_kind = ChildSpec { kind: Kind::new("other").unwrap(), ..spec("x") };
+    for (spec, expected) in
+        [(spec("x"), &["c", "d"][..]), (quorum("x", 2), &["c"]), (of_other_kind, &["c"])]
+    {
+        let absent = solo.node.absent_members(Some(&spec));
+        assert_eq!(absent.into_iter().map(MemberName::as_str).collect::<Vec<_>>(), expected);
+    }
+}

@@ -146,6 +146,7 @@ impl Node {
             return;
         }
         rollout::before_departure(self, boot);
+        self.note_departure(&id.name, reason);
         if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
             self.before_voter_fails(boot);
         }
@@ -183,6 +184,7 @@ impl Node {
         }
         self.publisher.view_changed();
         self.notify_takeover(takeover::Event::MemberGone { id: &member.info.id, role, reason });
+        self.note_lost_kinds(&member);
         if is_mutated("observers miss a departure") {
             return;
         }

@@ -1,14 +1,17 @@
 //! Shares what each member knows about failed members, and derives from it which members count
 //! towards a quorum (R11, R17).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{
     crash_suspects::LastCrash,
     probation::{CrashHistory, Probation},
 };
 use crate::{
-    id::{BootId, MemberName},
+    id::{BootId, Kind, MemberName},
     membership::Guarantee,
-    node::{Event, Node, takeover, wire::FailuresRecord},
+    node::{Event, Node, cluster::Member, takeover, wire::FailuresRecord},
+    spec::{ChildSpec, Exclusivity},
 };
 
 /// This member's knowledge of crash loops.
@@ -17,6 +20,8 @@ pub(in crate::node) struct MemberFailures {
     pub(super) history: CrashHistory,
     pub(super) last_crash: Option<LastCrash>,
     pub(in crate::node) probation: Probation,
+    /// The kinds that each lost non-voter offered, if they are known.
+    lost_kinds: BTreeMap<MemberName, BTreeSet<Kind>>,
     is_stale: bool,
 }
 
@@ -93,10 +98,43 @@ impl Node {
         self.notify_takeover(takeover::Event::FailuresRead { has_one_member_list });
     }
 
+    /// Remembers the kinds of a member that is gone, for as long as it counts as a lost non-voter.
+    pub(super) fn note_lost_kinds(&mut self, member: &Member) {
+        let name = &member.info.id.name;
+        let lost: BTreeSet<_> = self.takeover.lost().non_voters(self.now.mono).collect();
+
+        self.failures.lost_kinds.retain(|it, _| it != name && lost.contains(it));
+        if lost.contains(name) && member.has_known_features() {
+            self.failures.lost_kinds.insert(name.clone(), member.to_view(self.boot).kinds);
+        }
+    }
+
+    /// Returns the failed members that are neither back nor forgotten. With a `spec`, omits the non-voters that cannot
+    /// run that child.
+    pub(in crate::node) fn absent_members(
+        &self,
+        spec: Option<&ChildSpec>,
+    ) -> BTreeSet<&MemberName> {
+        let may_run = |name: &MemberName, spec: &ChildSpec| {
+            !matches!(self.config.exclusivity_of(spec), Exclusivity::Quorum { .. })
+                && self.failures.lost_kinds.get(name).is_none_or(|it| it.contains(&spec.kind))
+        };
+
+        let lost = self.takeover.lost();
+        let non_voters =
+            lost.non_voters(self.now.mono).filter(|name| spec.is_none_or(|it| may_run(name, it)));
+        lost.voters(self.now.mono)
+            .chain(non_voters)
+            .filter(|it| {
+                self.members.by_name(it).is_none() && !self.members.forgotten().contains(*it)
+            })
+            .collect()
+    }
+
     /// Returns whether a member with this name is known to have failed.
     pub(in crate::node) fn has_failed(&self, name: &MemberName) -> bool {
         self.members.forgotten().contains(name)
-            || self.session.quorum.as_ref().is_some_and(|it| it.unusable.contains_key(name))
+            || self.session.quorum.as_ref().is_some_and(|it| it.names.contains(name))
             || self.takeover.lost().names(self.now.mono).any(|lost| lost == name)
             || self.members.iter().any(|member| member.failures.missing.contains(name))
     }

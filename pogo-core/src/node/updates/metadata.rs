@@ -21,6 +21,7 @@ impl Node {
             proposals: self.own_lists.proposals(),
             joined_at: self.rollout.joined_at,
             former_rejections: self.rollout.former_rejections.clone(),
+            trial: Some(self.rollout.verdict()),
             max_load: self.config.max_load,
             lists: self.config.declared_lists.clone(),
             quorum: self.session.configured_quorum(),
@@ -49,19 +50,31 @@ impl Node {
         let Some(own) = self.members.get(self.boot).and_then(|it| it.record.as_ref()) else {
             return;
         };
-        if own.met_minimum != self.met_minimum() {
-            self.refresh_metadata();
-            self.children.unblock();
+        if own.met_minimum == self.met_minimum() {
+            return;
+        }
+
+        self.refresh_metadata();
+        self.children.unblock();
+
+        // The peer that met the minimum may see members that this one has not heard of yet.
+        let is_inherited = self.members.serving().count() < self.config.min_members.get() as usize;
+        if is_inherited && self.session.is_live() {
+            self.await_agreement();
         }
     }
 
     pub(in crate::node) fn on_member_metadata(&mut self, boot: BootId, record: MetadataRecord) {
-        if self.members.get(boot).is_none_or(|it| it.record.as_deref() == Some(&record)) {
-            return;
+        let Some(member) = self.members.get_mut(boot) else { return };
+        if let Some(known) = &mut member.record {
+            // A new verdict affects neither placement nor subscribers.
+            Arc::make_mut(known).trial.clone_from(&record.trial);
+            if **known == record {
+                return;
+            }
         }
-        if let Some(member) = self.members.get_mut(boot)
-            && member.record.as_ref().is_none_or(|it| it.proposals != record.proposals)
-        {
+
+        if member.record.as_ref().is_none_or(|it| it.proposals != record.proposals) {
             member.proposed_at = self.now.mono;
         }
         let change = self.members.set_record(boot, Arc::new(record));

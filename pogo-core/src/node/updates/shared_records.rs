@@ -77,8 +77,13 @@ impl Node {
             self.send_queue.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }
+        let is_announcement = child.is_some_and(|it| self.announces_known_state(it, &desired));
         let twin = known
-            .filter(|it| it.has_same_value(&desired) || it.differs_only_in_labels(&desired))
+            .filter(|it| {
+                is_announcement
+                    || it.has_same_value(&desired)
+                    || it.differs_only_in_labels(&desired)
+            })
             .map(|it| (it.stamp(), it.completion().cloned()));
         self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);

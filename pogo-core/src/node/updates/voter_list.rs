@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::{
-    id::BootId,
-    membership::{MemberInfo, MemberMetadata, QuorumHealth, Role},
+    id::{BootId, MemberName},
+    membership::{DownReason, MemberInfo, MemberMetadata, QuorumHealth, Role},
     node::{Inspect, Node, child::run},
 };
 
@@ -22,6 +22,19 @@ impl Node {
         if self.session.is_live() {
             self.track_cluster_quorum();
         }
+    }
+
+    /// Records whether a listed voter has replicated its writes before it went down.
+    pub(super) fn note_departure(&mut self, name: &MemberName, reason: DownReason) {
+        let Some(health) = &self.session.quorum else { return };
+
+        let left = &mut self.session.left_voters;
+        if reason == DownReason::Left {
+            left.insert(name.clone());
+        } else {
+            left.remove(name);
+        }
+        left.retain(|it| health.names.contains(it));
     }
 
     /// Adopts the role with which the backend lists this member.

@@ -22,8 +22,8 @@ pub(in crate::node) enum Suspension {
 pub(in crate::node) struct Activation {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::node) suspension: Option<Suspension>,
-    /// The state that the child stored when it last became idle. That record can reach a member
-    /// later than this one.
+    /// The state that the child stored when it last became idle, or a later checkpoint that a store has lost (R9).
+    /// That record can reach a member later than this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::node) state: Option<StateSequence>,
     /// The hybrid clock time of the latest pause or resume, in milliseconds.

@@ -7,7 +7,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{RecordError, from_json};
+use super::{RecordError, TrialRecord, from_json};
 use crate::{
     id::{Kind, MemberName, SetName},
     placement::MaxLoad,
@@ -65,6 +65,9 @@ pub(in crate::node) struct MetadataRecord {
     /// Hashes of the reasons for which departed members rejected children without that being a problem (R31).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(in crate::node) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
+    /// The verdict of the process's trial (R31). Releases up to 0.6.0 publish none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) trial: Option<TrialRecord>,
 }
 
 /// Identifies a list of a set.

@@ -16,6 +16,7 @@ pub(super) mod manifest;
 mod metadata_record;
 mod offer;
 mod spec_record;
+mod trial_record;
 mod view_record;
 
 use bytes::Bytes;
@@ -31,6 +32,12 @@ pub use self::metadata_record::ListId;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
+#[cfg_attr(
+    not(feature = "runtime"),
+    expect(unreachable_pub, reason = "the runtime exports it")
+)]
+pub use self::trial_record::TrialStage;
+pub(super) use self::trial_record::{Fault, TrialRecord};
 pub(super) use self::view_record::{QuorumView, ViewRecord};
 use super::StopDelay;
 use crate::{
@@ -225,7 +232,7 @@ pub(super) struct More {
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
-    /// The voluntary stop that has not begun (R30). Encoded last, and only if present. The byte after `failure` tells
+    /// The voluntary stop that has not begun (R30). Encoded after `unhealthy`, and only if present. The byte after `failure` tells
     /// 0.2.0 whether the move waits.
     #[serde(skip)]
     pub(super) stop: PendingStop,
@@ -235,6 +242,9 @@ pub(super) struct More {
     /// The reason why the run is unhealthy. Encoded after the offer, and only if present.
     #[serde(skip)]
     pub(super) unhealthy: Option<String>,
+    /// Whether all recent failures were on other members (R31). Encoded after `stop`, and only if true.
+    #[serde(skip)]
+    pub(super) are_failures_inherited: bool,
 }
 
 /// A voluntary stop that the holder has not begun yet (R30).
@@ -261,7 +271,9 @@ impl Report {
         let Some(more) = &self.more else { return Ok(report) };
         let report = Vec::from(report);
         let head = (more, more.stop.is_open_ended(), more.offer);
-        let bytes = if more.stop != PendingStop::default() {
+        let bytes = if more.are_failures_inherited {
+            postcard::to_extend(&(head, &more.unhealthy, more.stop, true), report)
+        } else if more.stop != PendingStop::default() {
             postcard::to_extend(&(head, &more.unhealthy, more.stop), report)
         } else if more.unhealthy.is_some() {
             postcard::to_extend(&(head, &more.unhealthy), report)
@@ -284,8 +296,10 @@ impl Report {
             // A move from a member of 0.2.0 waits only for a busy guard.
             let legacy =
                 PendingStop { is_announced: false, delay: waits.then_some(StopDelay::Busy) };
-            let stop = postcard::from_bytes(rest).unwrap_or(legacy);
-            report.more = Some(Box::new(More { stop, offer, unhealthy, ..more }));
+            let (stop, rest) = postcard::take_from_bytes(rest).unwrap_or((legacy, &[]));
+            let are_failures_inherited = postcard::from_bytes(rest).unwrap_or_default();
+            report.more =
+                Some(Box::new(More { stop, offer, unhealthy, are_failures_inherited, ..more }));
         }
         Ok(report)
     }
@@ -452,6 +466,25 @@ mod tests {
         assert_eq!(released, (Some(AppStatus::new(&1).unwrap()), None));
         assert_eq!(Report::unpack(&short), Ok(healthy));
         assert_eq!(Report::unpack(&long), Ok(unhealthy));
+    }
+
+    #[test]
+    fn origin_of_failures_is_appended_to_the_report_format_of_0_6_0() {
+        let stop = PendingStop { is_announced: true, delay: None };
+        let [former, extended] = [false, true].map(|are_failures_inherited| Report {
+            version: Version::of(7, BootId::from_random(1), Some(b"x")),
+            phase: ReportPhase::Running,
+            restarts: 1,
+            failures: 1,
+            token: None,
+            endpoint: None,
+            more: Some(Box::new(More { stop, are_failures_inherited, ..More::default() })),
+        });
+
+        assert!(extended.pack().unwrap().starts_with(&former.pack().unwrap()));
+        for report in [former, extended] {
+            assert_eq!(Report::unpack(&report.pack().unwrap()), Ok(report));
+        }
     }
 
     pub(super) fn nested(depth: usize) -> serde_json::Value {

@@ -168,7 +168,8 @@ impl SpecRecord {
         let has_soft_rules = spec.placement.soft.is_some();
         let balancing = if has_soft_rules { spec.to_mut().placement.soft.take() } else { None };
         let is_singleton = spec.is_singleton();
-        if is_singleton {
+        let has_mode_of_kind = spec.exclusivity.is_none() && spec.resolved_exclusivity().is_some();
+        if is_singleton || has_mode_of_kind {
             spec.to_mut().exclusivity = spec.resolved_exclusivity();
         }
         match encoding {
@@ -185,6 +186,7 @@ impl SpecRecord {
                 spec: spec.without_defaults(),
                 balancing,
                 is_singleton,
+                has_mode_of_kind,
             }),
             Encoding::Full => to_json(self),
         }
@@ -206,6 +208,7 @@ impl SpecRecord {
     fn plain_parts(&self, encoding: Encoding) -> Option<[&str; 9]> {
         let ChildSpec { id, kind, args, .. } = &*self.spec;
         let is_plain = self.is_new()
+            && self.spec.resolved_exclusivity().is_none()
             && *self.spec == ChildSpec::of_kind(id.clone(), kind.clone(), args.clone())
             && is_verbatim(id.as_str())
             && is_verbatim(kind.as_str())
@@ -249,6 +252,9 @@ struct Short<S> {
     /// Whether the spec's mode was resolved from `Singleton`, which 0.5.0 cannot decode.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_singleton: bool,
+    /// Whether the spec named no mode, and has received that of its kind of entity.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_mode_of_kind: bool,
 }
 
 impl From<Short<ChildSpec>> for SpecRecord {
@@ -266,10 +272,13 @@ impl From<Short<ChildSpec>> for SpecRecord {
             mut spec,
             balancing,
             is_singleton,
+            has_mode_of_kind,
         } = value;
         spec.placement.soft = balancing.or(spec.placement.soft);
         if is_singleton {
             spec.resolution = Resolution(spec.exclusivity.replace(Exclusivity::Singleton));
+        } else if has_mode_of_kind {
+            spec.resolution = Resolution(spec.exclusivity.take());
         }
         Self {
             generation,

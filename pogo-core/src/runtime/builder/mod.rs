@@ -2,6 +2,7 @@
 //!
 //! This code runs in the task that calls `start`, and launches the [driver](super::driver).
 
+mod jobs;
 mod non_voters;
 
 use std::{
@@ -19,6 +20,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     backend::{self, Backend, Backends, Naming},
+    host::HostConfig,
     id::{BootId, ChildId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice, Role},
     node::{AllowList, Config, Consistency, RestartPolicy, http_text, is_long_enough_a_lease},
@@ -30,11 +32,16 @@ use crate::{
             kinds::{Closure, Kinds, Runnable, Typed},
         },
         driver::{
+            requirements::Requirements,
             session::Joiner,
             startup::{Plan, launch},
         },
         error::StartError,
         handle::{declared::DeclaredSet, supervisor::Supervisor},
+        operations::{
+            polled_list::{Configure, Poller},
+            shards,
+        },
         primitives::clock::SystemClock,
     },
     spec::{Args, ChildSpec, Exclusivity, check_labels, limits},
@@ -45,7 +52,9 @@ use crate::{
 /// | Task | Method |
 /// |---|---|
 /// | Select the cluster | [`backend`](Self::backend) |
-/// | Run a function once for each element of a list | [`tasks`](Self::tasks) |
+/// | Run a function once in the cluster | [`singleton`](Self::singleton) |
+/// | Run a function once for each element of a list | [`tasks`](Self::tasks) for a fixed list, [`tasks_from`](Self::tasks_from) for a query |
+/// | Give such functions their own settings | [`configure`](Self::configure) |
 /// | Register the code of a kind | [`kind`](Self::kind) for a type, [`kind_fn`](Self::kind_fn) for a function |
 /// | Run a fixed list of specs | [`declare`](Self::declare) |
 /// | Prevent duplicates during a partition | [`exclusivity`](Self::exclusivity) |
@@ -79,9 +88,15 @@ pub struct Builder<B> {
     kinds: Vec<(String, Arc<dyn Runnable>)>,
     children: Vec<ChildSpec>,
     sets: BTreeMap<String, Vec<ChildSpec>>,
-    /// The first error of `tasks`, which `start` returns.
+    pollers: Vec<Poller>,
+    /// The modes that `configure` gives to polled lists.
+    polled_modes: Vec<Exclusivity>,
+    /// The arguments of each call of `configure`.
+    settings: Vec<(String, Configure)>,
+    /// The first error of `tasks` or another job, which `start` returns.
     invalid_task: Option<StartError>,
     config: Config,
+    host: HostConfig,
     restarts: Restarts,
     min_members: u32,
     max_moves: u32,
@@ -197,6 +212,10 @@ impl<B: Backends> Builder<B> {
         if role != Role::Voter {
             non_voters::admit(&member, backend, timeout).await?;
         }
+        if let Err(error) = shards::admit(&member.over(), backend).await {
+            member.shutdown().await;
+            return Err(error);
+        }
         Ok(member)
     }
 }
@@ -235,7 +254,7 @@ impl<B: Backends> Builder<B> {
     /// # }
     /// ```
     pub fn tasks<A, S, F, Fut>(
-        mut self,
+        self,
         kind: &str,
         args: impl IntoIterator<Item = impl fmt::Display + Serialize>,
         function: F,
@@ -248,10 +267,7 @@ impl<B: Backends> Builder<B> {
     {
         match args.into_iter().map(|it| task_spec(kind, &it)).collect::<Result<Vec<_>, _>>() {
             Ok(specs) => self.kind_fn(kind, function).declare(kind, specs),
-            Err(error) => {
-                self.invalid_task.get_or_insert(error);
-                self
-            }
+            Err(error) => self.with_error(error),
         }
     }
 
@@ -317,7 +333,7 @@ impl<B: Backends> Builder<B> {
     }
 
     /// Sets this member's share of children, relative to other members. Defaults to 1. A member
-    /// with weight 0 is an observer and runs no children.
+    /// with weight 0 runs no children, but can still vote. To only call and manage children, use [`client`](Self::client).
     pub const fn weight(mut self, weight: u16) -> Self {
         self.config.metadata.weight = weight;
         self
@@ -413,6 +429,8 @@ impl<B: Backends> Builder<B> {
     /// With a bound, a running child moves only to restore the balance. By default there is no
     /// bound, and the hash of a child's id determines its member.
     ///
+    /// The bound counts all kinds together. To distribute one kind evenly, use [`ChildSpec::spread`].
+    ///
     /// Set the same value on every member. If values differ, the lowest applies to all.
     pub const fn max_load(mut self, factor: f64) -> Self {
         self.max_load = Some(factor);
@@ -462,13 +480,26 @@ impl<B: Backends> Builder<B> {
         self.config.idle_state_budget = bytes;
         self
     }
+
+    /// Sets how many sharded entities this member keeps in memory. The default is 20,000, and the minimum is 4.
+    ///
+    /// At the limit, the least recently used entity stops before its idle timeout. If none can stop within a second, a call to
+    /// another entity fails as busy. An eighth of the places is reserved for the receivers of messages, and due alarms take at
+    /// most half.
+    ///
+    /// The checkpoints of these entities may have 16 KiB for each place in total, and at least 16 MiB.
+    pub const fn max_running_entities(mut self, limit: usize) -> Self {
+        self.host.max_running = limit;
+        self
+    }
 }
 
 /// # Set timeouts and intervals
 impl<B: Backends> Builder<B> {
     /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
     ///
-    /// With the built-in backends, the timeout restarts whenever part of the cluster's state arrives.
+    /// With the built-in backends, the timeout restarts whenever part of the cluster's state arrives. On a store,
+    /// the wait for the lease of a crashed process with the same name does not count.
     pub const fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
         self
@@ -525,11 +556,15 @@ impl<B: Backends> Builder<B> {
             kinds: Vec::new(),
             children: Vec::new(),
             sets: BTreeMap::new(),
+            pollers: Vec::new(),
+            polled_modes: Vec::new(),
+            settings: Vec::new(),
             invalid_task: None,
             min_members: config.min_members.get(),
             max_moves: config.max_moves.get(),
             max_load: None,
             config,
+            host: HostConfig::default(),
             restarts: Restarts::default(),
             join_timeout: Duration::from_secs(15),
             request_timeout: None,
@@ -539,9 +574,9 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    fn plan(mut self) -> Result<Plan, StartError> {
+    pub(super) fn plan(mut self) -> Result<Plan, StartError> {
         let runtime = Handle::try_current().map_err(|_missing| StartError::NoRuntime)?;
-        self.invalid_task.take().map_or(Ok(()), Err)?;
+        self = self.complete_jobs()?;
         self.check_settings()?;
         let kinds = self.checked_kinds()?;
         let sets = self.checked_sets(&kinds)?;
@@ -551,7 +586,7 @@ impl<B: Backends> Builder<B> {
         self.config.metadata.set_role(if self.is_client { Role::Client } else { role });
         self.config.pogo_version = Some(env!("CARGO_PKG_VERSION"));
         self.config.accept_best_effort_claims |= backend.membership.accepts_best_effort_claims();
-        self.check_exclusivity(&*backend.membership, &sets)?;
+        let requirements = self.requirements(&*backend.membership, &sets);
         self.config.request_timeout = self
             .request_timeout
             .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
@@ -589,6 +624,7 @@ impl<B: Backends> Builder<B> {
         let joiner = Joiner { membership: backend.membership, join, seed };
         Ok(Plan {
             joiner,
+            requirements,
             config: self.config,
             kinds,
             children: self.children,
@@ -620,6 +656,12 @@ impl<B: Backends> Builder<B> {
                 return Err(StartError::Setting { setting, reason: "must not be zero" });
             }
         }
+        if self.host.max_running < HostConfig::MIN_RUNNING {
+            return Err(StartError::Setting {
+                setting: "max_running_entities",
+                reason: "must be at least 4",
+            });
+        }
         self.config.min_members = positive("min_members", self.min_members)?;
         self.config.max_moves = positive("max_moves", self.max_moves)?;
         let invalid = StartError::Setting { setting: "max_load", reason: MaxLoadError::REASON };
@@ -630,8 +672,14 @@ impl<B: Backends> Builder<B> {
     /// Builds the registry of kinds and validates the initial children against it.
     fn checked_kinds(&mut self) -> Result<Kinds, StartError> {
         let mut kinds = Kinds::default();
+        kinds.host = self.host;
         for (kind, code) in std::mem::take(&mut self.kinds) {
             let kind = Kind::new(kind)?;
+            if let Some(settings) = code.entity_settings().filter(|it| it.is_sharded)
+                && let Err(reason) = settings.shard_template(&kind)
+            {
+                return Err(StartError::Sharding { kind, reason: reason.to_owned() });
+            }
             if !kinds.add(kind.clone(), code) {
                 return Err(StartError::DuplicateKind { kind });
             }
@@ -690,6 +738,27 @@ impl<B: Backends> Builder<B> {
         }
     }
 
+    fn requirements(&self, membership: &dyn Membership, sets: &[Arc<DeclaredSet>]) -> Requirements {
+        let needs_claim = |mode| matches!(mode, Exclusivity::Strict | Exclusivity::Singleton);
+
+        Requirements {
+            unmet: self.check_exclusivity(membership, sets).err(),
+            needs_claims: self.modes(sets).any(needs_claim),
+            needs_calls: self.is_client || !self.config.entities.is_empty(),
+        }
+    }
+
+    /// Returns the exclusivity of the scope, of each initial or declared child, and of singleton entities.
+    fn modes<'a>(&'a self, sets: &'a [Arc<DeclaredSet>]) -> impl Iterator<Item = Exclusivity> {
+        let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
+        let of_entities = self.config.entities.values().filter_map(|it| it.exclusivity);
+
+        std::iter::once(self.config.exclusivity)
+            .chain(children.filter_map(|child| child.exclusivity))
+            .chain(self.polled_modes.iter().copied())
+            .chain(of_entities.filter(|it| *it == Exclusivity::Singleton))
+    }
+
     /// Checks that the backend supports the exclusivity of the scope and of each initial or declared child.
     fn check_exclusivity(
         &self,
@@ -711,17 +780,7 @@ impl<B: Backends> Builder<B> {
                 return Err(StartError::NeedsQuorum { kind: kind.clone(), backend });
             }
         }
-        let children = self.children.iter().chain(sets.iter().flat_map(|it| &it.specs));
-        let wanted = std::iter::once(self.config.exclusivity)
-            .chain(children.filter_map(|child| child.exclusivity))
-            .chain(
-                self.config
-                    .entities
-                    .values()
-                    .filter_map(|it| it.exclusivity)
-                    .filter(|it| *it == Exclusivity::Singleton),
-            );
-        for exclusivity in wanted {
+        for exclusivity in self.modes(sets) {
             let exclusivity = match (exclusivity, capabilities.quorum) {
                 (Exclusivity::Singleton, Some(size)) => Exclusivity::Quorum { size },
                 (Exclusivity::Singleton, None) if claims != Guarantee::None => Exclusivity::Strict,

@@ -36,6 +36,11 @@ pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
         Box::pin(async { Ok(true) })
     }
 
+    /// Returns whether a member runs the entities of `kind` as children.
+    fn is_unsharded(&self, _kind: &str) -> BoxFuture<'static, Result<bool, Stopped>> {
+        Box::pin(async { Ok(true) })
+    }
+
     /// Starts connecting to another member. Returns `None` if no other member has that name.
     fn connect(
         &self,
@@ -51,13 +56,15 @@ pub(in crate::runtime) struct Target<'a> {
     pub(in crate::runtime) spec: Option<&'a Arc<ChildSpec>>,
     /// The mode of the child, if it is an entity (R38).
     pub(in crate::runtime) entity: Option<EntityMode>,
+    /// Whether the caller knows the entity as sharded, so that the call waits for the shards.
+    pub(in crate::runtime) is_sharded: bool,
     /// Receives the process that has failed or become unreachable while it had the request, if that is known.
     pub(in crate::runtime) lost_on: Option<&'a OnceLock<Option<BootId>>>,
 }
 
 impl<'a> From<&'a ChildId> for Target<'a> {
     fn from(id: &'a ChildId) -> Self {
-        Self { id, spec: None, entity: None, lost_on: None }
+        Self { id, spec: None, entity: None, is_sharded: false, lost_on: None }
     }
 }
 

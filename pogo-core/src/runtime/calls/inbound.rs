@@ -15,6 +15,7 @@ use tokio::{
 
 use super::{
     frame_writer::{FrameWriter, WriteError},
+    homes::ShardRoute,
     local_runs::LocalRuns,
     outbound::{GO_AWAY, HEARTBEAT, HEARTBEAT_INTERVAL},
     raw_streams::PREAMBLE,
@@ -61,16 +62,34 @@ struct PendingRequests {
 #[derive(Debug)]
 struct PendingRequest {
     bytes: usize,
-    run: Arc<Run>,
+    /// `None` while a sharded entity is being loaded.
+    run: Option<Arc<Run>>,
     /// The sequence number of the request in the run's mailbox.
     envelope: Option<u64>,
 }
 
 impl PendingRequest {
     fn withdraw(self) {
-        if let Some(envelope) = self.envelope {
-            self.run.mailbox.withdraw(&self.run, envelope);
+        if let Some((run, envelope)) = self.run.zip(self.envelope) {
+            run.mailbox.withdraw(&run, envelope);
         }
+    }
+}
+
+/// A request that has been read from the stream.
+struct Call {
+    number: u64,
+    replies: bool,
+    child: ChildId,
+    kind: String,
+    deadline: Instant,
+    request: Bytes,
+}
+
+impl Call {
+    /// Returns the kind that the child must have, or `None` to accept any kind.
+    fn kind(&self) -> Option<&str> {
+        Some(self.kind.as_str()).filter(|it| !it.is_empty())
     }
 }
 
@@ -125,7 +144,7 @@ pub(super) async fn serve(
 impl Inbound {
     async fn read(
         self: &Arc<Self>,
-        local_runs: &LocalRuns,
+        local_runs: &Arc<LocalRuns>,
         mut reader: impl AsyncRead + Unpin,
     ) -> io::Result<()> {
         let mut buffer = BytesMut::with_capacity(8 * 1024);
@@ -135,7 +154,8 @@ impl Inbound {
                     RequestHeader::Call { number, within_ms, child, kind, replies } => {
                         let deadline =
                             Instant::now() + Duration::from_millis(within_ms.min(MAX_TIMEOUT_MS));
-                        self.call(local_runs, number, replies, (&child, &kind), deadline, body);
+                        let call = Call { number, replies, child, kind, deadline, request: body };
+                        self.call(local_runs, call);
                     }
                     RequestHeader::Cancel { number: HEARTBEAT } => {
                         let alive = ResponseHeader { number: HEARTBEAT, outcome: Outcome::Taken };
@@ -154,36 +174,50 @@ impl Inbound {
         Ok(())
     }
 
-    fn call(
-        self: &Arc<Self>,
-        local_runs: &LocalRuns,
-        number: u64,
-        replies: bool,
-        (child, kind): (&ChildId, &str),
-        deadline: Instant,
-        request: Bytes,
-    ) {
-        let refuse = |why| {
+    fn call(self: &Arc<Self>, local_runs: &Arc<LocalRuns>, call: Call) {
+        let number = call.number;
+        let run = local_runs.run(&call.child);
+        if !self.open(number, call.request.len(), run.clone()) {
+            let busy = ResponseHeader { number, outcome: Outcome::Unread(Unread::Busy) };
             // If the stream has closed, the caller is no longer waiting.
-            drop(self.out.send(
-                &ResponseHeader { number, outcome: Outcome::Unread(why) },
-                &[],
-                true,
-            ));
+            return drop(self.out.send(&busy, &[], true));
+        }
+
+        if let Some(run) = run {
+            self.put(&run, call);
+        } else if let Some(shard) = local_runs.homes.shard_of(&call.child) {
+            tokio::spawn(Arc::clone(self).wake(Arc::clone(local_runs), shard, call));
+        } else {
+            self.answer(number, Outcome::Unread(Unread::NotHere), &[]);
+        }
+    }
+
+    /// Waits for the run of a sharded entity, and then queues the request unless it has been cancelled.
+    async fn wake(self: Arc<Self>, local_runs: Arc<LocalRuns>, shard: Arc<ShardRoute>, call: Call) {
+        let run = match local_runs.wake(&call.child, &shard, call.kind()).await {
+            Ok(run) => run,
+            Err(why) => return self.answer(call.number, Outcome::Unread(why), &[]),
         };
-        let Some(run) = local_runs.run(child) else { return refuse(Unread::NotHere) };
-        if !kind.is_empty() && run.start.spec.kind.as_str() != kind {
-            return refuse(Unread::OtherKind);
+
+        match self.lock().requests.get_mut(&call.number) {
+            Some(pending) => pending.run = Some(Arc::clone(&run)),
+            None => return,
         }
-        if !self.open(number, request.len(), &run) {
-            return refuse(Unread::Busy);
+        self.put(&run, call);
+    }
+
+    fn put(self: &Arc<Self>, run: &Arc<Run>, call: Call) {
+        if call.kind().is_some_and(|it| it != run.start.spec.kind.as_str()) {
+            return self.answer(call.number, Outcome::Unread(Unread::OtherKind), &[]);
         }
+
+        let Call { number, replies, deadline, request, .. } = call;
         let responder = if replies {
             Responder::remote(Arc::<Self>::clone(self), number)
         } else {
             Responder::discard()
         };
-        match run.mailbox.put(&run, Envelope::new(deadline, Payload::Json(request, responder))) {
+        match run.mailbox.put(run, Envelope::new(deadline, Payload::Json(request, responder))) {
             Ok(envelope) if replies => {
                 // The child may have replied already.
                 if let Some(pending) = self.lock().requests.get_mut(&number) {
@@ -199,15 +233,14 @@ impl Inbound {
 
     /// Registers a pending request. Returns false if the connection is at its limit or the number
     /// is in use.
-    fn open(&self, number: u64, bytes: usize, run: &Arc<Run>) -> bool {
+    fn open(&self, number: u64, bytes: usize, run: Option<Arc<Run>>) -> bool {
         let mut open = self.lock();
         let is_full = open.requests.len() >= limits::CALLS_OPEN
             || open.bytes + bytes > 4 * limits::CALL_BYTES_WAITING
             || open.requests.contains_key(&number);
         if !is_full {
             open.bytes += bytes;
-            open.requests
-                .insert(number, PendingRequest { bytes, run: Arc::clone(run), envelope: None });
+            open.requests.insert(number, PendingRequest { bytes, run, envelope: None });
         }
         !is_full
     }
@@ -245,7 +278,7 @@ impl RemoteCaller for Inbound {
     }
 
     fn answer_lost(self: Arc<Self>, number: u64) {
-        let run = self.lock().requests.get(&number).map(|it| Arc::clone(&it.run));
+        let run = self.lock().requests.get(&number).and_then(|it| it.run.clone());
         if let Some(run) = run {
             run.explain_loss(move |cause| {
                 self.answer(number, Outcome::Lost, cause.unwrap_or_default().as_bytes());

@@ -4,10 +4,13 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use rustc_hash::FxHashMap;
 
-use super::raw_streams::Acceptors;
+use super::{
+    homes::{Homes, ShardRoute},
+    raw_streams::Acceptors,
+};
 use crate::{
     id::{BootId, ChildId},
-    runtime::child::run::Run,
+    runtime::{child::run::Run, messages::response::Unread},
 };
 
 /// The destinations of a member's inbound calls and streams.
@@ -16,6 +19,7 @@ pub(in crate::runtime) struct LocalRuns {
     /// If two runs of a child overlap, the newer one receives the calls.
     by_child: RwLock<FxHashMap<ChildId, Arc<Run>>>,
     pub(in crate::runtime) raw_streams: Acceptors,
+    pub(in crate::runtime) homes: Homes,
     /// The boot id of this process, once it has joined.
     pub(super) process: OnceLock<BootId>,
     /// Becomes true just before the member leaves. Each receiver delays the leave.
@@ -37,7 +41,22 @@ impl LocalRuns {
         }
     }
 
-    pub(super) fn run(&self, child: &ChildId) -> Option<Arc<Run>> {
+    /// Returns the run of a sharded entity, and loads its row if it has none.
+    pub(super) async fn wake(
+        &self,
+        id: &ChildId,
+        shard: &ShardRoute,
+        kind: Option<&str>,
+    ) -> Result<Arc<Run>, Unread> {
+        if let Some(run) = self.run(id) {
+            return Ok(run);
+        }
+
+        self.homes.wake(id, shard, kind).await?;
+        self.run(id).ok_or(Unread::NotHere)
+    }
+
+    pub(in crate::runtime) fn run(&self, child: &ChildId) -> Option<Arc<Run>> {
         self.by_child.read().unwrap_or_else(PoisonError::into_inner).get(child).cloned()
     }
 }

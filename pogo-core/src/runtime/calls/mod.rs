@@ -19,6 +19,7 @@ pub(super) mod directory;
 pub(super) mod error;
 mod frame_writer;
 pub mod fuzz;
+pub(super) mod homes;
 mod inbound;
 pub(super) mod listener;
 pub(super) mod local_runs;

@@ -39,6 +39,8 @@ pub(super) struct AlarmState {
     received: Option<u64>,
     /// Whether the child has not waited in `alarm` since that last returned.
     is_in_handler: bool,
+    /// The alarm in the row from which a sharded entity was started.
+    inherited: Option<WallTime>,
     /// The sequence number of the latest change.
     last: u64,
     changes: BTreeMap<u64, oneshot::Sender<Option<String>>>,
@@ -52,6 +54,12 @@ impl AlarmState {
 }
 
 impl Run {
+    pub(in crate::runtime) fn inherit_alarm(&self, alarm: Option<WallTime>) {
+        if alarm.is_some() {
+            self.control().rare().alarm.inherited = alarm;
+        }
+    }
+
     pub(in crate::runtime) fn alarm_due(&self, number: u64, at: WallTime) {
         self.update(|control| control.rare().alarm.due = Some((number, at)));
     }
@@ -179,6 +187,11 @@ impl<S> ChildContext<S> {
         let alarm = self.supervisor()?.read(move |node| node.numbered_alarm(&id)).await?;
         let unreceived = alarm.filter(|(number, _)| ![before, received()].contains(&Some(*number)));
         Ok(unreceived.map(|(_, at)| system_time(at)))
+    }
+
+    /// Returns the alarm with which the host has started this run.
+    pub(in crate::runtime) fn inherited_alarm(&self) -> Option<SystemTime> {
+        self.run.control().used_alarm()?.inherited.map(system_time)
     }
 
     /// Waits until the child's [alarm](Self::set_alarm) is due on this member's clock, and returns its due time.

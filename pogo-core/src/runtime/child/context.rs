@@ -101,6 +101,7 @@ impl CheckpointError {
 /// | Pass state on in a planned move | [`hand_over`](Self::hand_over) |
 /// | Handle requests | [`next_request`](Self::next_request) |
 /// | Wake up at a given time | [`set_alarm`](Self::set_alarm), [`alarm`](Self::alarm) |
+/// | Be restarted after a hang | [`watchdog`](Self::watchdog) |
 /// | Call or start other children | [`supervisor`](Self::supervisor) |
 ///
 /// # Examples
@@ -161,7 +162,12 @@ impl<S> ChildContext<S> {
     /// This method is cancel safe and can be called repeatedly.
     #[doc(alias("cancelled", "shutdown"))]
     pub async fn stopping(&self) -> StopReason {
-        self.run.until(|control| control.stop.clone()).await
+        self.run
+            .until(|control| {
+                control.has_awaited_stop = true;
+                control.stop.clone()
+            })
+            .await
     }
 
     /// Marks the child as busy, so that it is not moved until the returned guard is dropped.
@@ -263,7 +269,7 @@ impl<S> ChildContext<S> {
     ///
     /// The handle works from the child's first poll until the member has stopped. Unlike the
     /// application's handles, it does not keep the member alive. It has the same methods and returns
-    /// the same [references](crate::runtime::ChildRef).
+    /// the same [references](crate::runtime::ChildRef). To get a `pogo::Supervisor`, write `cx.supervisor()?.into()`.
     ///
     /// # Errors
     /// Returns [`Stopped`] only under a [`ChildRunner`](crate::runtime::ChildRunner) that has no supervisor.

@@ -49,6 +49,11 @@ pub type Exit = Result<(), ChildError>;
 /// assert_eq!(spec.id.as_str(), "greeter/ada");
 /// # Ok::<(), pogo_core::spec::SpecError>(())
 /// ```
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a kind of child",
+    label = "for an entity, pass `{Self}::kind()` instead of its state",
+    note = "register a function with `kind_fn`, `singleton` or `tasks`, and implement `Child` for any other type"
+)]
 pub trait Child: Send + Sync + 'static {
     /// The name of the kind. It must be the same on every member that registers it.
     const KIND: &'static str;

@@ -37,12 +37,20 @@ pub struct EntitySettings {
     /// The edit for an earlier checkpoint.
     pub(in crate::runtime) restore_state: Option<StateEdit>,
     pub(in crate::runtime) metric_labels: Option<MetricLabels>,
+    pub(in crate::runtime) is_sharded: bool,
 }
 
 impl EntitySettings {
     /// Creates the settings from the items of the trait `Entity`.
     pub const fn new(consistency: Consistency, configure: fn(ChildSpec) -> ChildSpec) -> Self {
-        Self { consistency, configure, set_state: None, restore_state: None, metric_labels: None }
+        Self {
+            consistency,
+            configure,
+            set_state: None,
+            restore_state: None,
+            metric_labels: None,
+            is_sharded: false,
+        }
     }
 
     /// Lets an operator replace the state with the application's JSON (`set`), or with that of a checkpoint (`restore`).
@@ -58,12 +66,20 @@ impl EntitySettings {
         std::panic::catch_unwind(|| (self.configure)(spec)).ok()
     }
 
+    /// Returns the spec of an arbitrary entity.
+    pub(super) fn sample(self, kind: &Kind) -> Option<ChildSpec> {
+        self.spec(ChildId::new(format!("{kind}/0")).ok()?, kind)
+    }
+
+    pub(in crate::runtime) fn is_gated(self) -> bool {
+        self.consistency != Consistency::Available
+    }
+
     /// Returns the mode of the whole kind, from the spec of an arbitrary entity.
     pub(in crate::runtime) fn mode(self, kind: &Kind) -> EntityMode {
-        let sample = ChildId::new(format!("{kind}/0")).ok().and_then(|id| self.spec(id, kind));
         EntityMode {
             consistency: self.consistency,
-            exclusivity: sample.and_then(|it| it.exclusivity),
+            exclusivity: self.sample(kind).and_then(|it| it.exclusivity),
         }
     }
 }

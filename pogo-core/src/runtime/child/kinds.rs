@@ -18,10 +18,13 @@ use super::{
     entity_support::EntitySettings,
     reason::error_text,
     run::Run,
+    sharding::ShardKind,
 };
 use crate::{
+    host::HostConfig,
     id::Kind,
     node::{AllowList, EntityMode, MissingState, StartChildError},
+    shard,
     spec::{Args, ChildSpec},
 };
 
@@ -58,30 +61,58 @@ pub(in crate::runtime) trait Runnable: Send + Sync {
 
 /// The child kinds registered with one supervisor.
 #[derive(Clone, Default)]
-pub(in crate::runtime) struct Kinds(BTreeMap<Kind, Arc<dyn Runnable>>);
+pub(in crate::runtime) struct Kinds {
+    code: BTreeMap<Kind, Arc<dyn Runnable>>,
+    /// The settings for the sharded kinds.
+    pub(in crate::runtime) host: HostConfig,
+}
 
 impl Kinds {
     /// Registers a kind. Returns `false` if it replaced one with the same name.
     pub(in crate::runtime) fn add(&mut self, kind: Kind, code: Arc<dyn Runnable>) -> bool {
-        self.0.insert(kind, code).is_none()
+        if code.entity_settings().is_some_and(|it| it.is_sharded) {
+            self.add_shards(&kind);
+        }
+        self.code.insert(kind, code).is_none()
+    }
+
+    /// Registers the kind of the shards of the entities `kind`.
+    pub(in crate::runtime) fn add_shards(&mut self, kind: &Kind) {
+        if let Ok(shards) = shard::shard_kind(kind.as_str()) {
+            self.code.insert(shards, Arc::new(ShardKind));
+        }
+    }
+
+    pub(in crate::runtime) fn sharded(&self) -> impl Iterator<Item = (&Kind, EntitySettings)> {
+        self.names().filter_map(|shards| {
+            let (kind, code) = self.code.get_key_value(shard::entity_kind(shards)?)?;
+            Some((kind, code.entity_settings()?))
+        })
+    }
+
+    pub(in crate::runtime) fn is_unsharded_entity(&self, kind: &Kind) -> bool {
+        self.code.get(kind).and_then(|it| it.entity_settings()).is_some_and(|it| !it.is_sharded)
     }
 
     pub(in crate::runtime) fn code(&self, kind: &Kind) -> Option<Arc<dyn Runnable>> {
-        self.0.get(kind).cloned()
+        self.code.get(kind).cloned()
     }
 
     pub(in crate::runtime) fn names(&self) -> impl Iterator<Item = &Kind> {
-        self.0.keys()
+        self.code.keys()
     }
 
     /// Returns the allow-lists of the kinds that have one (R28).
     pub(in crate::runtime) fn allow_lists(&self) -> BTreeMap<Kind, AllowList> {
-        self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.allow_list()?))).collect()
+        self.code
+            .iter()
+            .filter_map(|(kind, code)| Some((kind.clone(), code.allow_list()?)))
+            .collect()
     }
 
     /// Returns the settings of the kinds that override what happens if a checkpoint is missing (R9).
     pub(in crate::runtime) fn missing_state(&self) -> BTreeMap<Kind, MissingState> {
-        self.0
+        self.code
             .iter()
             .filter_map(|(kind, code)| Some((kind.clone(), code.on_missing_state()?)))
             .collect()
@@ -89,7 +120,7 @@ impl Kinds {
 
     /// Returns the modes of the kinds that are entities (R38).
     pub(in crate::runtime) fn entities(&self) -> BTreeMap<Kind, EntityMode> {
-        self.0
+        self.code
             .iter()
             .filter_map(|(kind, code)| Some((kind.clone(), code.entity_settings()?.mode(kind))))
             .collect()
@@ -99,13 +130,13 @@ impl Kinds {
     pub(in crate::runtime) fn metric_labels(
         &self,
     ) -> impl Iterator<Item = (&'static str, Vec<&'static str>)> {
-        self.0.values().filter_map(|code| Some(code.entity_settings()?.metric_labels?()))
+        self.code.values().filter_map(|code| Some(code.entity_settings()?.metric_labels?()))
     }
 
     /// Validates a spec locally, including its arguments if the kind is registered here (R26).
     pub(in crate::runtime) fn check(&self, spec: &ChildSpec) -> Result<(), StartChildError> {
         spec.validate()?;
-        let code = self.0.get(&spec.kind);
+        let code = self.code.get(&spec.kind);
         code.map_or(Ok(()), |code| code.check(&spec.args))
             .map_err(|reason| StartChildError::Args { kind: spec.kind.clone(), reason })
     }

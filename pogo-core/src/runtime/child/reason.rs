@@ -6,7 +6,7 @@ use std::{any::Any, error::Error};
 const REASON_BYTES: usize = 256;
 
 /// Formats an error and its sources, outermost first.
-pub(super) fn error_text(error: &(dyn Error + Send + Sync)) -> String {
+pub(in crate::runtime) fn error_text(error: &(dyn Error + Send + Sync)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {

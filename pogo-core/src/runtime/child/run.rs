@@ -81,6 +81,8 @@ pub(in crate::runtime) struct Control {
     /// The waker of the run's task, woken on every change.
     task: Option<Waker>,
     pub(super) finished: bool,
+    /// Whether the child has ever waited for a stop request.
+    pub(super) has_awaited_stop: bool,
     /// Whether the run lacks the latest state that was written before it.
     pub(in crate::runtime) has_lost_state: bool,
     /// Allocated lazily, because most children are stateless.

@@ -23,8 +23,15 @@ use crate::{node::ExitReason, runtime::messages::problem::Topic};
 #[derive(Debug, Default)]
 pub(super) struct Subtasks {
     pub(super) running: JoinSet<()>,
-    /// The first failure of a linked task, which ends the run.
-    pub(super) failure: Option<String>,
+    /// The first failure, which ends the run.
+    pub(super) failure: Option<Failure>,
+}
+
+/// Why a task has ended its run.
+#[derive(Debug)]
+pub(super) enum Failure {
+    LinkedTask(String),
+    Watchdog(String),
 }
 
 /// What happens if a task panics or returns an error.
@@ -64,22 +71,28 @@ impl Run {
     }
 
     fn on_task_failed(&self, reason: String, on_failure: OnFailure) {
-        let mut unhandled = Some(reason);
+        let ends_run =
+            on_failure == OnFailure::FailRun && self.fail(Failure::LinkedTask(reason.clone()));
+        if !ends_run {
+            self.report(Topic::TaskFailed, 1, reason);
+        }
+    }
+
+    /// Ends the run from one of its tasks. Returns `false` if the run is stopping or has already failed.
+    pub(super) fn fail(&self, failure: Failure) -> bool {
+        let mut unhandled = Some(failure);
         self.update(|control| {
             // A stopping child is not interrupted, because it could not hand over its state then.
-            if on_failure == OnFailure::FailRun
-                && control.stop.is_none()
+            if control.stop.is_none()
                 && let Some(tasks) = control.tasks.as_mut().filter(|it| it.failure.is_none())
             {
                 tasks.failure = unhandled.take();
             }
         });
-        if let Some(reason) = unhandled {
-            self.report(Topic::TaskFailed, 1, reason);
-        }
+        unhandled.is_none()
     }
 
-    /// Aborts the tasks of an ended run and waits for them. Updates `reason` if a linked task failed.
+    /// Aborts the tasks of an ended run and waits for them. Updates `reason` if one of them has failed the run.
     ///
     /// The failure is read last. A failing task drops its channels before it records the failure, so
     /// the child may notice that first and return `Ok`.
@@ -92,10 +105,15 @@ impl Run {
             }
         }
         let Some(failure) = self.control().tasks.take().and_then(|it| it.failure) else { return };
-        if matches!(reason, ExitReason::Normal | ExitReason::Aborted) {
-            *reason = ExitReason::Failed(shorten(format!("a linked task {failure}")));
-        } else {
-            self.report(Topic::TaskFailed, 1, failure);
+        let has_own_failure = !matches!(reason, ExitReason::Normal | ExitReason::Aborted);
+        match failure {
+            Failure::LinkedTask(text) | Failure::Watchdog(text) if has_own_failure => {
+                self.report(Topic::TaskFailed, 1, text);
+            }
+            Failure::LinkedTask(text) => {
+                *reason = ExitReason::Failed(shorten(format!("a linked task {text}")));
+            }
+            Failure::Watchdog(text) => *reason = ExitReason::Failed(text),
         }
     }
 }

@@ -2,22 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc::UnboundedSender, oneshot};
 
 use crate::{
+    host::{HostInput, Lane},
     id::RequestId,
     membership::{Answer, Event, MembershipRequest, Put, PutOutcome},
     node::Input,
+    runtime::messages::notice::{HostNotice, Notice},
 };
 
 /// The direct requests in flight. Their ids count down from `u64::MAX`, while the node's count up.
 pub(super) struct DirectRequests {
     open: BTreeMap<RequestId, (Vec<Put>, oneshot::Sender<Answer>)>,
+    of_host: BTreeMap<RequestId, (Lane, UnboundedSender<Notice>)>,
     count: u64,
 }
 
 impl DirectRequests {
-    pub(super) const NONE: Self = Self { open: BTreeMap::new(), count: 0 };
+    pub(super) const NONE: Self =
+        Self { open: BTreeMap::new(), of_host: BTreeMap::new(), count: 0 };
+
+    const fn next_id(&mut self) -> RequestId {
+        self.count += 1;
+        RequestId::new(u64::MAX - self.count)
+    }
+
+    /// Registers a request of the host, and returns its id.
+    pub(super) fn begin_for_host(
+        &mut self,
+        lane: Lane,
+        host: UnboundedSender<Notice>,
+    ) -> RequestId {
+        let id = self.next_id();
+        self.of_host.insert(id, (lane, host));
+        id
+    }
 
     /// Registers a request and returns its id.
     pub(super) fn begin(
@@ -25,8 +45,7 @@ impl DirectRequests {
         request: &MembershipRequest,
         reply: oneshot::Sender<Answer>,
     ) -> RequestId {
-        self.count += 1;
-        let id = RequestId::new(u64::MAX - self.count);
+        let id = self.next_id();
         let puts = if let MembershipRequest::Put(puts) | MembershipRequest::PutToQuorum(puts, _) =
             request
         {
@@ -41,6 +60,14 @@ impl DirectRequests {
     /// Returns the node's input for any backend response. The response to a direct request goes to
     /// its caller. The node then receives the stored records, which a feed need not echo.
     pub(super) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
+        if let Some((lane, host)) = self.of_host.remove(&id) {
+            // Sending fails only while the driver is being dropped.
+            drop(
+                host.send(HostNotice::Input(HostInput::Response(lane, answer.into_rows())).into()),
+            );
+            return Input::Membership(Event::Shared(Vec::new()));
+        }
+
         let Some((puts, reply)) = self.open.remove(&id) else { return Input::Answer(id, answer) };
         let outcomes = if let Answer::Put(outcomes) = &answer { outcomes.as_slice() } else { &[] };
         let stored = puts.into_iter().zip(outcomes).filter_map(|(put, outcome)| match outcome {

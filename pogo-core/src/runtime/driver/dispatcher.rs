@@ -14,8 +14,8 @@ use crate::{
     id::{Kind, MemberId, RequestId},
     membership::Answer,
     node::{
-        AllowList, AllowListError, Contact, Event, Input, Inspect, MemberView, MembershipRequest,
-        Node, Reply, Request,
+        AllowList, AllowListError, Contact, EntityMode, Event, Input, Inspect, MemberView,
+        MembershipRequest, Node, Reply, Request,
     },
     runtime::{
         calls::router::Router,
@@ -27,6 +27,8 @@ use crate::{
         metrics::Metrics,
         primitives::fifo_watch,
     },
+    shard,
+    spec::ChildSpec,
     time::Timestamp,
 };
 
@@ -92,13 +94,8 @@ impl Dispatcher {
             Command::WakeEntity(_, _, reply) if !inspect.knows_entity_modes() => {
                 drop(reply.send(Reply::Restarted(Ok(false))));
             }
-            Command::WakeEntity(mut spec, entity, reply) => {
-                let mode = inspect.mode_of_new(entity);
-                if mode != spec.exclusivity && !inspect.is_singleton(spec.exclusivity) {
-                    Arc::make_mut(&mut spec).exclusivity = mode;
-                }
-                let request = Request::Activate { id: spec.id.clone(), spec: Some(spec) };
-                return Some(self.submit(request, reply));
+            Command::WakeEntity(spec, entity, reply) => {
+                return Some(self.submit(activation(spec, entity, inspect), reply));
             }
             Command::AllowLists(lists, reply) => return check_allow_lists(lists, reply, node),
             Command::Shutdown => return Some(Action::Input(Input::Shutdown)),
@@ -107,6 +104,10 @@ impl Dispatcher {
             }
             Command::Backend(request, reply) => {
                 return Some(Action::Backend(self.direct.begin(&request, reply), request));
+            }
+            Command::Rows(lane, request, host) => {
+                let id = self.direct.begin_for_host(lane, host);
+                return Some(Action::Backend(id, MembershipRequest::Rows(request)));
             }
             Command::Sleep(after, reply) => return Some(Action::Sleep(after, reply)),
             Command::Members(reply) => return Some(Action::Members(inspect.members(), reply)),
@@ -163,6 +164,12 @@ impl Dispatcher {
         if matches!(event, Event::Member(_) | Event::MemberGone { .. }) {
             self.facts.refresh(node);
         }
+        if let Event::Child(child) = &event
+            && shard::entity_kind(&child.kind).is_some()
+            && let Some(spec) = node.spec(&child.id)
+        {
+            self.router.local_runs.homes.learn(spec);
+        }
         self.router.observe(&event);
         self.collector.note(now, &event, node);
         self.observers.publish(event, node);
@@ -172,6 +179,15 @@ impl Dispatcher {
         let is_ready = node.is_ready();
         self.ready.send_if_modified(|known| std::mem::replace(known, is_ready) != is_ready);
     }
+}
+
+/// Returns the request that wakes an entity, or creates it in the mode that the cluster's settings give it.
+fn activation(mut spec: Arc<ChildSpec>, entity: EntityMode, node: Inspect<'_>) -> Request {
+    let mode = node.mode_of_new(entity);
+    if mode != spec.exclusivity && !node.is_singleton(spec.exclusivity) {
+        Arc::make_mut(&mut spec).exclusivity = mode;
+    }
+    Request::Activate { id: spec.id.clone(), spec: Some(spec) }
 }
 
 /// Replies to the caller, and returns the node's input if the lists are acceptable.

@@ -4,7 +4,7 @@
 //! time, and timers are checked between inputs. Starting ten thousand children therefore delays
 //! neither backend events nor deadlines.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future};
 use tokio::{
@@ -26,12 +26,16 @@ use crate::{
     invisible::Escaped,
     membership::{Capabilities, Event, Presence},
     node::{Input, MemberView, MembershipRequest, Node, Output, Request, StartChild},
+    random::Rng,
     runtime::{
         calls::listener::Listener,
         child::fence::Fence,
         error::StartError,
         messages::{command::Command, notice::Notice, problem::Topic},
-        primitives::{clock::SystemClock, fifo_watch},
+        primitives::{
+            fifo_watch,
+            seeded_select::{select, some},
+        },
     },
     time::{Clock, Now, Timestamp},
 };
@@ -45,7 +49,9 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The driver of one supervisor.
 pub(super) struct Driver {
     pub(super) node: Node,
-    pub(super) clock: Arc<SystemClock>,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Decides the order in which the input sources are polled.
+    pub(super) rng: Rng,
     pub(super) capabilities: Capabilities,
     pub(super) me: MemberId,
     pub(super) sessions: SessionManager,
@@ -123,17 +129,18 @@ impl Driver {
                 None => future::pending().await,
             }
         };
-        tokio::select! {
-            session_input = self.sessions.next() => Trigger::Session(session_input),
-            Some(notice) = self.notices.recv() => Trigger::Notice(notice),
-            Some(command) = self.commands.recv() => Trigger::Command(command),
-            Some(Ok(id)) = self.leaving.join_next() => Trigger::Leave(id),
-            () = timer => Trigger::Timer,
-        }
+
+        let session = pin!(self.sessions.next().map(Trigger::Session));
+        let notice = pin!(some(self.notices.recv()).map(Trigger::Notice));
+        let command = pin!(some(self.commands.recv()).map(Trigger::Command));
+        let drained = self.leaving.join_next().map(|joined| joined?.ok());
+        let leave = pin!(some(drained).map(Trigger::Leave));
+        let timer = pin!(timer.map(|()| Trigger::Timer));
+        select(&mut self.rng, [session, notice, command, leave, timer]).await
     }
 
     /// Fires expired timers. Called between inputs, because under load a timer that is recreated
-    /// for every wait would never win the `select!`.
+    /// for every wait would never be selected.
     fn fire_timers(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
         for input in self.runs.fire_timers(now) {
@@ -261,8 +268,7 @@ impl Driver {
             self.lacks_listener = false;
             tracing::warn!(
                 target: LOG,
-                "calls to children on other members will fail; on a store, set `calls=HOST:PORT` and \
-                 `calls_key=FILE` in each member's URL"
+                "calls to children on other members will fail; on a store, set `calls=auto` in each member's URL"
             );
         }
     }
@@ -270,7 +276,7 @@ impl Driver {
     /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
     fn start_child(&mut self, start: StartChild) {
         let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
-        let clock = || Arc::<SystemClock>::clone(&self.clock);
+        let clock = || Arc::clone(&self.clock);
         let fence = ttl.map(|ttl| Fence::new(self.sessions.presence(), clock(), ttl));
         let fence = fence.or_else(|| self.quorums.fence(&start.spec));
         self.runs.start(self.me.name.clone(), start, fence);
@@ -339,7 +345,10 @@ impl Driver {
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
             Output::SignalsChanged => self.dispatcher.signals.refresh(self.node.inspect()),
-            Output::Rejoin => self.sessions.rejoin(),
+            Output::Rejoin => {
+                self.runs.execute(now.mono, output);
+                self.sessions.rejoin();
+            }
             Output::StartChild(start) => self.start_child(start),
             Output::Reply(id, reply) => self.dispatcher.reply(id, reply, self.node.inspect()),
             Output::Event(event) => {

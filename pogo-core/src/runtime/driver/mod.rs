@@ -8,10 +8,12 @@
 mod direct_requests;
 pub(super) mod dispatcher;
 mod event_loop;
+mod hosting;
 mod monitoring;
 mod observers;
 mod process_abort;
 pub(super) mod quorum_fences;
+pub(super) mod requirements;
 pub(super) mod run_table;
 pub(super) mod session;
 mod signal_watchers;

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    num::NonZeroU16,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
@@ -13,8 +14,12 @@ use std::{
 use bytes::Bytes;
 use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 
-use super::process_abort::{enforce, outlive_driver};
+use super::{
+    hosting::Hosting,
+    process_abort::{enforce, outlive_driver},
+};
 use crate::{
+    host::{HostInput, is_hosted},
     id::{MemberName, RunId},
     node::{Input, Output, StartChild, StopReason},
     runtime::{
@@ -28,7 +33,8 @@ use crate::{
             run::{Prepared, Run},
         },
         handle::supervisor::Supervisor,
-        messages::notice::Notice,
+        messages::notice::{HostNotice, Notice},
+        operations::shards,
     },
     spec::{ChildSpec, Shutdown},
     time::{Timestamp, WallTime},
@@ -59,6 +65,8 @@ pub(in crate::runtime) struct RunTable {
     timers: BTreeSet<(Timestamp, RunId)>,
     /// The latest run that starts without its state.
     without_state: Option<RunId>,
+    /// `None` unless this member runs sharded entities.
+    hosting: Option<Box<Hosting>>,
 }
 
 #[derive(Debug)]
@@ -95,6 +103,7 @@ impl RunTable {
             prepared: Vec::new(),
             timers: BTreeSet::new(),
             without_state: None,
+            hosting: None,
         }
     }
 
@@ -106,6 +115,27 @@ impl RunTable {
     pub(in crate::runtime) fn with_supervisor(mut self, supervisor: Supervisor<()>) -> Self {
         self.supervisor = Some(supervisor);
         self
+    }
+
+    /// Records that the backend has rows, and starts the host if a kind is sharded. A new kind gets `shards` shards.
+    pub(in crate::runtime) fn use_rows(
+        &mut self,
+        member: MemberName,
+        shards: NonZeroU16,
+        seed: u64,
+    ) {
+        let Some(supervisor) = &self.supervisor else { return };
+        self.registry.homes.connect(self.notices.clone(), self.kinds.host);
+
+        self.hosting =
+            Hosting::new(supervisor.clone(), member, self.notices.clone(), seed).map(Box::new);
+        if self.hosting.is_some() {
+            self.runtime.spawn(shards::maintain(supervisor.clone(), shards));
+        }
+    }
+
+    pub(super) fn run(&self, id: RunId) -> Option<&Arc<Run>> {
+        self.live.get(&id).map(|it| &it.run)
     }
 
     pub(in crate::runtime) const fn kinds(&self) -> &Kinds {
@@ -143,6 +173,21 @@ impl RunTable {
         start: StartChild,
         fence: Option<Fence>,
     ) {
+        if let Some(Output::StartChild(start)) = self.offer_to_host(Output::StartChild(start)) {
+            self.add(member, start, fence);
+        }
+        if self.prepared.len() >= SPAWN_BATCH {
+            self.launch();
+        }
+    }
+
+    /// Adds a run, which the next [`launch`](Self::launch) spawns.
+    pub(super) fn add(
+        &mut self,
+        member: MemberName,
+        start: StartChild,
+        fence: Option<Fence>,
+    ) -> &Run {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
         let run = Run::new(
@@ -159,10 +204,23 @@ impl RunTable {
         }
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
-        self.live.insert(id, Live { run, timer: None, stops_until: Timestamp::MAX });
-        if self.prepared.len() >= SPAWN_BATCH {
-            self.launch();
+        let live = Live { run, timer: None, stops_until: Timestamp::MAX };
+        &self.live.entry(id).or_insert(live).run
+    }
+
+    /// Returns the node's output, unless it concerns a shard.
+    fn offer_to_host(&self, output: Output) -> Option<Output> {
+        match &self.hosting {
+            Some(hosting) => hosting.intercept(output),
+            None => Some(output),
         }
+    }
+
+    fn notify_host(&mut self, now: Timestamp, notice: HostNotice) -> Option<Input> {
+        let mut hosting = self.hosting.take()?;
+        let input = hosting.handle(now, notice, self);
+        self.hosting = Some(hosting);
+        input
     }
 
     /// Keeps a quorum that this member regains from reviving the runs that other members may have replaced.
@@ -173,6 +231,10 @@ impl RunTable {
 
     /// Executes a check, or an output for a run that has started. Returns any other output.
     pub(in crate::runtime) fn execute(&mut self, now: Timestamp, output: Output) -> Option<Output> {
+        // The driver passes a start back to this table.
+        let is_start = matches!(output, Output::StartChild(_));
+        let output = if is_start { output } else { self.offer_to_host(output)? };
+
         match output {
             Output::StopChild { run, reason, shutdown, .. } => {
                 self.stop(now, run, reason, shutdown);
@@ -352,8 +414,18 @@ impl RunTable {
     }
 
     /// Handles a notice from a run and returns the resulting node input, if any.
-    #[expect(clippy::too_many_lines, reason = "it has one short arm for each notice")]
     pub(in crate::runtime) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
+        let is_for_host = notice.run().is_some_and(is_hosted);
+        let input = self.input_of(now, notice)?;
+        if is_for_host {
+            self.notify_host(now, HostNotice::Input(HostInput::Run(input)))
+        } else {
+            Some(input)
+        }
+    }
+
+    #[expect(clippy::too_many_lines, reason = "it has one short arm for each notice")]
+    fn input_of(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
         let child_of = |run| Some(self.live.get(&run)?.run.start.child.clone());
         Some(match notice {
             Notice::Ready(run, endpoint) => {
@@ -397,6 +469,7 @@ impl RunTable {
             }
             Notice::AlarmFailed(run) => Input::ChildFailedAlarm { child: child_of(run)?, run },
             Notice::Served(run) => Input::ChildServed { child: child_of(run)?, run },
+            Notice::Host(notice) => return self.notify_host(now, *notice),
             Notice::Checked(spec, result) => Input::ChildChecked { spec, result },
             // A driver handles these itself, with a rate limit.
             Notice::Problem(problem) => {
@@ -421,11 +494,19 @@ impl RunTable {
 
     /// Returns the earliest timer deadline.
     pub(in crate::runtime) fn next_timer(&self) -> Option<Timestamp> {
-        self.timers.first().map(|(at, _)| *at)
+        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.host_timer()).min()
+    }
+
+    fn host_timer(&self) -> Option<Timestamp> {
+        self.hosting.as_ref()?.next_timer()
     }
 
     /// Fires expired timers and returns the resulting node inputs.
     pub(in crate::runtime) fn fire_timers(&mut self, now: Timestamp) -> Vec<Input> {
+        if self.host_timer().is_some_and(|at| at <= now) {
+            self.notify_host(now, HostNotice::Input(HostInput::Timeout));
+        }
+
         let mut stuck = Vec::new();
         while let Some(&(_, run)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.pop_first();
@@ -434,6 +515,11 @@ impl RunTable {
                 Some((_, StopTimer::Abort)) => self.bound(now, run),
                 // The run has exited, but its notice has not been processed yet.
                 Some((_, StopTimer::Stuck)) if live.run.is_over() => {}
+                // The entity keeps its place until it exits.
+                Some((_, StopTimer::Stuck)) if is_hosted(run) => {
+                    let input = Input::ChildStuck { child: live.run.start.child.clone(), run };
+                    self.notify_host(now, HostNotice::Input(HostInput::Run(input)));
+                }
                 Some((_, StopTimer::Stuck)) => {
                     let child = live.run.start.child.clone();
                     self.watch_deadline(run);

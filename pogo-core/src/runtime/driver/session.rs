@@ -7,7 +7,10 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     pin::pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -22,16 +25,29 @@ use tokio::{
 };
 
 use crate::{
-    LOG,
+    JOIN_LOG, LOG,
     id::{MemberId, RequestId},
     invisible::Escaped,
     membership::{Backoff, Event, Join, Membership, MembershipError, Presence, Session},
     node::{Answer, Contact, MembershipRequest},
-    runtime::{error::StartError, metrics::histogram::Histogram},
+    random::Rng,
+    runtime::{
+        error::StartError,
+        metrics::histogram::Histogram,
+        primitives::seeded_select::{select, some},
+    },
 };
 
 /// How long a join may take beyond [`Join::within`].
 const MARGIN: Duration = Duration::from_secs(1);
+/// The number of lease periods for which progress suspends the join timeout. A failed attempt may have to wait again.
+const UNCOUNTED_LEASES: u32 = 4;
+/// A join through a store is logged if it has made no progress for this long.
+const SLOW_JOIN: Duration = Duration::from_secs(3);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The first join retries often, so that it finds a store that returns shortly before the timeout.
+const MAX_JOIN_DELAY: Duration = Duration::from_secs(1);
+const MAX_REJOIN_DELAY: Duration = Duration::from_secs(5);
 
 /// The backend and parameters used to join and rejoin.
 #[derive(Debug, Clone)]
@@ -44,34 +60,85 @@ pub(in crate::runtime) struct Joiner {
 impl Joiner {
     /// Joins for the first time, retrying transient errors until the join timeout.
     pub(super) async fn first(&self) -> Result<Session, StartError> {
-        let mut last: Option<MembershipError> = None;
-        let tries = async {
-            let mut backoff = Self::backoff();
-            let began = Instant::now();
-            loop {
-                match self.membership.join(self.join.clone()).await {
-                    Err(error) if error.is_retryable() => {
-                        if last.is_none() {
-                            let timeout = self.join.within;
-                            tracing::info!(target: LOG, %error, ?timeout, "cannot join yet; retrying");
-                        }
-                        last = Some(error);
-                    }
-                    outcome => return outcome,
+        let mut last = None;
+        let is_overdue = AtomicBool::new(false);
+
+        let joined = {
+            let mut attempts = pin!(self.retry(&mut last, &is_overdue));
+            tokio::select! {
+                biased;
+                waited = self.count_down(), if !self.membership.waits_for_others() => {
+                    is_overdue.store(true, Ordering::Relaxed);
+                    let last_attempt = self.with_join_timeout(Duration::ZERO, attempts).await;
+                    last_attempt.map_err(|extension| waited + extension)
                 }
-                sleep(backoff.next_delay(self.seed)).await;
-                // Progress extends only the current attempt. Attempts that keep failing must time out.
-                if !self.membership.waits_for_others() && began.elapsed() > self.join.within {
-                    std::future::pending::<()>().await;
-                }
+                outcome = &mut attempts => Ok(outcome),
             }
         };
-        let joined = self.with_join_timeout(self.join.within, tries).await;
+
         let backend = self.membership.name();
         match joined {
             Ok(outcome) => outcome.map_err(|source| StartError::Join { backend, source }),
             Err(waited) => Err(StartError::JoinTimeout { backend, waited, last }),
         }
+    }
+
+    /// Repeats the join after each transient error, which it stores in `last`.
+    async fn retry(
+        &self,
+        last: &mut Option<MembershipError>,
+        is_overdue: &AtomicBool,
+    ) -> Result<Session, MembershipError> {
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_JOIN_DELAY);
+
+        // Progress extends only the current attempt without limit. Attempts that keep failing must time out.
+        while !is_overdue.load(Ordering::Relaxed) {
+            let error = match self.membership.join(self.join.clone()).await {
+                Err(error) if error.is_retryable() => error,
+                outcome => return outcome,
+            };
+
+            if last.as_ref().is_none_or(|it| it.to_string() != error.to_string()) {
+                let timeout = self.join.within;
+                tracing::info!(target: JOIN_LOG, %error, ?timeout, "cannot join yet; retrying");
+            }
+            *last = Some(error);
+            sleep(backoff.next_delay(self.seed)).await;
+        }
+
+        future::pending().await
+    }
+
+    /// Waits for the join timeout, and returns how long that took. On a store, the time in which the join makes
+    /// progress does not count, so an error after the wait for a previous lease is still retried.
+    async fn count_down(&self) -> Duration {
+        let timeout = self.join.within;
+        let Some(lease) = self.membership.capabilities().lease_ttl else {
+            sleep(timeout).await;
+            return timeout;
+        };
+
+        let mut counted = Duration::ZERO;
+        let mut uncounted = Duration::ZERO;
+        while counted < timeout {
+            let step = timeout.saturating_sub(counted).min(MARGIN);
+            sleep(step).await;
+
+            if self.membership.is_join_progressing()
+                && uncounted < lease.saturating_mul(UNCOUNTED_LEASES)
+            {
+                uncounted += step;
+                continue;
+            }
+
+            counted += step;
+            if counted == SLOW_JOIN {
+                let backend = self.membership.name();
+                tracing::info!(target: JOIN_LOG, backend, ?timeout, "still joining; the store is slow or unavailable");
+            }
+        }
+
+        counted + uncounted
     }
 
     /// Applies the join timeout plus a margin, because a backend may form a new cluster just as the
@@ -118,7 +185,7 @@ impl Joiner {
             }
         };
         let mut is_reported = false;
-        let mut backoff = Self::backoff();
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_REJOIN_DELAY);
         loop {
             match self.with_join_timeout(within, self.membership.join(self.join.clone())).await {
                 Ok(Ok(session)) => {
@@ -143,10 +210,6 @@ impl Joiner {
             sleep(backoff.next_delay(self.seed)).await;
         }
     }
-
-    const fn backoff() -> Backoff {
-        Backoff::new(Duration::from_millis(100), Duration::from_secs(5))
-    }
 }
 
 /// An event or response from the backend session.
@@ -168,6 +231,8 @@ pub(super) enum SessionInput {
 
 /// The current session or rejoin attempt, with its pending requests.
 pub(super) struct SessionManager {
+    /// Decides whether responses or events are polled first.
+    rng: Rng,
     joiner: Joiner,
     state: State,
     running: FuturesUnordered<BoxFuture<'static, (RequestId, Answer)>>,
@@ -195,6 +260,7 @@ enum State {
 impl SessionManager {
     pub(super) fn new(joiner: Joiner, session: Session) -> Self {
         Self {
+            rng: Rng::new(!joiner.seed),
             joiner,
             state: State::Joined(session),
             running: FuturesUnordered::new(),
@@ -214,10 +280,11 @@ impl SessionManager {
         if let Some(request) = self.failed.pop_front() {
             return SessionInput::Answer(request, Answer::Failed(MembershipError::SessionEnded));
         }
-        let session_input = tokio::select! {
-            Some((request, answer)) = self.running.next() => SessionInput::Answer(request, answer),
-            session_input = self.state.next() => session_input,
-        };
+
+        let answer = some(self.running.next())
+            .map(|(request, answer)| SessionInput::Answer(request, answer));
+        let session_input = select(&mut self.rng, [pin!(answer), pin!(self.state.next())]).await;
+
         match session_input {
             SessionInput::Answer(request, _) => self.answered(request),
             SessionInput::Ended => self.end(),
@@ -316,8 +383,9 @@ impl State {
                     .map_or(SessionInput::Ended, SessionInput::Event);
             }
             Self::Rejoining { join, failures } => tokio::select! {
-                joined = join => joined,
+                biased;
                 Some(failure) = failures.recv() => return failure,
+                joined = join => joined,
             },
             Self::Ended => future::pending().await,
         };
@@ -337,6 +405,7 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         | MembershipRequest::Get(_)
         | MembershipRequest::Stamps(_)
         | MembershipRequest::Dump(..)
+        | MembershipRequest::Rows(_)
         | MembershipRequest::PutToQuorum(..)
         | MembershipRequest::GetFromQuorum(..)
         | MembershipRequest::Collect(_)
@@ -376,6 +445,10 @@ fn execute(
             (MembershipRequest::Dump(cursor, quorum), _) => {
                 records.dump(cursor, quorum).await.map(Answer::Dump)
             }
+            (MembershipRequest::Rows(request), _) => match records.rows() {
+                Some(rows) => rows.execute(request).await.map(Answer::Rows),
+                None => Err(MembershipError::Unsupported { backend: "this backend", what: "rows" }),
+            },
             (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
             (MembershipRequest::Epoch(at_least), Some(claims)) => {
                 claims.epoch(at_least).await.map(Answer::Epoch)

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     runtime::{self, Handle},
     sync::{mpsc, oneshot},
@@ -19,14 +20,17 @@ use super::{
     event_loop::Driver,
     monitoring::{problem_log::ProblemLog, wait_log::WaitLog, watchdog::Watchdog},
     quorum_fences::QuorumFences,
+    requirements::Requirements,
     run_table::RunTable,
     session::{Joiner, SessionManager},
 };
 use crate::{
     LOG,
+    id::{BootId, MemberName},
     invisible::Escaped,
     membership::{Backoff, Session},
     node::{Config, Node, Reply, Request, StartChildError, StartMode},
+    random::Rng,
     runtime::{
         calls::{router::Router, timer::CallTimer},
         child::kinds::Kinds,
@@ -37,8 +41,8 @@ use crate::{
             supervisor::{Inner, Supervisor},
         },
         messages::command::Command,
-        operations::{declared, mode_changes},
-        primitives::{clock::SystemClock, fifo_watch},
+        operations::{declared, mode_changes, reachability, shards},
+        primitives::{clock::MemberClock, fifo_watch},
     },
     spec::ChildSpec,
     time::Clock,
@@ -50,11 +54,12 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The validated settings for starting a supervisor.
 pub(in crate::runtime) struct Plan {
     pub(in crate::runtime) joiner: Joiner,
+    pub(in crate::runtime) requirements: Requirements,
     pub(in crate::runtime) config: Config,
     pub(in crate::runtime) kinds: Kinds,
     pub(in crate::runtime) children: Vec<ChildSpec>,
     pub(in crate::runtime) sets: Vec<Arc<DeclaredSet>>,
-    pub(in crate::runtime) clock: Arc<SystemClock>,
+    pub(in crate::runtime) clock: Arc<dyn Clock>,
     /// The runtime on which children are spawned.
     pub(in crate::runtime) runtime: Handle,
     pub(in crate::runtime) abort_past_deadline: bool,
@@ -77,6 +82,24 @@ pub(in crate::runtime) async fn launch(plan: Plan) -> Result<Inner, StartError> 
     })
 }
 
+/// Joins on the current runtime, and returns the driver as a future. `clock` and `seed` replace the system's.
+pub(in crate::runtime) async fn launch_in_virtual_time(
+    mut plan: Plan,
+    clock: Arc<dyn Clock>,
+    seed: u64,
+) -> Result<(Inner, BoxFuture<'static, ()>), StartError> {
+    let mut rng = Rng::new(seed);
+    plan.joiner.join.boot =
+        BootId::from_random(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
+    plan.joiner.seed = rng.next_u64();
+    plan.joiner.join.clock = Arc::clone(&clock);
+    plan.clock = Arc::clone(&clock);
+
+    let session = plan.requirements.join(&plan.joiner).await?;
+    let (driver, inner) = assemble(plan, session, Some(MemberClock(clock)));
+    Ok((inner, driver.run().map(drop).boxed()))
+}
+
 fn drive(plan: Plan, report: Report) {
     match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
@@ -91,14 +114,14 @@ fn drive(plan: Plan, report: Report) {
     }
 }
 
-async fn serve(plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
+async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool>> {
     let joined = tokio::select! {
-        joined = plan.joiner.first() => joined,
+        joined = plan.requirements.join(&plan.joiner) => joined,
         () = report.closed() => return None,
     };
     let membership = Arc::clone(&plan.joiner.membership);
     let (driver, inner) = match joined {
-        Ok(session) => assemble(plan, session),
+        Ok(session) => assemble(plan, session, None),
         Err(error) => {
             drop(report.send(Err(error)));
             return None;
@@ -111,7 +134,7 @@ async fn serve(plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<bool
     Some(ended)
 }
 
-fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
+fn assemble(plan: Plan, session: Session, virtual_clock: Option<MemberClock>) -> (Driver, Inner) {
     let me = session.me.clone();
     let boot = plan.joiner.join.boot;
     let seed = plan.joiner.seed;
@@ -124,8 +147,9 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     let runs = RunTable::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .abort_past_deadline(plan.abort_past_deadline);
     let directory = Box::new(DriverDirectory(command_sender.downgrade(), plan.sets.clone()));
-    let router =
-        Arc::new(Router::new(runs.local_runs(), directory, CallTimer::default(), plan.runtime));
+    let timer =
+        virtual_clock.as_ref().map(|_| CallTimer::by(plan.runtime.clone())).unwrap_or_default();
+    let router = Arc::new(Router::new(runs.local_runs(), directory, timer, plan.runtime));
     let capabilities = plan.joiner.membership.capabilities();
     let dispatcher = Dispatcher::new(Arc::clone(&router));
     let mut inner = Inner {
@@ -134,7 +158,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         kinds: plan.kinds,
         router,
         runtime: runs.runtime().clone(),
-        clock: None,
+        clock: virtual_clock,
         scope: Some(plan.joiner.join.scope.clone()),
         drain_timeout: capabilities.drain_timeout,
         declared: plan.sets,
@@ -143,18 +167,17 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     };
     let supervisor = Supervisor::new(Arc::new(inner.clone()));
     inner.detached = Some(Arc::clone(&supervisor.inner));
-    for set in &inner.declared {
-        tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
+    let has_modes = !plan.config.entities.is_empty() || capabilities.quorum.is_some();
+    spawn_operations(&supervisor, &me.name, has_modes, seed);
+    let mut runs = runs.with_supervisor(supervisor);
+    if session.records.rows().is_some() {
+        runs.use_rows(me.name.clone(), shards::count_on(plan.joiner.membership.name()), seed);
     }
-    if !plan.config.entities.is_empty() || capabilities.quorum.is_some() {
-        // The task calls `Entity::configure`, and application code must not run on this thread (R24).
-        runs.runtime().spawn(mode_changes::maintain(supervisor.clone()));
-    }
-    let runs = runs.with_supervisor(supervisor);
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
-        quorums: QuorumFences::new(Arc::<SystemClock>::clone(&plan.clock)),
+        quorums: QuorumFences::new(Arc::clone(&plan.clock)),
         clock: plan.clock,
+        rng: Rng::new(seed),
         capabilities,
         me,
         sessions: SessionManager::new(plan.joiner, session),
@@ -170,6 +193,20 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         problems: ProblemLog::default(),
     };
     (driver, inner)
+}
+
+/// Starts the operations that run for as long as the supervisor.
+fn spawn_operations(supervisor: &Supervisor<()>, me: &MemberName, has_modes: bool, seed: u64) {
+    for set in &supervisor.inner.declared {
+        tokio::spawn(declared::maintain(Arc::clone(set), supervisor.clone(), seed));
+    }
+
+    if has_modes {
+        // The task calls `Entity::configure`, and application code must not run on this thread (R24).
+        supervisor.inner.runtime.spawn(mode_changes::maintain(supervisor.clone()));
+    }
+
+    tokio::spawn(reachability::monitor(supervisor.clone(), me.clone()));
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

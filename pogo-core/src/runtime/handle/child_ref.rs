@@ -9,7 +9,7 @@ use super::{
     supervisor::Supervisor,
 };
 use crate::{
-    id::ChildId,
+    id::{ChildId, IdError},
     node::{Consistency, EntityMode, StartChildError},
     runtime::{
         calls::{
@@ -45,6 +45,7 @@ pub struct ChildRef<C> {
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
     entity: Option<EntityMode>,
+    pub(in crate::runtime) is_sharded: bool,
     /// `C::KIND`, unless the reference has been [converted](Self::with_protocol).
     kind: &'static str,
     protocol: PhantomData<fn() -> C>,
@@ -72,9 +73,19 @@ impl<B> Supervisor<B> {
             id,
             spec: None,
             entity: None,
+            is_sharded: false,
             kind: C::KIND,
             protocol: PhantomData,
         }
+    }
+
+    /// Returns a [reference](Self::child_ref) to the child `<kind>/<name>`, such as the worker of one row. Its calls do not create
+    /// the child.
+    ///
+    /// # Errors
+    /// Returns [`IdError`] if the name is too long or has a control character.
+    pub fn named<C: Callable>(&self, name: impl fmt::Display) -> Result<ChildRef<C>, IdError> {
+        Ok(self.child_ref(ChildId::new(format!("{}/{name}", C::KIND))?))
     }
 
     /// Returns a reference to the child `<kind>/<name>` whose calls create the child if it does not exist.
@@ -146,8 +157,19 @@ impl<B> Supervisor<B> {
         request: &RawValue,
         within: Duration,
     ) -> Result<Replied<Box<RawValue>>, CallError> {
+        self.call_entity(spec, consistency, false, request, within).await
+    }
+
+    pub(in crate::runtime) async fn call_entity(
+        &self,
+        spec: &Arc<ChildSpec>,
+        consistency: Consistency,
+        is_sharded: bool,
+        request: &RawValue,
+        within: Duration,
+    ) -> Result<Replied<Box<RawValue>>, CallError> {
         let entity = Some(EntityMode { consistency, exclusivity: spec.exclusivity });
-        let target = Target { id: &spec.id, spec: Some(spec), entity, lost_on: None };
+        let target = Target { id: &spec.id, spec: Some(spec), entity, is_sharded, lost_on: None };
         self.inner.router.send(target, &Untyped(request), within).await
     }
 }
@@ -207,12 +229,18 @@ impl<C: Callable> ChildRef<C> {
 
     /// Returns a reference whose calls have the types of `P`, and still need a child of this kind.
     pub(in crate::runtime) fn with_protocol<P: Callable>(self) -> ChildRef<P> {
-        let Self { router, id, spec, entity, kind, .. } = self;
-        ChildRef { router, id, spec, entity, kind, protocol: PhantomData }
+        let Self { router, id, spec, entity, is_sharded, kind, .. } = self;
+        ChildRef { router, id, spec, entity, is_sharded, kind, protocol: PhantomData }
     }
 
     const fn target(&self) -> Target<'_> {
-        Target { id: &self.id, spec: self.spec.as_ref(), entity: self.entity, lost_on: None }
+        Target {
+            id: &self.id,
+            spec: self.spec.as_ref(),
+            entity: self.entity,
+            is_sharded: self.is_sharded,
+            lost_on: None,
+        }
     }
 }
 
@@ -223,6 +251,7 @@ impl<C> Clone for ChildRef<C> {
             id: self.id.clone(),
             spec: self.spec.clone(),
             entity: self.entity,
+            is_sharded: self.is_sharded,
             kind: self.kind,
             protocol: PhantomData,
         }

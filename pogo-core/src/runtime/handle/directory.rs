@@ -8,13 +8,14 @@ use tokio::sync::{mpsc, oneshot};
 use super::{absence, declared::DeclaredSet};
 use crate::{
     id::{ChildId, MemberName},
-    node::{ChildInfo, Reply, Request},
+    node::{ChildInfo, Inspect, Reply, Request},
     runtime::{
         calls::directory::{Absence, Directory, Target},
         error::Stopped,
         messages::command::{Command, PendingStream, ask},
         primitives::fifo_watch,
     },
+    shard::shard_kind,
 };
 
 /// A [`Directory`] that queries the supervisor's driver. It does not keep the supervisor alive.
@@ -54,14 +55,12 @@ impl Directory for DriverDirectory {
 
     fn has_owner(&self, child: &ChildId) -> BoxFuture<'static, Result<bool, Stopped>> {
         let child = child.clone();
-        let read = |reply: oneshot::Sender<bool>| {
-            // The caller may have stopped waiting.
-            Command::Read(Box::new(move |node| {
-                let _sent = reply.send(node.owner(&child).is_some());
-            }))
-        };
-        let response = self.0.upgrade().map(|it| ask(&it, read));
-        Box::pin(async { response.ok_or(Stopped)?.await })
+        self.check(move |node| node.owner(&child).is_some())
+    }
+
+    fn is_unsharded(&self, kind: &str) -> BoxFuture<'static, Result<bool, Stopped>> {
+        let kind = kind.to_owned();
+        self.check(move |node| unsharded_member(node, &kind).is_some())
     }
 
     fn connect(
@@ -72,4 +71,27 @@ impl Directory for DriverDirectory {
         let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Connect(member, reply)));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
+}
+
+impl DriverDirectory {
+    fn check(
+        &self,
+        condition: impl FnOnce(Inspect<'_>) -> bool + Send + 'static,
+    ) -> BoxFuture<'static, Result<bool, Stopped>> {
+        let read = |reply: oneshot::Sender<bool>| {
+            // The caller may have stopped waiting.
+            Command::Read(Box::new(move |node| {
+                let _sent = reply.send(condition(node));
+            }))
+        };
+        let response = self.0.upgrade().map(|it| ask(&it, read));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+}
+
+/// Returns a member that offers `kind`, but not its shards.
+pub(in crate::runtime) fn unsharded_member(node: Inspect<'_>, kind: &str) -> Option<MemberName> {
+    let shards = shard_kind(kind).ok()?;
+    let mut members = node.members().into_iter();
+    members.find(|it| it.kinds.contains(kind) && !it.kinds.contains(&shards)).map(|it| it.id.name)
 }

@@ -16,8 +16,18 @@ impl<B> Supervisor<B> {
     /// Returns [`Stopped`] if the supervisor has stopped.
     #[doc(hidden)]
     pub async fn is_entity(&self, id: &ChildId) -> Result<bool, Stopped> {
+        if self.homes().shard_of(id).is_some() {
+            return Ok(true);
+        }
+
         let id = id.clone();
         self.read(move |node| node.is_entity(&id)).await
+    }
+
+    /// Returns the kinds whose shards this member has seen.
+    #[doc(hidden)]
+    pub fn known_sharded_kinds(&self) -> Vec<Kind> {
+        self.homes().sharded_kinds()
     }
 
     /// Returns the kinds that any live member runs as entities.

@@ -16,6 +16,7 @@ use crate::{
         error::{Stopped, WaitError},
         messages::command::Command,
     },
+    shard,
     spec::{ChildSpec, Labels},
 };
 
@@ -125,7 +126,7 @@ impl<B> Supervisor<B> {
         self.read(move |node| node.wanted(&id)).await
     }
 
-    /// Returns the specs of all children in the cluster, sorted by id.
+    /// Returns the specs of all children in the cluster, sorted by id. Shards are omitted, because no list may contain them.
     ///
     /// # Errors
     /// Returns [`Stopped`] if the supervisor has stopped.
@@ -133,7 +134,9 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn specs(&self) -> Result<Vec<Arc<ChildSpec>>, Stopped> {
-        self.read(|node| node.specs()).await
+        let mut specs = self.read(|node| node.specs()).await?;
+        specs.retain(|it| !shard::is_shard(it));
+        Ok(specs)
     }
 
     /// Watches the status of a child. The child does not have to exist yet.
@@ -242,7 +245,9 @@ impl<B> Supervisor<B> {
                 let commands = self.inner.commands.clone();
                 let declared = self.inner.declared.clone();
                 match absence::check(commands, declared, id.clone(), None).await? {
-                    Absence::Confirmed | Absence::Presumed => break,
+                    Absence::Confirmed | Absence::Presumed => {
+                        return Ok(self.why_a_row_is_unlisted(id));
+                    }
                     Absence::Arriving => sleep(CONFIRMATION_TIMEOUT / 100).await?,
                     Absence::Unknown(reason) => return Ok(Some(reason)),
                 }
@@ -254,6 +259,11 @@ impl<B> Supervisor<B> {
             reason = confirm => reason,
             slept = sleep(CONFIRMATION_TIMEOUT) => slept.map(|()| Some(UNCONFIRMED.to_owned())),
         }
+    }
+
+    fn why_a_row_is_unlisted(&self, id: &ChildId) -> Option<String> {
+        let shard = self.inner.router.local_runs.homes.shard_of(id)?;
+        Some(format!("its kind is sharded, so only its shard {:?} is a child", shard.id))
     }
 
     async fn confirm_absence(&self, id: &ChildId) -> Result<(), WaitError> {

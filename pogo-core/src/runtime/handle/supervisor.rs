@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{declared::DeclaredSet, entity_support::SharedFacts};
 use crate::{
     LOG,
+    backend::Backends,
     id::Scope,
     node::{Reply, Request, RequestError},
     runtime::{
@@ -38,7 +39,7 @@ pub enum Batch {
 
 /// A handle to a cluster member that keeps children running. It is cheap to clone.
 ///
-/// Dropping the last handle shuts the supervisor down in the background. Call
+/// Dropping the last handle shuts the supervisor down in the background, with a warning. Call
 /// [`leave`](Self::leave) to move its children first. Handles from
 /// [`ChildContext::supervisor`](crate::runtime::ChildContext::supervisor) do not count.
 ///
@@ -99,9 +100,18 @@ pub(in crate::runtime) struct Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if self.detached.is_some() {
-            // Sending fails only if the driver has already exited.
-            drop(self.commands.send(Command::Shutdown));
+        if self.detached.is_none() {
+            return;
+        }
+
+        let was_running = self.commands.send(Command::Shutdown).is_ok();
+        if was_running && self.kinds.names().next().is_some() {
+            tracing::warn!(
+                target: LOG,
+                scope = self.scope.as_ref().map(Scope::as_str),
+                "the last `Supervisor` handle was dropped, so this member stops its children; keep the handle, and await \
+                 `run_until_shutdown`, `leave` or `shutdown`"
+            );
         }
     }
 }
@@ -124,6 +134,13 @@ impl<B> Supervisor<B> {
     /// uses.
     pub fn over<C>(&self) -> Supervisor<C> {
         Supervisor::new(Arc::clone(&self.inner))
+    }
+}
+
+/// Converts a child's handle to the application's type. The result does not keep the member alive either.
+impl<B: Backends> From<Supervisor<()>> for Supervisor<B> {
+    fn from(handle: Supervisor<()>) -> Self {
+        Self::new(handle.inner)
     }
 }
 

@@ -7,11 +7,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     events::{Subscription, filter::SharedFilter},
+    notice::Notice,
     stop_deadline::StopDeadline,
 };
 use crate::{
+    host::Lane,
     id::{ChildId, Kind, MemberName},
-    membership::{Answer, MembershipError, Stream},
+    membership::{Answer, MembershipError, Stream, rows::RowRequest},
     node::{
         AllowList, AllowListError, ChildInfo, EntityMode, Inspect, MemberView, MembershipRequest,
         Reply, Request, Signal,
@@ -28,6 +30,8 @@ pub(in crate::runtime) enum Command {
     WakeEntity(Arc<ChildSpec>, EntityMode, oneshot::Sender<Reply>),
     /// Passes a request to the backend session, to save or restore a snapshot.
     Backend(MembershipRequest, oneshot::Sender<Answer>),
+    /// Passes a request of the host to the backend session. The response becomes a notice.
+    Rows(Lane, RowRequest, mpsc::UnboundedSender<Notice>),
     /// Runs a closure with read-only access to the node.
     Read(Box<dyn FnOnce(Inspect<'_>) + Send>),
     /// Returns whether the store has reported that it has no space.

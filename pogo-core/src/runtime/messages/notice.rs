@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
 
-use super::problem::Problem;
+use super::{problem::Problem, response::Unread};
 use crate::{
+    host::{HostInput, Wake},
     id::RunId,
-    node::{AlarmChange, RunEnd, StateUsage},
+    node::{AlarmChange, Input, RunEnd, StateUsage},
     spec::{AppStatus, ChildSpec},
 };
 
@@ -54,4 +56,51 @@ pub(in crate::runtime) enum Notice {
     Ending(RunId),
     /// The child's future and all its tasks have been dropped.
     Exited(RunId, RunEnd),
+    /// A message to or from the host of sharded entities.
+    Host(Box<HostNotice>),
+}
+
+/// A message to or from the [host](crate::host).
+#[derive(Debug)]
+pub(in crate::runtime) enum HostNotice {
+    Input(HostInput),
+    /// A request waits for the run of an entity.
+    Wake(Wake, oneshot::Sender<Result<(), Unread>>),
+    /// The notices that were queued together have been handled.
+    Flush,
+    /// The host has an input for the node.
+    Node(Input),
+}
+
+impl From<HostNotice> for Notice {
+    fn from(notice: HostNotice) -> Self {
+        Self::Host(Box::new(notice))
+    }
+}
+
+impl Notice {
+    /// Returns the run that has sent the notice, if one has.
+    pub(in crate::runtime) const fn run(&self) -> Option<RunId> {
+        match self {
+            Self::Ready(run, ..)
+            | Self::Status(run, ..)
+            | Self::Health(run, ..)
+            | Self::Checkpoint(run, ..)
+            | Self::UnrankedCheckpoint(run, ..)
+            | Self::Confirm(run, ..)
+            | Self::UsesState(run, ..)
+            | Self::Busy(run, ..)
+            | Self::ExtendStart(run, ..)
+            | Self::AlarmChange(run, ..)
+            | Self::AlarmHandled(run, ..)
+            | Self::Exited(run, ..)
+            | Self::Idle(run)
+            | Self::Suspends(run)
+            | Self::AlarmFailed(run)
+            | Self::Served(run)
+            | Self::Ending(run)
+            | Self::Requests { run, .. } => Some(*run),
+            Self::Checked(..) | Self::Problem(_) | Self::Host(_) => None,
+        }
+    }
 }

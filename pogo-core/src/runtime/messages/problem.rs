@@ -21,6 +21,7 @@ pub(in crate::runtime) enum Topic {
     Overloaded,
     InitialDiffers,
     DeadLetter,
+    ScanFailed,
 }
 
 impl Topic {
@@ -31,6 +32,10 @@ impl Topic {
             Self::Quarantined => (
                 "child quarantined after repeated failures; it will be retried less often",
                 "more children quarantined after repeated failures; they will be retried less often",
+            ),
+            Self::ScanFailed => (
+                "cannot read the due rows; the alarms and messages of idle entities are delayed",
+                "more reads of due rows failed",
             ),
             Self::StateLost => ("child state was lost", "more child state was lost"),
             Self::LargeState => (

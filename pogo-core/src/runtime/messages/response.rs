@@ -49,4 +49,15 @@ pub(in crate::runtime) enum Unread {
     Expired,
     /// The request could not be deserialised.
     Illegible(String),
+    /// A sharded entity cannot start yet. Members without rows never receive this.
+    Delayed(Delay),
+}
+
+/// Why a sharded entity cannot start yet. This is part of the wire format: add new variants at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::runtime) enum Delay {
+    /// Its row cannot be loaded, for this reason.
+    Waiting(String),
+    /// Its last run has failed with this error.
+    Failing(String),
 }

@@ -28,7 +28,7 @@ use crate::{
 pub struct Metrics {
     /// Number of members known to this member, by status.
     pub members: BTreeMap<&'static str, u64>,
-    /// Members that failed within the last hour and are neither back nor forgotten.
+    /// Members that failed within the last hour and are not back, forgotten or replaced by a member with a new name.
     pub members_missing: u64,
     /// The sorted names of the members that [`members_missing`](Self::members_missing) counts.
     pub missing_names: Vec<MemberName>,

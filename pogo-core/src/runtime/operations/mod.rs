@@ -7,4 +7,7 @@ pub(super) mod apply;
 pub(super) mod declared;
 mod deploy_records;
 pub(super) mod mode_changes;
+pub(super) mod polled_list;
+pub(super) mod reachability;
+pub(super) mod shards;
 pub(super) mod snapshot;

@@ -106,7 +106,7 @@ async fn change_kind(member: &Supervisor<()>, change: Arc<ModeChange>) -> Result
     Ok(())
 }
 
-/// Changes the mode of `ids`. Their specs then name `setting`.
+/// Changes the mode of `ids`. The specs that calls have created then name `setting`.
 async fn change_batch(
     member: &Supervisor<()>,
     change: &Arc<ModeChange>,
@@ -138,30 +138,32 @@ async fn change_batch(
     written
 }
 
-/// Gives the specs the `setting`, and switches the singletons among them to `mode`.
+/// Gives the `setting` to the specs that calls have created. Switches all others, and the singletons, to `mode`.
 async fn write_specs(
     member: &Supervisor<()>,
-    specs: &[Arc<ChildSpec>],
+    specs: &[(Arc<ChildSpec>, bool)],
     setting: Exclusivity,
     mode: Exclusivity,
 ) -> Result<(), Failure> {
-    let outdated = specs.iter().filter(|it| it.exclusivity != Some(setting));
-    let replaced = outdated.map(|it| ChildSpec::clone(it).exclusivity(setting)).collect();
+    let outdated =
+        specs.iter().filter(|(it, is_on_demand)| *is_on_demand && it.exclusivity != Some(setting));
+    let replaced = outdated.map(|(it, _)| ChildSpec::clone(it).exclusivity(setting)).collect();
     for result in batch::start(&member.inner, replaced, StartMode::Replace, Batch::EachAlone).await
     {
         if !matches!(result, Err(StartChildError::NotFound { .. })) {
             result?;
         }
     }
-    if setting == Exclusivity::Singleton {
-        let mut switches = Vec::new();
-        for spec in specs {
+
+    let mut switches = Vec::new();
+    for (spec, is_on_demand) in specs {
+        if !is_on_demand || setting == Exclusivity::Singleton {
             switches.push(member.inner.request(Request::SwitchMode(spec.id.clone(), mode)));
         }
-        for reply in join_all(switches).await {
-            if let Reply::Restarted(result) = reply? {
-                result?;
-            }
+    }
+    for reply in join_all(switches).await {
+        if let Reply::Restarted(result) = reply? {
+            result?;
         }
     }
     Ok(())

@@ -86,7 +86,7 @@ mod reading {
     }
 }
 
-/// The clock of a manually driven member.
+/// The clock of a simulated member.
 #[derive(Clone)]
 pub(in crate::runtime) struct MemberClock(pub(in crate::runtime) Arc<dyn Clock>);
 

@@ -6,4 +6,5 @@ pub(super) mod clock;
 pub(super) mod fifo_watch;
 #[cfg(test)]
 pub(super) mod manual_clock;
+pub(super) mod seeded_select;
 pub(super) mod short_queue;

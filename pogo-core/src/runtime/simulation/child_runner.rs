@@ -17,6 +17,7 @@ use super::{
     manual_driver::ManualDriver,
 };
 use crate::{
+    host::HostConfig,
     id::{IdError, Kind, MemberName, RunId},
     membership::Incoming,
     node::{Config, EntityMode, Input, Inspect, MissingState, Output, StartChild, StopReason},
@@ -40,7 +41,7 @@ use crate::{
 
 /// The registry of child kinds that a member can run.
 #[derive(Clone, Default)]
-pub struct ChildKinds(Kinds);
+pub struct ChildKinds(pub(in crate::runtime) Kinds);
 
 impl ChildKinds {
     /// Registers a kind, replacing any earlier kind with the same name.
@@ -65,6 +66,13 @@ impl ChildKinds {
     {
         self.0.add(Kind::new(kind)?, Closure::erase(code));
         Ok(self)
+    }
+
+    /// Like [`Builder::max_running_entities`](crate::runtime::Builder::max_running_entities). A limit below 4 counts as 4.
+    #[must_use]
+    pub fn max_running_entities(mut self, limit: usize) -> Self {
+        self.0.host.max_running = limit.max(HostConfig::MIN_RUNNING);
+        self
     }
 
     /// Returns the value of [`Config::missing_state`] for these kinds.
@@ -97,7 +105,7 @@ impl fmt::Debug for ChildKinds {
 /// Dropping the runner aborts every run.
 #[derive(Debug)]
 pub struct ChildRunner {
-    runs: RunTable,
+    pub(in crate::runtime) runs: RunTable,
     notices: mpsc::UnboundedReceiver<Notice>,
     /// The listener for calls from other members.
     listener: Option<Listener>,

@@ -2,7 +2,12 @@
 
 use async_trait::async_trait;
 
-use super::{SessionRequests, error::unavailable, generation::raise_epoch, session::Handle};
+use super::{
+    SessionRequests,
+    error::unavailable,
+    generation::{confirmed, raise_epoch},
+    session::Handle,
+};
 use crate::{
     id::MemberId,
     membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
@@ -28,7 +33,7 @@ impl<S: SessionRequests> Claims for Handle<S> {
             || unavailable(S::NAME, "a stored claim is corrupt or was not written by pogo");
         let mut outcomes = Vec::with_capacity(keys.len());
         for keys in keys.chunks(MAX_BATCH) {
-            for claim in S::replicated(&self.shared, S::acquire(&self.shared, keys)).await? {
+            for claim in confirmed(&self.shared, S::acquire(&self.shared, keys)).await? {
                 let StoredClaim { owner, number } = claim.ok_or_else(corrupt)?;
                 let token = self.shared.entered.token(number).ok_or_else(corrupt)?;
                 outcomes.push(if owner == self.shared.me {
@@ -48,7 +53,7 @@ impl<S: SessionRequests> Claims for Handle<S> {
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
         for keys in keys.chunks(MAX_BATCH) {
-            S::replicated(&self.shared, S::release(&self.shared, keys)).await?;
+            confirmed(&self.shared, S::release(&self.shared, keys)).await?;
         }
         Ok(())
     }

@@ -8,11 +8,12 @@ use std::{
 
 use super::{
     Change, Entry, ErrorKind, LogReader, LogStore, Shared, StoreError, entry::MAX_ENTRIES,
-    is_consecutive, session_id, snapshot::Snapshot,
+    generation::open_checked_reader, is_consecutive, session_id, snapshot::Snapshot,
 };
 use crate::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event, MemberInfo},
+    mutant::is_mutated,
     store::{Disconnect, FeedItem, FeedRecord, JoinProgress, PageSize, Reports},
 };
 
@@ -55,7 +56,7 @@ impl<S: LogStore> Feed<S> {
     ) -> Result<Infallible, Disconnect> {
         let mut page = PageSize::up_to(MAX_ENTRIES);
         loop {
-            let reader = self.shared.store.open_reader(connection).await;
+            let reader = open_checked_reader(&self.shared.store, connection).await;
             let mut reader = reader.map_err(StoreError::disconnect_reason)?;
             if self.emitted.is_none() {
                 self.resynchronize(&reader).await.map_err(StoreError::disconnect_reason)?;
@@ -76,6 +77,11 @@ impl<S: LogStore> Feed<S> {
             return Err(StoreError::GONE);
         }
         self.shared.note_emitted(snapshot.entry, snapshot.label.clone());
+        if let Some((key, entry)) = &snapshot.newest
+            && !is_mutated("new snapshot has no witness")
+        {
+            self.shared.note_record(key, *entry);
+        }
         self.emit_snapshot(snapshot, false);
         Ok(())
     }
@@ -90,8 +96,10 @@ impl<S: LogStore> Feed<S> {
             self.shared.events.has_room().await;
             let newest = self.shared.newest.load(Ordering::Acquire);
             let entries = reader.next_entries(emitted, page.get()).await?;
+            let has_gap =
+                !is_consecutive(&entries, emitted) && !is_mutated("feed skips trimmed entries");
             // A renewal may have reported newer entries that the log no longer has.
-            if (entries.is_empty() && newest > emitted) || !is_consecutive(&entries, emitted) {
+            if (entries.is_empty() && newest > emitted) || has_gap {
                 break;
             }
             let bytes = entries.iter().map(|it| it.bytes).sum();
@@ -113,7 +121,7 @@ impl<S: LogStore> Feed<S> {
         for change in entry.changes {
             match change {
                 Change::Shared(key, record) => {
-                    self.shared.note_record(&key, entry.number);
+                    self.shared.note_record(key.as_str().as_bytes(), entry.number);
                     records.push((key, record));
                 }
                 Change::Collected(key) => collected.push(key),

@@ -5,9 +5,11 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
+
+use futures_util::future::BoxFuture;
 
 use super::{ErrorKind, Intent, LogStore, SessionRequests, Shared, StoreError, error::read_error};
 use crate::{
@@ -16,7 +18,7 @@ use crate::{
     mutant::is_mutated,
     store::{
         EpochError, JoinedGeneration, KnownState, StoreGeneration, decode, first_epoch, lock,
-        next_epoch, random_u64,
+        next_epoch,
     },
     time::WallTime,
 };
@@ -71,7 +73,8 @@ impl Evidence {
     fn is_older_than(&self, memory: &RetainedState) -> bool {
         // An entry without a label may simply have been trimmed.
         let labels = self.label.as_ref().zip(memory.label.as_ref());
-        let is_another = labels.is_some_and(|(stored, known)| stored != known);
+        let is_another = labels.is_some_and(|(stored, known)| stored != known)
+            && !is_mutated("reused entry number hides a loss");
         self.newest < memory.known.revision || is_another || self.lacks_witness
     }
 }
@@ -85,6 +88,39 @@ pub(super) async fn is_intact<S: LogStore>(
     let stored = shared.store.read_generation(connection, &memory.known).await?;
     let is_older = stored.is_older_than(&memory) && !is_mutated("replica is taken to know all");
     Ok(stored.decode_generation() == Some(shared.entered.life) && !is_older)
+}
+
+/// Opens a reader on the server of `connection`, which has been checked for data loss.
+///
+/// Another server may have taken over the address, and its entries would replace the evidence of a loss. A response on the
+/// older connection rules that out.
+pub(super) async fn open_checked_reader<S: LogStore>(
+    store: &S,
+    connection: &Arc<S::Connection>,
+) -> Result<S::Reader, StoreError> {
+    let reader = store.open_reader(connection).await?;
+    if !is_mutated("reader trusts any server") {
+        store.read_generation(connection, &KnownState::default()).await?;
+    }
+    Ok(reader)
+}
+
+/// Runs a write, and waits for the replicas. Its outcome is unknown if the session has reconnected meanwhile, because the
+/// new server has not been checked for this write.
+pub(super) async fn confirmed<'a, S: SessionRequests, T: Send + 'a>(
+    shared: &'a Shared<S>,
+    write: BoxFuture<'a, Result<T, MembershipError>>,
+) -> Result<T, MembershipError> {
+    let reconnects = shared.reconnects.load(Ordering::Acquire);
+    let outcome = S::replicated(shared, write).await?;
+
+    if shared.reconnects.load(Ordering::Acquire) != reconnects
+        && !is_mutated("former server's reply counts")
+    {
+        let reason = "this member reconnected during the write".to_owned();
+        return Err(MembershipError::Ambiguous { backend: S::NAME, reason });
+    }
+    Ok(outcome)
 }
 
 /// Reads the store generation. Starts a new one if this process is the first to detect data loss.
@@ -105,7 +141,7 @@ pub(super) async fn enter<S: LogStore>(
         let Some(next) = known.next(generation, is_older, first) else {
             return Ok(JoinedGeneration::new(generation, NO_CLUSTER_ID, rolled_back));
         };
-        let generation = successor::<S>(known.life.map(|(known, _)| known), next.epoch)?;
+        let generation = successor(store, known.life.map(|(known, _)| known), next.epoch)?;
         if begin(store, connection, stored.generation, generation, next.settles).await? {
             return Ok(JoinedGeneration::new(Some(generation), NO_CLUSTER_ID, rolled_back));
         }
@@ -118,7 +154,7 @@ pub(super) async fn raise_epoch<S: SessionRequests>(
     at_least: u64,
 ) -> Result<(), MembershipError> {
     let Shared { entered, store, clock, .. } = shared;
-    let Some(next) = entered.raised(at_least, random_u64(S::NAME)?, clock.now().wall) else {
+    let Some(next) = entered.raised(at_least, store.random_u64()?, clock.now().wall) else {
         return Ok(());
     };
     let (connection, _) = shared.link.connection()?;
@@ -126,12 +162,13 @@ pub(super) async fn raise_epoch<S: SessionRequests>(
     S::replicate_beside(shared, &connection).await.map_err(|it| it.after_write(S::NAME))
 }
 
-fn successor<S: LogStore>(
+fn successor(
+    store: &impl LogStore,
     previous: Option<StoreGeneration>,
     epoch: Option<u64>,
 ) -> Result<StoreGeneration, MembershipError> {
     let after = previous.map(|it| it.number);
-    Ok(StoreGeneration { number: random_u64(S::NAME)?, cluster: NO_CLUSTER_ID, epoch, after })
+    Ok(StoreGeneration { number: store.random_u64()?, cluster: NO_CLUSTER_ID, epoch, after })
 }
 
 /// Writes a new generation record. Returns `false` if another client changed it first.
@@ -164,7 +201,7 @@ pub async fn bump_epoch<S: LogStore>(store: &S, to: Option<u64>) -> Result<u64, 
     let stored = stored.map_err(read_error)?;
     let previous = stored.decode_generation();
     let epoch = next_epoch(previous.and_then(|generation| generation.epoch), to)?;
-    let generation = successor::<S>(previous, Some(epoch))?;
+    let generation = successor(store, previous, Some(epoch))?;
     if !begin(store, &connection, stored.generation, generation, true).await? {
         return Err(EpochError::Raced);
     }

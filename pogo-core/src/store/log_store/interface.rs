@@ -12,9 +12,12 @@ use super::{
 };
 use crate::{
     id::{MemberId, MemberName},
-    membership::{MembershipError, Storage},
+    membership::{
+        ExpelOutcome, MembershipError, Storage,
+        rows::{RowRequest, RowResponse},
+    },
     record::{Key, Stamp},
-    store::{ConnectionId, KnownState, Segment, StoredRecord, Write},
+    store::{ConnectionId, KnownState, Segment, StoredRecord, Write, random_u64},
 };
 
 /// A message that the backend logs under its own `tracing` target.
@@ -49,6 +52,11 @@ pub trait LogStore: Debug + Send + Sync + Sized + 'static {
     /// Returns whether the session must track the total size of the shared records.
     fn tracks_size(&self) -> bool {
         false
+    }
+
+    /// Returns a random number for a generation or for jitter. A simulated store derives it from its seed.
+    fn random_u64(&self) -> Result<u64, MembershipError> {
+        random_u64(Self::NAME)
     }
 
     /// Connects to the primary. `tries` counts the attempts to replace the connection `failed`.
@@ -136,6 +144,17 @@ pub trait LogReader: Send + Sync {
 /// Pass each error to [`Shared::failed`], and the log entry of each write to [`Shared::note_written`].
 #[async_trait]
 pub trait SessionRequests: LogStore {
+    /// Whether the store implements [`rows`](Self::rows).
+    const HAS_ROWS: bool = false;
+
+    /// Implements [`Rows::execute`](crate::membership::rows::Rows::execute).
+    async fn rows(
+        _shared: &Shared<Self>,
+        _request: RowRequest,
+    ) -> Result<RowResponse, MembershipError> {
+        Err(MembershipError::Unsupported { backend: Self::NAME, what: "sharded entities" })
+    }
+
     /// Makes `link` the member's connection, which fences the writes of older ones.
     async fn resume(
         shared: &Shared<Self>,
@@ -181,6 +200,12 @@ pub trait SessionRequests: LogStore {
 
     /// Removes the member with its owned records and claims.
     async fn leave(shared: &Shared<Self>) -> Result<(), MembershipError>;
+
+    /// Removes another member's session as failed, unless it holds a claim.
+    async fn expel(
+        shared: &Shared<Self>,
+        member: &MemberId,
+    ) -> Result<ExpelOutcome, MembershipError>;
 
     async fn append_segment(
         shared: &Shared<Self>,

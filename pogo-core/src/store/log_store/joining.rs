@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, Mutex,
-        atomic::{AtomicBool, AtomicI64},
+        atomic::{AtomicBool, AtomicI64, AtomicU64},
     },
     time::Duration,
 };
@@ -19,7 +19,7 @@ use super::{
     entry::registered,
     error::{read_error, unavailable},
     feed::Feed,
-    generation::{self, RetainedState},
+    generation::{self, RetainedState, open_checked_reader},
     reconnect,
     session::Handle,
     snapshot::Snapshot,
@@ -85,12 +85,13 @@ pub async fn join<S: SessionRequests>(
     let known = lock(&memory).clone();
     let entered = generation::enter(&store, &connection, &known, join.clock.now().wall).await?;
     let attempt = Attempt { store, join, memory, connection: Arc::new(connection), entered };
-    let registration = attempt.register().await?;
+    let registration = attempt.register(progress).await?;
     let me = &registration.info.id;
     // Reading the snapshot may take longer than the lease TTL.
     let snapshot = tokio::select! {
-        snapshot = attempt.snapshot(me, progress) => snapshot,
+        biased;
         error = attempt.keep_renewing(&registration) => Err(error),
+        snapshot = attempt.snapshot(me, progress) => snapshot,
     };
     match snapshot {
         Ok(snapshot) => Ok(attempt.into_session(registration, snapshot)),
@@ -124,10 +125,10 @@ struct Registration {
 }
 
 impl<S: SessionRequests> Attempt<'_, S> {
-    async fn register(&self) -> Result<Registration, MembershipError> {
+    async fn register(&self, progress: &JoinProgress) -> Result<Registration, MembershipError> {
         let Join { boot, clock, metadata, .. } = self.join;
         loop {
-            let (name, last) = self.choose_name().await?;
+            let (name, last) = self.choose_name(progress).await?;
             let known = lock(&self.memory).known.incarnation;
             let incarnation = known.max(last.unwrap_or_default()).at_start(clock.now().wall);
             let id = MemberId { name, incarnation, boot: *boot };
@@ -151,7 +152,10 @@ impl<S: SessionRequests> Attempt<'_, S> {
     }
 
     /// Finds a free name, and returns it with the last incarnation that used it.
-    async fn choose_name(&self) -> Result<(MemberName, Option<Incarnation>), MembershipError> {
+    async fn choose_name(
+        &self,
+        progress: &JoinProgress,
+    ) -> Result<(MemberName, Option<Incarnation>), MembershipError> {
         let choice = &self.join.name;
         let mut number = 1;
         loop {
@@ -163,7 +167,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
                 return Ok((name, found.last));
             }
             if matches!(choice, NameChoice::Exactly(_)) {
-                let last = self.wait_for_expiry(&name, holder).await?;
+                let expiry = self.wait_for_expiry(&name, holder);
+                let last = progress.wait_for_lease(&name, expiry).await?;
                 return Ok((name, last));
             }
             number += 1;
@@ -205,7 +210,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
         me: &MemberId,
         progress: &JoinProgress,
     ) -> Result<Snapshot, MembershipError> {
-        let reader = self.store.open_reader(&self.connection).await.map_err(read_error)?;
+        let reader =
+            open_checked_reader(&self.store, &self.connection).await.map_err(read_error)?;
         // The first lease counts only once the replicas have the registration.
         self.store.replicate(&self.connection).await.map_err(read_error)?;
         let snapshot = Snapshot::read(S::NAME, &reader, me, progress).await.map_err(read_error)?;
@@ -263,6 +269,7 @@ impl<S: SessionRequests> Attempt<'_, S> {
             is_full: AtomicBool::new(false),
             written: AtomicI64::new(entry),
             newest: AtomicI64::new(0),
+            reconnects: AtomicU64::new(0),
             renew_early: Notify::new(),
             dumps: DumpPositions::default(),
         });
@@ -271,7 +278,8 @@ impl<S: SessionRequests> Attempt<'_, S> {
         let task = reconnect::run(Arc::clone(&shared), feed, self.connection, link);
         let handle = Arc::new(Handle {
             shared: Arc::clone(&shared),
-            info: Mutex::new(info),
+            status: Mutex::new(Some(info.status)),
+            info,
             owned_log: tokio::sync::Mutex::default(),
             _task: AbortOnDropHandle::new(tokio::spawn(task)),
         });

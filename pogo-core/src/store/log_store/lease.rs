@@ -5,7 +5,7 @@ use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::Level;
 
-use super::{LogStore, SessionRequests, Shared, StoreError};
+use super::{LogStore, SessionRequests, Shared, StoreError, generation::is_intact};
 use crate::{
     mutant::is_mutated,
     store::{ConnectionId, fallback_delay, lock, renewal_interval},
@@ -32,6 +32,8 @@ async fn heartbeat<S: LogStore>(
     let read_up_to = shared.dumps.lowest(emitted);
     let heartbeat = shared.store.renew(connection, &shared.caller(link), Some(read_up_to)).await?;
     replication.await?;
+    let sent =
+        if is_mutated("lease counts from the reply") { shared.clock.now().mono } else { sent };
     shared.renewed.acknowledge(sent);
     shared.newest.fetch_max(heartbeat.newest, Ordering::AcqRel);
     Ok(heartbeat)
@@ -72,6 +74,7 @@ pub(super) async fn keep_alive<S: SessionRequests>(
         }
         let next = heartbeat.repeat_after.map_or(due, |delay| due.min(now + delay));
         tokio::select! {
+            biased;
             () = sleep_until(next) => {}
             () = shared.renew_early.notified() => {}
         }
@@ -87,7 +90,12 @@ pub(super) async fn renew_as_fallback<S: LogStore>(shared: &Shared<S>) -> Infall
         shared.renewed.overdue(&*shared.clock, ttl).await;
         shared.log(Level::DEBUG, "lease renewal is overdue; trying a fallback connection");
         let is_renewed = match shared.store.connect(None, 0).await {
-            Ok(connection) => renew_once(shared, &connection, link).await.is_ok(),
+            // The server may have changed. A renewal there would extend claims that it has lost.
+            Ok(connection) => {
+                (is_mutated("fallback renews after a loss")
+                    || is_intact(shared, &connection).await.unwrap_or(false))
+                    && renew_once(shared, &connection, link).await.is_ok()
+            }
             Err(_) => false,
         };
         if !is_renewed {

@@ -15,6 +15,7 @@ mod lease;
 mod presence;
 mod reconnect;
 mod records;
+mod rows;
 mod session;
 mod snapshot;
 

@@ -3,10 +3,14 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use super::{SessionRequests, session::Handle};
+use super::{SessionRequests, generation::confirmed, session::Handle};
 use crate::{
     id::MemberId,
-    membership::{self, MemberStatus, MembershipError, OwnedUpdate, Storage},
+    membership::{
+        self, ChallengeRecords, ExpelOutcome, MemberInfo, MemberStatus, MembershipError,
+        OwnedUpdate, Storage,
+    },
+    mutant::is_mutated,
     record::Key,
     store::{Log, Presence, check_size, encode, latest_values, lock},
     time::Timestamp,
@@ -26,14 +30,16 @@ pub struct SegmentWrite {
 #[async_trait]
 impl<S: SessionRequests> membership::Presence for Handle<S> {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
-        let mut info = lock(&self.info).clone();
-        if info.status == status {
+        if *lock(&self.status) == Some(status) {
             return Ok(());
         }
-        info.status = status;
-        let registration = encode(&Presence::Here(info.clone()));
-        S::replicated(&self.shared, S::set_registration(&self.shared, registration)).await?;
-        *lock(&self.info) = info;
+        if !is_mutated("failed status change is ignored") {
+            *lock(&self.status) = None;
+        }
+
+        let registration = encode(&Presence::Here(MemberInfo { status, ..self.info.clone() }));
+        confirmed(&self.shared, S::set_registration(&self.shared, registration)).await?;
+        *lock(&self.status) = Some(status);
         Ok(())
     }
 
@@ -44,7 +50,7 @@ impl<S: SessionRequests> membership::Presence for Handle<S> {
         check_size(batch.iter().filter_map(|update| update.value.as_ref()))?;
         let mut log = self.owned_log.lock().await;
         let parts = log.append(batch);
-        S::replicated(&self.shared, Box::pin(self.write_segments(&mut log, parts, None))).await?;
+        confirmed(&self.shared, Box::pin(self.write_segments(&mut log, parts, None))).await?;
         if let Some((first, all)) = log.repeat() {
             self.write_segments(&mut log, all, Some(first)).await?;
             log.repeated(first);
@@ -66,6 +72,14 @@ impl<S: SessionRequests> membership::Presence for Handle<S> {
 
     fn storage(&self) -> Option<Storage> {
         S::storage(&self.shared)
+    }
+
+    async fn expel(&self, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        confirmed(&self.shared, S::expel(&self.shared, member)).await
+    }
+
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
+        Some(self.shared.events.challenge_records())
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     membership::Event,
     mutant::is_mutated,
-    store::{ConnectionId, Disconnect, Outage, random_u64},
+    store::{ConnectionId, Disconnect, Outage},
 };
 
 /// Keeps the session going until it ends.
@@ -31,8 +31,9 @@ pub(super) async fn run<S: SessionRequests>(
     link: ConnectionId,
 ) {
     tokio::select! {
-        () = maintain(&shared, feed, connection, link) => {}
+        biased;
         never = renew_as_fallback(&shared), if !is_mutated("no stand-in on Redis") => match never {},
+        () = maintain(&shared, feed, connection, link) => {}
     }
 }
 
@@ -46,10 +47,12 @@ async fn maintain<S: SessionRequests>(
     let mut outage = Outage::none(shared.events.clone());
     loop {
         let mut disconnect = tokio::select! {
+            biased;
+            disconnect = shared.link.failed(link) => disconnect,
             failure = keep_alive(shared, &connection, link) => failure.disconnect_reason(),
             failure = S::watch(shared, &connection) => failure.disconnect_reason(),
+            // The feed comes last, because it can use up the budget of the task.
             Err(disconnect) = feed.follow(&connection) => disconnect,
-            disconnect = shared.link.failed(link) => disconnect,
         };
         connection = loop {
             shared.link.set_down(&disconnect);
@@ -62,7 +65,7 @@ async fn maintain<S: SessionRequests>(
                 let message = "the store is unavailable; retrying";
                 S::log(LogLine { level: Level::WARN, member, message, reason: Some(&reason) });
             }
-            sleep(outage.pause(random_u64(S::NAME).unwrap_or_default())).await;
+            sleep(outage.pause(shared.store.random_u64().unwrap_or_default())).await;
             link.number += 1;
             match reopen(shared, &connection, outage.tries(), link).await {
                 Ok(opened) => break Arc::new(opened),
@@ -85,6 +88,7 @@ async fn reopen<S: SessionRequests>(
     link: ConnectionId,
 ) -> Result<S::Connection, Disconnect> {
     let connection = shared.store.connect(Some(failed), tries).await.map_err(Disconnect::Broken)?;
+    shared.reconnects.fetch_add(1, Ordering::AcqRel);
     if !is_intact(shared, &connection).await.map_err(StoreError::disconnect_reason)? {
         shared.log(Level::WARN, "the store has lost data: joining again");
         return Err(Disconnect::Ended);

@@ -5,10 +5,12 @@ use std::num::NonZeroU32;
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
 
-use super::{SessionRequests, Shared, dump, session::Handle};
+use super::{SessionRequests, Shared, dump, generation::confirmed, session::Handle};
 use crate::{
     history::is_completion,
-    membership::{DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords},
+    membership::{
+        DumpCursor, DumpPage, MembershipError, Put, PutOutcome, SharedRecords, rows::Rows,
+    },
     record::{Key, Record, Stage, Stamp},
     store::{StoredRecord, Table, Write, check_size, put},
 };
@@ -106,7 +108,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
                 result => result,
             }
         };
-        S::replicated(&self.shared, Box::pin(write)).await
+        confirmed(&self.shared, Box::pin(write)).await
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
@@ -127,7 +129,7 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
         &self,
         batch: Vec<(Key, Stamp)>,
     ) -> Result<Vec<Option<Record>>, MembershipError> {
-        S::replicated(&self.shared, Box::pin(self.delete(&batch))).await
+        confirmed(&self.shared, Box::pin(self.delete(&batch))).await
     }
 
     async fn dump(
@@ -138,5 +140,9 @@ impl<S: SessionRequests> SharedRecords for Handle<S> {
         let page = dump::page(&self.shared, cursor).await?;
         S::check_read(&self.shared)?;
         Ok(page)
+    }
+
+    fn rows(&self) -> Option<&dyn Rows> {
+        S::HAS_ROWS.then_some(self)
     }
 }

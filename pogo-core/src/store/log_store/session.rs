@@ -2,7 +2,7 @@
 
 use std::sync::{
     Arc, Mutex,
-    atomic::{AtomicBool, AtomicI64, Ordering},
+    atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
 };
 
 use tokio::sync::Notify;
@@ -15,8 +15,7 @@ use super::{
 };
 use crate::{
     id::MemberId,
-    membership::{Event, Health, MemberInfo, MembershipError},
-    record::Key,
+    membership::{Event, Health, MemberInfo, MemberStatus, MembershipError},
     store::{
         ConnectionId, FeedItem, JoinedGeneration, LastRenewal, Link, Log, Sender, ValueSizes,
         Witnesses, Written, lock,
@@ -51,6 +50,8 @@ pub struct Shared<S: LogStore> {
     pub(super) written: AtomicI64,
     /// The latest log entry number reported by a renewal.
     pub(super) newest: AtomicI64,
+    /// The number of times that the session has begun to check a new connection for data loss.
+    pub(super) reconnects: AtomicU64,
     /// Triggers a renewal, which reports the read position and so lets the log be trimmed.
     pub(super) renew_early: Notify,
     pub(super) dumps: DumpPositions,
@@ -60,7 +61,9 @@ pub struct Shared<S: LogStore> {
 #[derive(Debug)]
 pub(super) struct Handle<S: LogStore> {
     pub(super) shared: Arc<Shared<S>>,
-    pub(super) info: Mutex<MemberInfo>,
+    pub(super) info: MemberInfo,
+    /// The stored status, or `None` while the outcome of a change is unknown.
+    pub(super) status: Mutex<Option<MemberStatus>>,
     pub(super) owned_log: tokio::sync::Mutex<Log>,
     /// Dropping the last part of the session aborts its task, which other members see as a crash.
     pub(super) _task: AbortOnDropHandle<()>,
@@ -148,8 +151,7 @@ impl<S: LogStore> Shared<S> {
     }
 
     /// Records a write to a shared record, for data loss detection.
-    pub(super) fn note_record(&self, key: &Key, entry: i64) {
-        let key = key.as_str().as_bytes();
+    pub(super) fn note_record(&self, key: &[u8], entry: i64) {
         Witnesses::note(&mut lock(&self.memory).known.witnesses.seen, key, entry);
     }
 }

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     id::{MemberId, MemberName},
     membership::{Event, MemberInfo},
+    mutant::is_mutated,
     record::Key,
     store::{FeedRecord, JoinProgress, PageSize, SnapshotRecords, Witnesses},
 };
@@ -100,6 +101,24 @@ impl Attempt<'_> {
         }
     }
 
+    /// Reads the label of the last entry if none was replayed, because loss detection compares it. Returns `false` if the
+    /// log now begins after that entry.
+    async fn read_label(&mut self) -> Result<bool, StoreError> {
+        let Snapshot { entry, label, .. } = &mut self.snapshot;
+        if label.is_some() || is_mutated("idle snapshot has no label") {
+            return Ok(true);
+        }
+
+        let Some(first) = self.reader.entries((*entry - 1).max(0), 1).await?.into_iter().next()
+        else {
+            // The whole log has been trimmed.
+            return Ok(true);
+        };
+
+        *label = Some(first.label);
+        Ok(first.number == *entry)
+    }
+
     /// Applies the log at least up to the entry `last`. Returns `false` if entries are missing.
     async fn replay(&mut self, last: i64) -> Result<bool, StoreError> {
         while self.snapshot.entry < last {
@@ -129,7 +148,7 @@ impl Snapshot {
             let entries = PageSize::up_to(MAX_ENTRIES);
             let mut attempt = Attempt { reader, me, progress, entries, snapshot: Self::default() };
             attempt.read_members().await?;
-            if attempt.read_shared().await? {
+            if attempt.read_shared().await? && attempt.read_label().await? {
                 return Ok(Self { generation: reader.generation().await?, ..attempt.snapshot });
             }
         }

@@ -1,6 +1,7 @@
 //! Exhaustive checks. Each model also runs without its safeguards, to show that the check would notice.
 
 mod messages;
+mod rows;
 mod tickets;
 
 use std::{collections::HashSet, fmt::Debug, hash::Hash};

@@ -139,5 +139,5 @@ fn is_transfer<A>(message: &Message<A>) -> bool {
     message.is_partial_frame()
         || matches!(message, Message::Owned(delta) if delta.more)
         || matches!(message, Message::Sync(SyncMessage::Page { .. }))
-        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if records.iter().any(|(key, _)| !key.is_voter_list()))
+        || matches!(message, Message::Sync(SyncMessage::Records { records, .. }) if records.iter().any(|(key, _)| !key.is_voter_list() && !key.is_seal()))
 }

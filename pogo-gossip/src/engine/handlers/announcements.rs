@@ -134,7 +134,8 @@ impl<A: Address> Engine<A> {
             Some(MemberRecord::Here(info)) if info.id.boot == boot => {
                 self.view.add_hosted(peer, scope, info.clone());
                 let standing = value.and_then(MemberRecord::decode_trailer);
-                self.announce_member(scope, Announced { peer, info, standing });
+                let enforces_seals = value.is_some_and(MemberRecord::enforces_seals);
+                self.announce_member(scope, Announced { peer, info, standing, enforces_seals });
             }
             Some(MemberRecord::Here(_)) => tracing::debug!(
                 target: LOG,

@@ -48,6 +48,7 @@ impl<A: Address> Engine<A> {
             return self.close(id);
         }
         self.links.identify(id, hello);
+        self.screening.accept(hello.peer);
         self.merge_warning.on_hello(hello, &self.swim, &self.view);
         self.refusals.on_connected(hello.peer, &self.links);
         self.apply_refusal_outputs();

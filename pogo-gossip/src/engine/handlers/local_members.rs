@@ -61,7 +61,8 @@ impl<A: Address> Engine<A> {
     ) {
         let key = OwnedKey { scope: scope.clone(), boot: info.id.boot, key: None };
         let standing = self.apply_standing(id, &mut info).unwrap_or_default();
-        match postcard::to_allocvec(&(MemberRecord::Here(info), standing)) {
+        let enforces_seals = true;
+        match postcard::to_allocvec(&(MemberRecord::Here(info), standing, enforces_seals)) {
             Ok(value) => {
                 updates.push((key, Some(Bytes::from(value))));
                 self.publish(updates, waiter);

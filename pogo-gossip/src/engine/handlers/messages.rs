@@ -15,6 +15,7 @@ use crate::{
 
 impl<A: Address> Engine<A> {
     pub(in crate::engine) fn on_received(&mut self, link: LinkId, message: Message<A>) {
+        let Some(message) = self.screen_message(link, message) else { return };
         let now = self.env.now.mono;
         self.links.heard(link);
         if self.bootstrap.is_progress(link, &message, &self.links, self.sessions.has_joining(), now)

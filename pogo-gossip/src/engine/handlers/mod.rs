@@ -12,6 +12,7 @@ mod local_members;
 mod messages;
 mod replication;
 mod requests;
+mod seals;
 mod voters;
 
 pub(super) use self::replication::COLLECT_INTERVAL;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use pogo_core::{
     id::Scope,
-    membership::{Answer, Event},
-    node::after_state_merge,
+    membership::{Answer, Event, Role},
+    node::{after_state_merge, is_forgotten},
     record::{Key, Record, Stamp},
 };
 
@@ -249,14 +249,14 @@ impl<A: Address> Engine<A> {
     pub(in crate::engine) fn collect(&mut self) {
         self.env.arm_after(Timer::Collect, COLLECT_INTERVAL);
         let is_supervised = |scope: &Scope| self.sessions.has_listener(scope, None);
-        let known = self.peers_that_may_return();
+        let known = self.awaited_peers();
         let gone = self.shared.collect_unsupervised(self.env.now.wall, &known, is_supervised);
         self.sessions.notify_removed(gone, &mut self.env);
     }
 
     /// Removes the records that a supervisor no longer needs. Anti-entropy spreads the removal.
     pub(super) fn on_collect(&mut self, scope: &Scope, batch: Vec<(Key, Stamp)>, call: CallId) {
-        let seen_by_all = self.shared.seen_by_all(&self.peers_that_may_return());
+        let seen_by_all = self.shared.seen_by_all(&self.awaited_peers());
         let mut remaining = Vec::with_capacity(batch.len());
         let mut gone = Vec::new();
         for (key, stamp) in batch {
@@ -272,8 +272,29 @@ impl<A: Address> Engine<A> {
         self.env.emit(Output::Answer { call, answer: Answer::Got(remaining) });
     }
 
-    /// A peer that left never returns under the same id, so it needs no tombstones.
-    fn peers_that_may_return(&self) -> Vec<PeerId> {
-        self.swim.peers().filter(|it| it.life != Life::Left).map(|it| it.peer).collect()
+    /// Returns the peers that must have a record before it is collected. If another one returns with an older record, the
+    /// deletion marker restores the tombstone.
+    fn awaited_peers(&self) -> Vec<PeerId> {
+        let awaited = self.swim.peers().filter(|it| match it.life {
+            Life::Alive | Life::Suspect => true,
+            Life::Dead => self.is_expected_back(it.peer),
+            Life::Left => false,
+        });
+        awaited.map(|it| it.peer).collect()
+    }
+
+    /// Returns whether a failed peer still delays collection. A non-voter is usually replaced under another name, so it
+    /// does that only until its reports expire.
+    fn is_expected_back(&self, peer: PeerId) -> bool {
+        let has_reports = self.owned.at(peer) > 0;
+        let mut members = self.view.hosted_by(peer).peekable();
+
+        members.peek().is_none()
+            || members.any(|(scope, member)| {
+                let role = member.metadata.role();
+                let read = |key| self.shared.get(&ScopedKey { scope: scope.clone(), key });
+                (role == Role::Voter || (role == Role::NonVoter && has_reports))
+                    && !is_forgotten(&member.id.name, read)
+            })
     }
 }

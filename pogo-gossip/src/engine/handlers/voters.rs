@@ -40,7 +40,6 @@ impl<A: Address> Engine<A> {
     pub(in crate::engine) fn add_seeker(&mut self, id: SessionId, within: Duration) {
         let founds_at = (self.config.form == Form::Alone).then(|| self.env.now.mono + within);
         self.voters.seekers.insert(id, Seeker { founds_at, ..Seeker::default() });
-        self.read_voter_lists();
     }
 
     /// Applies the changes of the lists, and takes each local member one step further. Returns whether a review was due.
@@ -63,15 +62,15 @@ impl<A: Address> Engine<A> {
 
     pub(in crate::engine) fn on_voters_due(&mut self) {
         self.voters.needs_review = true;
+        self.report_unenforced_seal();
         if self.voters.settings.is_some() {
             self.check_own_clock();
         }
     }
 
     fn read_voter_lists(&mut self) {
-        let sessions = self.voters.seekers.keys().filter_map(|id| self.sessions.get(*id));
         let mut has_changed = false;
-        for scope in sessions.map(crate::engine::sessions::Session::scope) {
+        for scope in self.shared.listed_scopes() {
             has_changed |=
                 self.shared.voter_list(scope).is_some_and(|it| self.view.set_voter_list(scope, it));
         }
@@ -83,9 +82,12 @@ impl<A: Address> Engine<A> {
 
     /// Sends the lists without flow control. No later acknowledgement may overtake them on any link, or its receiver could
     /// count it together with that of a replaced voter.
+    ///
+    /// The lists of all scopes and their seals are sent, so that no peer relays records from before a restore unnoticed.
     pub(super) fn send_voter_lists(&mut self, links: Vec<LinkId>) {
-        let records: Vec<_> =
-            self.view.listed_scopes().filter_map(|it| self.shared.voter_list_record(it)).collect();
+        let records_of =
+            |scope| [self.shared.voter_list_record(scope), self.shared.seal_record(scope)];
+        let records: Vec<_> = self.shared.listed_scopes().flat_map(records_of).flatten().collect();
         if !records.is_empty() && !links.is_empty() {
             let message = Message::Sync(SyncMessage::Records { records, last: false });
             self.links.send_to_all(links, message, &mut self.env);

@@ -1,6 +1,7 @@
 //! Engines in a small virtual network.
 
 mod clocks;
+mod collection;
 mod departed_peers;
 mod dumps;
 mod failures;
@@ -15,6 +16,7 @@ mod persistence;
 mod quorum_probes;
 mod refused_dials;
 mod roles;
+mod seals;
 mod slow_links;
 mod voters;
 mod writing;

@@ -14,7 +14,7 @@ use crate::engine::{DiskId, Engine, Form};
 const TWO: NonZeroU32 = NonZeroU32::new(2).unwrap();
 const SECOND: Duration = Duration::from_secs(1);
 
-fn engine(net: &mut Net, host: usize) -> &mut Engine {
+pub(super) fn engine(net: &mut Net, host: usize) -> &mut Engine {
     net.hosts[host].engine.as_mut().unwrap()
 }
 
@@ -37,7 +37,7 @@ fn founded() -> Net {
     net
 }
 
-fn health(net: &Net, host: usize) -> &QuorumHealth {
+pub(super) fn health(net: &Net, host: usize) -> &QuorumHealth {
     let mut events = net.hosts[host].events.iter().rev();
     events
         .find_map(|(_, _, it)| if let Event::Quorum(it) = it { it.as_deref() } else { None })

@@ -53,6 +53,8 @@ pub(in crate::engine) fn health(
     let list = cluster.list.as_ref();
     let mut health = QuorumHealth::new(list.map_or(configured, |it| it.size));
     health.has_list = list.is_some();
+    health.names = list.into_iter().flat_map(VoterList::names).cloned().collect();
+    health.seal_key = list.map(VoterList::seal_key);
     for holder in list.into_iter().flat_map(VoterList::holders) {
         if cluster.forgotten.contains(&holder.name) || cluster.non_voters.contains(&holder.name) {
             continue;

@@ -1,7 +1,7 @@
 //! Explores every order of the steps of admissions, of one write, and of a few faults.
 //!
 //! Each member has its own list. A claim, the copy from each source, the admission and each acknowledgement are separate
-//! steps. A member may fail to see any one other member in each step, which covers crashes that keep the disk.
+//! steps. A member may fail to see any one or two other members in each step, which covers crashes that keep the disk.
 //! In every state, each quorum that a member would count must have the write if that was acknowledged.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
     rc::Rc,
 };
 
-use super::applicant;
+use super::{applicant, name, with_disk_of};
 use crate::voter_list::{Applicant, Claim, Cluster, Source, Step, VoterList};
 
 #[derive(Debug, Clone, Hash)]
@@ -43,6 +43,12 @@ struct World {
     losses: u64,
     /// How many more times a list can be founded or a seat claimed.
     claims: u64,
+    /// The most members that a candidate can fail to see.
+    most_unseen: u32,
+    /// The members that can still restart under another name.
+    renamable: Vec<usize>,
+    /// Whether a candidate may report a possible loss.
+    may_report_loss: bool,
     bug: Option<Bug>,
 }
 
@@ -66,6 +72,9 @@ impl World {
             fragile: (0..count).collect(),
             losses: 1,
             claims: 2,
+            most_unseen: 1,
+            renamable: Vec::new(),
+            may_report_loss: true,
             bug: None,
         }
     }
@@ -84,9 +93,15 @@ impl World {
         for index in 0..self.members.len() {
             all.extend(self.acknowledge(index));
             all.extend(self.lose_disk(index));
-            let member = &self.members[index];
-            if !member.id.votes(member.list.as_ref()) {
-                (0..self.members.len()).for_each(|unseen| self.advance(index, unseen, &mut all));
+            all.extend(self.rename(index));
+
+            let Member { id, list, .. } = &*self.members[index];
+            if !id.votes(list.as_ref())
+                || list.as_ref().is_some_and(|it| it.size.get() != self.size)
+            {
+                let sets = (0_u32..1 << self.members.len())
+                    .filter(|set| set >> index & 1 == 0 && set.count_ones() <= self.most_unseen);
+                sets.for_each(|unseen| self.advance(index, unseen, &mut all));
             }
         }
         all
@@ -126,9 +141,21 @@ impl World {
         Some(next)
     }
 
-    /// Adds the steps of the candidate `index`. If it is `unseen` itself, it sees all members.
-    fn advance(&self, index: usize, unseen: usize, all: &mut Vec<Self>) {
-        let seen = || (0..self.members.len()).filter(|it| *it == index || *it != unseen);
+    fn rename(&self, index: usize) -> Option<Self> {
+        let position = self.renamable.iter().position(|it| *it == index)?;
+        let mut next = self.clone();
+        next.renamable.remove(position);
+        next.edit(index).id.name = name(index + 3);
+        next.edit(index).copied.clear();
+        if index == self.writer {
+            next.acks.fill(None);
+        }
+        Some(next)
+    }
+
+    /// Adds the steps of the member `index`. `unseen` has a bit for each member that it does not see.
+    fn advance(&self, index: usize, unseen: u32, all: &mut Vec<Self>) {
+        let seen = || (0..self.members.len()).filter(|it| unseen >> it & 1 == 0);
         let mut next = self.clone();
         if self.members[index].list.is_none() {
             // A link carries the list before it shows a member.
@@ -144,9 +171,10 @@ impl World {
                 merge(&mut next.edit(index).list, Some(&list));
                 all.push(next);
             }
-            Step::Copy { claim, mut sources, .. } => {
+            Step::Copy { claim, mut sources, may_lose_writes } => {
                 sources.retain(|it| !me.copied.contains(&(claim, it.clone())));
                 if sources.is_empty() || self.bug == Some(Bug::NoCopy) {
+                    assert!(self.may_report_loss || !may_lose_writes, "{self:#?}");
                     next.edit(index).list = me.list.as_ref().unwrap().admitting(&me.id);
                     next.edit(index).copied.clear();
                     return all.push(next);
@@ -154,7 +182,9 @@ impl World {
                 all.extend(sources.into_iter().map(|source| next.copy(index, claim, source)));
             }
             Step::Wait(_) => {
-                next.send_list(unseen, index);
+                if let Some(sender) = unseen.checked_ilog2() {
+                    next.send_list(sender as usize, index);
+                }
                 all.push(next);
             }
             Step::Write(_) | Step::Vote => {}
@@ -276,4 +306,57 @@ fn founders_with_different_views_lose_no_write() {
     impatient.applicants[1].candidacy.as_mut().unwrap().has_waited = true;
     World { writer: 2, losses: 0, claims: 1 + further_faults(), ..World::new(&impatient, 2) }
         .assert_safe();
+}
+
+/// Returns three voters, and the given number of clones of the first one's disk.
+fn with_clones(count: usize) -> World {
+    let mut cluster = Cluster::founded(3, 2);
+    cluster.applicants.extend((3..3 + count).map(|it| with_disk_of(0, it)));
+    World { losses: 0, most_unseen: 2, ..World::new(&cluster, 2) }
+}
+
+#[test]
+fn clone_and_original_compete_for_a_seat_without_losing_a_write() {
+    assert!(World { bug: Some(Bug::NoCopy), ..with_clones(1) }.explore().is_some());
+    for writer in [0, 1, 3] {
+        World { writer, ..with_clones(1) }.assert_safe();
+    }
+    World { losses: 1, fragile: vec![1], claims: 1 + further_faults(), ..with_clones(1) }
+        .assert_safe();
+}
+
+#[test]
+fn two_clones_race_for_a_seat() {
+    // The original never returns.
+    let mut world = World { most_unseen: 1, ..with_clones(2) };
+    world.members.remove(0);
+
+    for writer in [2, 3] {
+        World { writer, ..world.clone() }.assert_safe();
+    }
+}
+
+#[test]
+fn renaming_voters_neither_loses_a_write_nor_reports_a_loss() {
+    let mut world = World { may_report_loss: false, ..with_clones(0) };
+    World { renamable: vec![0, 1], ..world.clone() }.assert_safe();
+
+    // All voters are renamed together, after two of them have acknowledged the write.
+    for index in 0..3 {
+        world.edit(index).id.name = name(index + 3);
+        world.edit(index).has_write = index > 0;
+    }
+    World { is_acknowledged: true, claims: 3, most_unseen: 0, ..world }.assert_safe();
+}
+
+#[test]
+fn single_voter_grows_to_three_without_losing_a_write_or_reporting_a_loss() {
+    let cluster = Cluster { list: Cluster::founded(1, 1).list, ..Cluster::of(3, 2) };
+    let mut world =
+        World { losses: 0, claims: 4, may_report_loss: false, ..World::new(&cluster, 2) };
+    world.clone().assert_safe();
+
+    // The single voter has acknowledged the write alone.
+    world.edit(0).has_write = true;
+    World { is_acknowledged: true, ..world }.assert_safe();
 }

@@ -1,6 +1,7 @@
-//! Tests single decisions. [`exploration`] tests their interleavings.
+//! Tests single decisions. [`exploration`] and [`seals`] test their interleavings.
 
 mod exploration;
+mod seals;
 
 use std::num::NonZeroU32;
 
@@ -16,6 +17,15 @@ fn applicant(member: usize, disk: u64, size: u32) -> Applicant {
     let disk = DiskId { number: 10 * disk + member as u64, is_inherited: false };
     let candidacy = Candidacy { disk, size: NonZeroU32::new(size).unwrap(), has_waited: false };
     Applicant { name: name(member), candidacy: Some(candidacy) }
+}
+
+/// Returns a member of a cluster with `quorum=2` that uses the first disk of `original`.
+fn with_disk_of(original: usize, member: usize) -> Applicant {
+    Applicant { name: name(member), ..applicant(original, 0, 2) }
+}
+
+fn waits_for(source: usize, former_name: Option<usize>) -> Step {
+    Step::Wait(Wait::Sources { absent: [name(source)].into(), former_name: former_name.map(name) })
 }
 
 impl Cluster {
@@ -90,7 +100,7 @@ fn empty_voter_waits_for_an_absent_one_until_that_is_forgotten() {
     let empty = applicant(1, 1, 2);
     cluster.applicants[0] = empty.clone();
     assert_eq!(cluster.settle(), "c");
-    assert_eq!(cluster.next_step(&empty), Step::Wait(Wait::Sources([name(0)].into())));
+    assert_eq!(cluster.next_step(&empty), waits_for(0, None));
     cluster.forgotten.insert(name(0));
     cluster.list = cluster.change_by(&empty);
     assert!(matches!(cluster.next_step(&empty), Step::Copy { may_lose_writes: true, .. }));
@@ -137,6 +147,37 @@ fn disks_keep_their_seats_under_new_names() {
         member.name = name(3 + index);
     }
     assert_eq!(cluster.settle(), "def");
+}
+
+#[test]
+fn clone_waits_for_both_other_voters_and_offers_its_former_name() {
+    let mut cluster = Cluster::founded(3, 2);
+    let clone = with_disk_of(0, 3);
+    cluster.applicants = vec![applicant(2, 0, 2), clone.clone()];
+    assert_eq!(cluster.settle(), "c");
+    assert_eq!(cluster.next_step(&clone), waits_for(1, Some(0)));
+
+    // If the other voter has lost its disk, the original may have the only copy of a write.
+    cluster.applicants.insert(0, applicant(1, 1, 2));
+    assert_eq!(cluster.settle(), "c");
+    assert_eq!(cluster.next_step(&clone), waits_for(0, Some(0)));
+
+    cluster.applicants[0] = applicant(1, 0, 2);
+    assert_eq!(cluster.settle(), "bcd");
+    cluster.applicants.insert(0, applicant(0, 0, 2));
+    assert_eq!(cluster.settle(), "bcd", "the original has been replaced");
+}
+
+#[test]
+fn single_voter_grows_only_with_a_candidate_that_names_the_new_size() {
+    let mut cluster = Cluster::founded(2, 1);
+    for (voter, candidate) in [(1, 2), (2, 1), (3, 3)] {
+        cluster.applicants = vec![applicant(0, 0, voter), applicant(1, 0, candidate)];
+        assert_eq!(cluster.size(), 1);
+    }
+
+    cluster.applicants = Cluster::of(3, 2).applicants;
+    assert_eq!(cluster.settle(), "abc");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn connect(forged: &[u8]) -> Option<(Encryptor, Opener)> {
     let (Accepting(mut state), first) = Accepting::start(&security, &hello).ok()?;
     let (reply, (_, opener)) = respond(&security, &hello, &dialling, &first).ok()?;
     state.read_message(&reply, &mut []).ok()?;
-    let session = Session::new(*state, security).ok()?;
+    let session = Session::new(*state, Some(security)).ok()?;
     Some((Encryptor::new(Arc::new(session)), opener))
 }
 

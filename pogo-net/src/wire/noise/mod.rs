@@ -14,6 +14,7 @@
 //! the random part of its salt prevents a replay of the first Noise message.
 
 pub mod fuzz;
+pub(crate) mod key_pair;
 mod resolver;
 #[cfg(test)]
 mod tests;
@@ -117,9 +118,10 @@ fn split(
     state: HandshakeState,
     security: &SecurityContext,
 ) -> Result<(Sealer, Opener), snow::Error> {
-    let session = Arc::new(transport::Session::new(state, security.clone())?);
-    Ok((
-        Sealer::noise(Encryptor::new(Arc::clone(&session))),
-        Opener::noise(Decryptor::new(session)),
-    ))
+    transport::Session::new(state, Some(security.clone())).map(ciphers)
+}
+
+fn ciphers(session: transport::Session) -> (Sealer, Opener) {
+    let session = Arc::new(session);
+    (Sealer::noise(Encryptor::new(Arc::clone(&session))), Opener::noise(Decryptor::new(session)))
 }

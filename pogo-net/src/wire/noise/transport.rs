@@ -43,22 +43,29 @@ pub(super) struct Session {
     /// Never modified after the handshake, so a panic cannot leave it inconsistent.
     ciphers: AssertUnwindSafe<StatelessTransportState>,
     handshake_hash: Vec<u8>,
-    security: SecurityContext,
+    /// The pre-shared keys. `None` if key pairs have authenticated the stream, which then needs no
+    /// proofs.
+    security: Option<SecurityContext>,
 }
 
 impl Session {
     pub(super) fn new(
         state: HandshakeState,
-        security: SecurityContext,
+        security: Option<SecurityContext>,
     ) -> Result<Self, snow::Error> {
         let handshake_hash = state.get_handshake_hash().to_vec();
         let ciphers = AssertUnwindSafe(state.into_stateless_transport_mode()?);
         Ok(Self { ciphers, handshake_hash, security })
     }
 
+    /// Returns a counter that increases whenever the pre-shared keys change.
+    fn generation(&self) -> Option<u64> {
+        self.security.as_ref().map(SecurityContext::generation)
+    }
+
     /// Returns one side's proofs for the current local keys.
     fn proofs(&self, of_initiator: bool) -> Vec<Hmac<Sha256>> {
-        let key_sets = self.security.key_sets();
+        let key_sets = self.security.as_ref().map(SecurityContext::key_sets).unwrap_or_default();
         let proofs = key_sets.iter().filter_map(|keys| {
             let mut mac = Hmac::<Sha256>::new_from_slice(keys.proof_key.as_ref()?.bytes()).ok()?;
             mac.update(&self.handshake_hash);
@@ -108,9 +115,9 @@ impl Encryptor {
     }
 
     fn append_proofs(&mut self, out: &mut Vec<u8>) {
-        let generation = self.session.security.generation();
+        let generation = self.session.generation();
         let mut count = 0;
-        if self.proved.replace(generation) != Some(generation) {
+        if std::mem::replace(&mut self.proved, generation) != generation {
             for proof in self.session.proofs(self.session.ciphers.is_initiator()) {
                 out.extend_from_slice(&proof.finalize().into_bytes());
                 count += 1;
@@ -162,8 +169,8 @@ impl Decryptor {
     }
 
     fn verify_proofs(&mut self) -> Result<(), Refusal> {
-        let generation = Some(self.session.security.generation());
-        if self.verified != generation {
+        let generation = self.session.generation();
+        if generation.is_some() && self.verified != generation {
             let expected = self.session.proofs(!self.session.ciphers.is_initiator());
             let is_valid =
                 |proof| expected.iter().any(|mac| mac.clone().verify_slice(proof).is_ok());

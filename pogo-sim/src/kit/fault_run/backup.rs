@@ -1,11 +1,8 @@
 //! Saves a snapshot during the faults, and checks the user's invariants on its restore into a new cluster.
 
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
-use pogo_core::{
-    node::{Listing, Status},
-    runtime::{ClusterSnapshot, RestoreOptions, Supervisor},
-};
+use pogo_core::runtime::ClusterSnapshot;
 
 use super::{FAULT_TIME, FaultRun, unavailable};
 use crate::{invariant::Violation, kit::Beside};
@@ -33,7 +30,7 @@ impl FaultRun<'_> {
         // The restore comes after the save, also on the wall clock.
         let elapsed =
             self.cluster.world.wall_time().duration_since(target.cluster.world.wall_time());
-        target.check_restore(snapshot, elapsed.unwrap_or_default()).map_err(|violation| {
+        target.check_restore(&snapshot, elapsed.unwrap_or_default()).map_err(|violation| {
             let what = format!("after a restore on {}: {}", plan.options.backend, violation.what);
             Violation { what, ..violation }
         })?;
@@ -42,34 +39,12 @@ impl FaultRun<'_> {
 
     fn check_restore(
         &mut self,
-        snapshot: ClusterSnapshot,
+        snapshot: &ClusterSnapshot,
         skipped: Duration,
     ) -> Result<(), Violation> {
         self.converge()?;
         self.cluster.change(|world| world.skip(skipped));
-        let mut client = self.client();
-        self.complete(async move { restore(client.member().await, snapshot).await })?
-            .map_err(|error| unavailable(None, format!("the restore has failed: {error}")))?;
-        self.await_invariants()
+        self.recover(snapshot)?;
+        self.return_old_machine(snapshot)
     }
-}
-
-/// Restores a snapshot, and undoes the cordons and pauses that it has saved.
-async fn restore(
-    member: Supervisor<()>,
-    snapshot: ClusterSnapshot,
-) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let report = member.restore_snapshot(&snapshot, RestoreOptions::default(), |_| {}).await?;
-    if let Some(id) = report.recreated.first() {
-        return Err(format!("{id} was created before its state was back").into());
-    }
-    for other in member.members().await? {
-        member.uncordon(&other.id.name).await?;
-    }
-    for child in member.which_children(Listing::Global).await? {
-        if child.status == Status::Paused {
-            member.resume_child(&child.id).await?;
-        }
-    }
-    Ok(())
 }

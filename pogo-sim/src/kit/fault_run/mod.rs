@@ -1,7 +1,9 @@
 //! The phases of one fault test: form the cluster, inject faults under load, heal, and read the final states.
 
 mod backup;
+mod old_machine;
 mod quorum_change;
+mod recovery;
 
 use std::{
     collections::BTreeSet,

@@ -6,6 +6,7 @@
 
 #[cfg(feature = "kit")]
 pub(crate) mod application;
+mod expulsions;
 mod faults;
 pub(crate) mod infrastructure_faults;
 mod life_cycle;
@@ -69,7 +70,8 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     };
     cluster.form();
     let from = cluster.builder.now;
-    if Draws::new(seed).chance("cluster option", "planned changes only", 0, 150) {
+    let is_faultless = Draws::new(seed).chance("cluster option", "planned changes only", 0, 150);
+    if is_faultless {
         cluster.schedule_planned_changes(from);
         cluster.add_move_obstacles(from);
     } else {
@@ -89,6 +91,9 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
         cluster.add_non_voters(from, 600, true);
     }
     cluster.add_voter_list(from);
+    if !is_faultless {
+        cluster.add_expulsions(from);
+    }
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -254,7 +259,7 @@ mod tests {
         }
         for word in [
             "outage", "cut-off", "deny", "gap", "compact", "stale", "failover", "wipe", "restore",
-            "hang", "full",
+            "hang", "full", "expel",
         ] {
             let word = format!(" store {word}");
             let with = stores.iter().filter(|plan| plan.contains(&word)).count();

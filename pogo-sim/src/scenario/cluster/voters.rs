@@ -1,13 +1,13 @@
-//! Gives some gossip clusters data directories and a list of voters, and loses one disk (R42).
+//! Gives some gossip clusters data directories and a list of voters, and loses or clones one disk (R42).
 
 use std::time::Duration;
 
-use pogo_core::spec::Exclusivity;
+use pogo_core::{id::MemberName, spec::Exclusivity};
 
 use super::Cluster;
 use crate::plan::{BackendKind, Op};
 
-/// The time in which the members found their cluster before a plan that loses a disk.
+/// The time in which the members found their cluster before a plan that loses or clones a disk.
 const FOUNDING: Duration = Duration::from_secs(10);
 
 impl Cluster {
@@ -25,15 +25,13 @@ impl Cluster {
         options.disks = true;
         // A candidate may have to wait for any listed voter.
         options.core.clear();
-        if !self.builder.chance(750) {
-            return;
-        }
+        let Some(fault) = self.choose_disk_fault() else { return };
         self.builder.now = from;
         for child in self.ids.clone().into_iter().take(4) {
             let every = self.builder.duration(300, 3_000);
             self.builder.op(Op::Checkpoint { child, every });
         }
-        self.spread(from, 1, lose_disk);
+        self.spread(from, 1, fault);
         // Each of these gives up a second disk.
         let plan = &mut self.builder.plan;
         plan.ops.retain(|(_, op)| {
@@ -44,6 +42,20 @@ impl Cluster {
         for member in self.hosts.iter().cloned() {
             plan.at(0, Op::Boot(member));
         }
+    }
+
+    fn choose_disk_fault(&mut self) -> Option<fn(&mut Self)> {
+        if self.builder.chance(750) {
+            return Some(lose_disk);
+        }
+
+        // With a clone, one member has no seat. The invariants of rebalancing assume that every member can run every child.
+        self.builder.switch_random_stream("cloned disk");
+        let options = &self.builder.plan.options;
+        if options.groups || options.max_load.is_some() || !self.builder.chance(750) {
+            return None;
+        }
+        Some(clone_disk)
     }
 }
 
@@ -68,4 +80,29 @@ pub(super) fn lose_disk(cluster: &mut Cluster) {
         cluster.builder.wait(failover, 2 * failover);
         cluster.builder.op(Op::Heal);
     }
+}
+
+/// Starts a further member from an image of a voter. At first it reaches only a minority, which is outdated too.
+fn clone_disk(cluster: &mut Cluster) {
+    let mut current = cluster.hosts.clone();
+    let outdated = cluster.builder.take(&mut current, (cluster.hosts.len() - 1) / 2);
+    let Some(original) = cluster.builder.pick(&current) else { return };
+    let Ok(clone) = MemberName::new("spare0") else { return };
+    let failover = 2 * cluster.detection() + 6_000;
+
+    // If all voters were cordoned, L1 would expect the member without a seat to run their children.
+    cluster.builder.plan.ops.retain(|(_, op)| !matches!(op, Op::Cordon { .. }));
+
+    cluster.builder.op(Op::CloneDisk { from: original.clone(), to: clone.clone() });
+    cluster.builder.op(Op::Cut(vec![outdated.into_iter().chain([clone.clone()]).collect()]));
+    cluster.builder.wait(500, 5_000);
+    cluster.builder.op(Op::Boot(clone));
+    cluster.builder.wait(failover, 2 * failover);
+
+    // The clone can now take the seat, although the original is still running.
+    if cluster.builder.chance(500) {
+        cluster.builder.op(Op::Cut(vec![[original].into()]));
+        cluster.builder.wait(500, 2 * failover);
+    }
+    cluster.builder.op(Op::Heal);
 }

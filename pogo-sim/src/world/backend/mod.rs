@@ -212,6 +212,12 @@ impl Backend {
         }
     }
 
+    pub(super) fn clone_disk(&mut self, from: &MemberName, to: &MemberName) {
+        if let Self::Gossip(net) = self {
+            net.clone_disk(from, to);
+        }
+    }
+
     /// Turns off tail latency and queue overflow in the gossip network.
     pub(super) const fn calm(&mut self) {
         if let Self::Gossip(net) = self {

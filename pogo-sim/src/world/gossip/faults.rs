@@ -69,6 +69,23 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
+    pub(in crate::world) fn clone_disk(&mut self, from: &MemberName, to: &MemberName) {
+        let Some(original) = self.index(from).and_then(|it| self.machines.get_mut(it)) else {
+            return;
+        };
+        if let Some(running) = &mut original.running {
+            running.engine.append_changes(&mut original.disk);
+        }
+        let disk = original.disk.clone();
+        let disk_id = original.disk_id;
+
+        let machine = self.index(to).and_then(|it| self.machines.get_mut(it));
+        if let Some(machine) = machine.filter(|it| it.running.is_none()) {
+            machine.disk = disk;
+            machine.disk_id = disk_id;
+        }
+    }
+
     /// Turns off tail latency and the limit on datagrams in flight.
     pub(in crate::world) const fn calm(&mut self) {
         self.sampler.tail = 0;

@@ -4,15 +4,21 @@
 #[path = "../../../../examples/tenants/database.rs"]
 mod database;
 #[cfg(target_os = "linux")]
+#[path = "../../../../examples/tenants/files.rs"]
+mod files;
+#[cfg(target_os = "linux")]
+mod renamed;
+#[cfg(target_os = "linux")]
 #[path = "../../../../examples/tenants/service.rs"]
 mod service;
 #[cfg(target_os = "linux")]
+#[path = "../../../../examples/tenants/worker.rs"]
 mod worker;
 
 #[cfg(target_os = "linux")]
 #[tokio::main]
-async fn main() -> Result<(), service::Failure> {
-    service::run().await
+async fn main() -> pogo::Exit {
+    service::run(renamed::Renamed(files::Files { directory: ".".into() })).await
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -1,35 +1,62 @@
 //! A shopping cart. It sets no exclusivity or consistency, so the backend URL decides its guarantees.
 
-use std::time::Duration;
+use std::{
+    error::Error,
+    fs::File,
+    io::{self, Write},
+    time::Duration,
+};
 
 use pogo::{
-    Supervisor,
-    entity::{Context, Entity, EntityError, Handlers, Reply},
+    Builder, Supervisor,
+    entity::{Context, EffectId, Entity, EntityError, Handlers, Reply},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::requests::{Action, CAPACITY, Item, Outcome, Request};
+use crate::{
+    requests::{Action, CAPACITY, EFFECT_LOG, Item, Outcome, Request},
+    serve::serve,
+};
 
 type Items = Reply<Vec<Item>, Vec<Item>>;
 
+/// Long enough for most moves to meet an effect in progress.
+const EFFECT_TIME: Duration = Duration::from_millis(300);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    /// Whether each added item starts an effect.
+    pub(crate) has_effects: bool,
+}
+
 /// If `IDLES` is true, the cart often becomes idle between two requests.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Cart<const IDLES: bool> {
+pub(crate) struct Cart<const IDLES: bool, const SHARDED: bool> {
     items: Vec<Item>,
 }
 
 #[expect(clippy::unused_async, reason = "every handler is async")]
-impl<const IDLES: bool> Cart<IDLES> {
+impl<const IDLES: bool, const SHARDED: bool> Cart<IDLES, SHARDED> {
     async fn read(&self, (): (), _: &Context<Self>) -> Items {
         Ok(self.items.clone())
     }
 
-    async fn add(&mut self, item: Item, _: &mut Context<Self>) -> Items {
+    async fn add(&mut self, item: Item, cx: &mut Context<Self>) -> Items {
         if self.items.len() == CAPACITY {
             return Err(self.items.clone());
         }
         self.items.push(item);
+        if cx.shared().has_effects {
+            cx.effect(Self::reserve, item);
+        }
         Ok(self.items.clone())
+    }
+
+    async fn reserve(_: &Options, item: Item, _: EffectId) -> io::Result<()> {
+        let mut log = File::options().create(true).append(true).open(EFFECT_LOG)?;
+        log.write_all(format!("{item}\n").as_bytes())?;
+        tokio::time::sleep(EFFECT_TIME).await;
+        Ok(())
     }
 
     async fn delete(&mut self, last: Item, cx: &mut Context<Self>) -> Items {
@@ -64,20 +91,35 @@ impl<const IDLES: bool> Cart<IDLES> {
     }
 }
 
-impl<const IDLES: bool> Entity for Cart<IDLES> {
+impl<const IDLES: bool, const SHARDED: bool> Entity for Cart<IDLES, SHARDED> {
     const KIND: &'static str = if IDLES { "idle-cart" } else { "cart" };
     const IDLE_TIMEOUT: Duration = Duration::from_secs(if IDLES { 1 } else { 60 });
-    type Shared = ();
+    const SHARDED: bool = SHARDED;
+    type Shared = Options;
 
     fn handlers(on: Handlers<Self>) -> Handlers<Self> {
-        on.read("read", Self::read).write("add", Self::add).write("delete", Self::delete)
+        on.read("read", Self::read)
+            .write("add", Self::add)
+            .write("delete", Self::delete)
+            .effect("reserve", Self::reserve)
     }
 }
 
-pub(crate) async fn execute(member: Supervisor, request: Request) -> Outcome {
+/// Starts a member with both kinds of carts, and serves the test's requests.
+pub(crate) async fn host<const SHARDED: bool>(
+    builder: Builder,
+    options: Options,
+) -> Result<(), Box<dyn Error>> {
+    let builder = builder
+        .kind(Cart::<false, SHARDED>::kind(options))
+        .kind(Cart::<true, SHARDED>::kind(options));
+    serve(builder.start().await?, execute::<SHARDED>).await
+}
+
+async fn execute<const SHARDED: bool>(member: Supervisor, request: Request) -> Outcome {
     if request.idles {
-        Cart::<true>::call(&member, request).await
+        Cart::<true, SHARDED>::call(&member, request).await
     } else {
-        Cart::<false>::call(&member, request).await
+        Cart::<false, SHARDED>::call(&member, request).await
     }
 }

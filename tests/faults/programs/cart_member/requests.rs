@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 /// The most items in a cart.
 pub(crate) const CAPACITY: usize = 4;
 
+/// The file to which each attempt of an effect appends its item.
+pub(crate) const EFFECT_LOG: &str = "effects";
+
 /// Each item is unique, so a reply identifies the writes that it depends on.
 pub(crate) type Item = usize;
 

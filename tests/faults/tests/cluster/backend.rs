@@ -21,10 +21,10 @@ impl Backend {
         matches!(self, Self::Etcd | Self::Redis | Self::Postgres)
     }
 
-    /// Returns the production URL of docs/backends/choosing.md, without the store's TLS and login.
+    /// Returns the production URL of docs/backends/choosing.md, without `form=never` and the store's TLS and login.
     pub(super) fn url(self, name: &str, settings: Settings, server: Ipv4Addr) -> String {
         let seeds = "10.0.0.1,10.0.0.2";
-        let calls = "calls=0.0.0.0:7947&calls_key=pogo.key";
+        let calls = settings.calls;
         let mut parts = vec![match self {
             Self::Gossip => format!("gossip://0.0.0.0:7946?seeds={seeds}&key=pogo.key"),
             Self::Libp2p => format!("libp2p://0.0.0.0:7947?bootstrap={seeds}&psk=pogo.key"),

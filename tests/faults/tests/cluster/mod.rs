@@ -48,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) role: Role,
     /// Applies only to gossip and libp2p.
     pub(crate) quorum: Option<u32>,
+    /// The URL's parameters for calls. They apply only to stores.
+    pub(crate) calls: &'static str,
     /// The program's arguments after the URL.
     pub(crate) flags: &'static [&'static str],
     /// Follows `m0`, `m1` and so on in the member's name.
@@ -55,8 +57,16 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) const VOTER: Self =
-        Self { role: Role::Voter, quorum: Some(2), flags: &[], name_suffix: "" };
+    pub(crate) const VOTER: Self = Self {
+        role: Role::Voter,
+        quorum: Some(2),
+        flags: &[],
+        name_suffix: "",
+        calls: "calls=auto",
+    };
+    /// Releases up to 0.6.0 need these settings.
+    pub(crate) const WITH_KEY_FILE: Self =
+        Self { calls: "calls=0.0.0.0:7947&calls_key=pogo.key", ..Self::VOTER };
 }
 
 pub(crate) struct Cluster {
@@ -94,6 +104,18 @@ impl Cluster {
 
     /// Starts the members without waiting for them. The program need not implement the control protocol.
     pub(crate) fn launch(backend: Backend, program: PathBuf, settings: &[Settings]) -> Self {
+        let mut cluster = Self::without_members(backend, program, settings);
+        let first_start = if backend.is_store() { "&new=yes" } else { "" };
+        cluster.members = (0..settings.len()).map(|at| cluster.spawn(at, first_start)).collect();
+        cluster
+    }
+
+    /// Starts only the store.
+    pub(crate) fn without_members(
+        backend: Backend,
+        program: PathBuf,
+        settings: &[Settings],
+    ) -> Self {
         let server_machine = settings.len() + SPARE_MACHINES;
         let (sender, responses) = mpsc::channel();
         let mut cluster = Self {
@@ -112,8 +134,6 @@ impl Cluster {
             directory: working_directory(),
         };
         cluster.start_server();
-        let first_start = if backend.is_store() { "&new=yes" } else { "" };
-        cluster.members = (0..settings.len()).map(|at| cluster.spawn(at, first_start)).collect();
         cluster
     }
 
@@ -198,6 +218,18 @@ impl Cluster {
         fs::remove_dir_all(self.directory().join(self.name(at))).unwrap();
     }
 
+    /// Copies the data directory of a voter that has exited, for the member that is added next.
+    pub(crate) fn clone_disk(&mut self, at: usize) {
+        self.record(format!("the disk of m{at} is cloned"));
+        let clone = self.directory().join(format!("m{}", self.members.len()));
+        fs::create_dir(&clone).unwrap();
+
+        for file in fs::read_dir(self.directory().join(self.name(at))).unwrap() {
+            let file = file.unwrap();
+            fs::copy(file.path(), clone.join(file.file_name())).unwrap();
+        }
+    }
+
     fn name(&self, at: usize) -> String {
         format!("m{at}{}", self.settings[at].name_suffix)
     }
@@ -205,8 +237,14 @@ impl Cluster {
     fn spawn(&self, at: usize, suffix: &str) -> Member {
         let name = self.name(at);
         let url = self.backend.url(&name, self.settings[at], Lan::address(self.server_machine));
+        self.spawn_with_url(at, &(url + suffix))
+    }
+
+    /// Starts the process of member `at`, without adding it to `members`.
+    pub(crate) fn spawn_with_url(&self, at: usize, url: &str) -> Member {
+        let name = self.name(at);
         let mut command = kill_with_parent(&self.program);
-        command.arg(url + suffix).args(self.settings[at].flags).current_dir(self.directory());
+        command.arg(url).args(self.settings[at].flags).current_dir(self.directory());
         command.args((self.settings[at].role == Role::Client).then_some("--client"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(self.log(&name));
         Member::new(self.lan.machine(at).start(command), self.sender.clone())

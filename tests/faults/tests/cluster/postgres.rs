@@ -13,7 +13,7 @@ use pogo_test_support::{
     wait::blocking::eventually_with,
 };
 
-use super::{Cluster, WITHIN};
+use super::{Cluster, WITHIN, built};
 
 const PORTS: [u16; 2] = [5432, 5433];
 /// Each attempt starts two processes.
@@ -49,6 +49,20 @@ impl Cluster {
         self.start_postgres_server(0, setup);
         self.wait_for_postgres("SELECT true");
         self.start_standby();
+    }
+
+    /// Runs the output of `pogo schema` on the primary.
+    pub(crate) fn migrate(&self) {
+        let port = PORTS[self.postgres.primary];
+        let script = format!(
+            "{FIND_PROGRAMS}; \"$0\" schema | psql -X -v ON_ERROR_STOP=1 -h 127.0.0.1 -p {port} -U postgres"
+        );
+        let mut command = Command::new("sh");
+        command.args(["-c", &script]).arg(built("pogo"));
+
+        let output =
+            self.lan.machine(self.server_machine).inside(move || command.output()).unwrap();
+        assert_eq!(output.stdout, b"DO\n", "{output:?}");
     }
 
     /// Kills the primary, and restarts it from its data.
@@ -92,22 +106,23 @@ impl Cluster {
         self.postgres.processes[at] = Some(self.lan.machine(self.server_machine).start(command));
     }
 
-    /// Waits until `query` returns true on the primary.
-    fn wait_for_postgres(&self, query: &str) {
+    /// Runs statements on the primary. Returns their rows as `psql -At` prints them, or else the error.
+    pub(crate) fn sql(&self, statements: &str) -> Result<String, String> {
         let port = PORTS[self.postgres.primary];
         let script =
-            format!("{FIND_PROGRAMS}; psql -XAt -h 127.0.0.1 -p {port} -U postgres -c \"$0\"");
-        eventually_with(
-            || std::thread::park_timeout(POLL),
-            query,
-            WITHIN,
-            || {
-                let mut command = Command::new("sh");
-                command.args(["-c", &script, query]);
-                let output =
-                    self.lan.machine(self.server_machine).inside(move || command.output()).unwrap();
-                if output.stdout == b"t\n" { Ok(()) } else { Err(output) }
-            },
-        );
+            format!("{FIND_PROGRAMS}; psql -XAtq -h 127.0.0.1 -p {port} -U postgres -c \"$0\"");
+        let mut command = Command::new("sh");
+        command.args(["-c", &script, statements]);
+
+        let output =
+            self.lan.machine(self.server_machine).inside(move || command.output()).unwrap();
+        let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    /// Waits until `query` returns true on the primary.
+    fn wait_for_postgres(&self, query: &str) {
+        let is_true = || self.sql(query).and_then(|it| if it == "t" { Ok(()) } else { Err(it) });
+        eventually_with(|| std::thread::park_timeout(POLL), query, WITHIN, is_true);
     }
 }

@@ -1,6 +1,7 @@
 //! Voters, non-voters and clients behave as docs/production/voters.md describes.
 
 mod client;
+mod cloned_disk;
 mod lost_voter;
 mod mode_changes;
 mod non_voters;

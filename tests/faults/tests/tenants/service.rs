@@ -43,7 +43,11 @@ pub(super) fn poll<T, S: Debug>(what: &str, condition: impl FnMut() -> Result<T,
 impl Service {
     /// Starts the members, which have no list of tenants yet.
     pub(super) fn start(backend: Backend) -> Self {
-        let cluster = Cluster::launch(backend, built(PROGRAM), &[Settings::VOTER; 3]);
+        Self::start_with(backend, Settings::VOTER)
+    }
+
+    pub(super) fn start_with(backend: Backend, settings: Settings) -> Self {
+        let cluster = Cluster::launch(backend, built(PROGRAM), &[settings; 3]);
         let service = Self { cluster, tenants: 0..12 };
         for at in 0..3 {
             service.await_probe(at);
@@ -51,11 +55,11 @@ impl Service {
         service
     }
 
-    /// Writes the current tenants to the database.
-    pub(super) fn publish(&self, revision: u32) {
+    /// Writes the current tenants and their setting to `tenants.json`.
+    pub(super) fn publish(&self, batch: u32) {
         let tenants: Vec<_> = self.tenants.clone().map(|it| format!("t{it}")).collect();
         let next = self.cluster.directory().join("next.json");
-        fs::write(&next, json!({"revision": revision, "tenants": tenants}).to_string()).unwrap();
+        fs::write(&next, json!({"batch": batch, "tenants": tenants}).to_string()).unwrap();
         fs::rename(&next, next.with_file_name("tenants.json")).unwrap();
     }
 
@@ -91,7 +95,7 @@ impl Service {
         poll("the member is ready", || self.get(at, "/pogo/readyz/rollout"));
     }
 
-    /// Calls every worker through a member, until it has a checkpoint and its reply satisfies `holds`.
+    /// Calls every worker through a member, until it has stored an offset and its reply satisfies `holds`.
     pub(super) fn await_workers(&self, at: usize, holds: impl Fn(&Report) -> bool) -> Vec<Report> {
         let reply = |tenant| {
             let body = self.get(at, &format!("/tenants/t{tenant}"))?;
@@ -115,10 +119,14 @@ impl Service {
 
     /// Returns a log line that shows two workers of a tenant. Each worker locks a file while it runs, so the second one fails.
     pub(super) fn overlap(&self) -> Option<String> {
+        self.log_line("already has a consumer")
+    }
+
+    pub(super) fn log_line(&self, text: &str) -> Option<String> {
         self.cluster.all().into_iter().find_map(|at| {
             let log =
                 fs::read_to_string(self.cluster.directory().join(format!("m{at}.log"))).unwrap();
-            log.lines().find(|it| it.contains("already has a consumer")).map(str::to_owned)
+            log.lines().find(|it| it.contains(text)).map(str::to_owned)
         })
     }
 }

@@ -23,7 +23,7 @@ use self::{
 use crate::cluster::{Backend, Cluster, Settings, WITHIN, built};
 
 const PROGRAM: &str = "upgrade_member";
-const MEMBERS: [Settings; 3] = [Settings::VOTER; 3];
+const MEMBERS: [Settings; 3] = [Settings::WITH_KEY_FILE; 3];
 const OPENING: u64 = 1_000;
 const CENTS: u64 = 7;
 
@@ -68,25 +68,13 @@ fn run(cluster: &Cluster, at: usize, arguments: &str) -> Output {
     output
 }
 
-/// Saves a snapshot through member `at`. If it is not exact, returns the warning.
-fn save(cluster: &Cluster, at: usize, path: &Path) -> Result<(), String> {
-    let output = run(cluster, at, &format!("snapshot save {} --json", path.display()));
-    let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let warning = String::from_utf8_lossy(&output.stderr);
-    if summary["exact"] == true { Ok(()) } else { Err(warning.into_owned()) }
-}
-
-/// An exact snapshot on gossip and libp2p needs a quorum of voters that support it. Until then, a save must say so.
-fn check_exact_snapshots(cluster: &Cluster, at: usize, supporters: usize) {
-    let path = cluster.directory().join("mixed.snapshot");
-    if cluster.backend.is_store() || supporters > MEMBERS.len() / 2 {
-        eventually("a snapshot is exact", WITHIN, || save(cluster, at, &path));
-    } else {
-        eventually("the warning asks for an upgrade", WITHIN, || {
-            let warning = save(cluster, at, &path).expect_err("the snapshot claims to be exact");
-            if warning.contains("must be upgraded") { Ok(()) } else { Err(warning) }
-        });
-    }
+/// Saves snapshots through member `at` until one is exact.
+fn save_exactly(cluster: &Cluster, at: usize, path: &Path) {
+    eventually("a snapshot is exact", WITHIN, || {
+        let output = run(cluster, at, &format!("snapshot save {} --json", path.display()));
+        let summary: Value = serde_json::from_slice(&output.stdout).unwrap();
+        if summary["exact"] == true { Ok(()) } else { Err(output) }
+    });
 }
 
 /// Waits until every task runs, and checks that none has lost its checkpoint. Returns the lowest number of starts.
@@ -118,7 +106,7 @@ fn upgrade_and_rollback_lose_nothing(backend: Backend) {
     }
     check_tasks(&cluster, 0);
     let snapshot = cluster.directory().join("released.snapshot");
-    let release_saves_exactly = save(&cluster, 0, &snapshot).is_ok();
+    save_exactly(&cluster, 0, &snapshot);
 
     // These messages stay in their outboxes until the end.
     for number in 0..GROUP_SIZE {
@@ -142,10 +130,7 @@ fn upgrade_and_rollback_lose_nothing(backend: Backend) {
         }
         open(&cluster, at, "payer", OPENING);
         check_tasks(&cluster, at);
-        if version == Version::Current {
-            let supporters = if release_saves_exactly { MEMBERS.len() } else { at + 1 };
-            check_exact_snapshots(&cluster, at, supporters);
-        }
+        save_exactly(&cluster, at, &cluster.directory().join("mixed.snapshot"));
     }
 
     let starts = check_tasks(&cluster, 0);
@@ -191,4 +176,9 @@ fn upgrade_and_rollback_lose_nothing_on_etcd() {
 #[test]
 fn upgrade_and_rollback_lose_nothing_on_redis() {
     upgrade_and_rollback_lose_nothing(Backend::Redis);
+}
+
+#[test]
+fn upgrade_and_rollback_lose_nothing_on_postgres() {
+    upgrade_and_rollback_lose_nothing(Backend::Postgres);
 }

@@ -7,6 +7,7 @@ mod certificates;
 mod cluster;
 mod ctl;
 mod disk;
+pub(crate) mod fixture;
 mod gateway;
 mod quota;
 mod restore;
@@ -181,11 +182,6 @@ impl EtcdServer {
     /// Creates a private route to the server for one member.
     pub(crate) async fn route(&self) -> Route {
         Route::to([&self.targets.client]).await
-    }
-
-    /// Creates a private route with `count` endpoints that all lead to this server.
-    pub(crate) async fn routes(&self, count: usize) -> Route {
-        Route::to(std::iter::repeat_n(&self.targets.client, count)).await
     }
 
     /// Starts the server with its existing data and waits until it is healthy.

@@ -28,6 +28,11 @@ impl EtcdServer {
         .await;
     }
 
+    /// Reverts [`fill`](Self::fill) on a single server.
+    pub(crate) async fn free_space(&self) {
+        free_space(&[self]).await;
+    }
+
     /// Adds at least `bytes` of history, which a compaction discards once the filler is overwritten.
     pub(crate) async fn grow_history(&self, bytes: u64) {
         // Large values would leave many free pages, which count towards the quota.

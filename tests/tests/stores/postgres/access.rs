@@ -20,7 +20,7 @@ pub(super) async fn assert_refused(url: &str, remedy: &str) {
     assert!(!format!("{error:?}").contains("donkey"), "the error contains the password: {error:?}");
 }
 
-async fn pogo(arguments: &[&str]) -> String {
+pub(super) async fn pogo(arguments: &[&str]) -> String {
     let mut command = Command::new(program("pogo"));
     command.args(arguments);
     output(command).await.unwrap_or_else(|error| panic!("{error}"))
@@ -32,9 +32,10 @@ async fn printed_schema_and_documented_privileges_are_sufficient() {
     server.sql("CREATE ROLE worker LOGIN").await;
     let url = format!("postgres://worker@{}/shop?schema=jobs&ttl=3s", server.endpoint());
     assert_refused(&url, "add `new=yes`").await;
-    assert_refused(&format!("{url}&new=yes"), "`pogo schema --schema jobs`").await;
+    assert_refused(&format!("{url}&new=yes"), "`pogo schema --schema jobs --cluster refused`")
+        .await;
 
-    server.sql(&pogo(&["schema", "--schema", "jobs"]).await).await;
+    server.sql(&pogo(&["schema", "--schema", "jobs", "--no-epoch"]).await).await;
     for grant in MANUAL.lines().filter(|it| it.starts_with("GRANT")) {
         assert_refused(&url, "ON ALL TABLES IN SCHEMA jobs TO \"worker\"").await;
         server.sql(&grant.replace("pogo", "jobs").replace("shop", "worker")).await;
@@ -67,6 +68,21 @@ async fn connection_errors_give_a_remedy() {
 }
 
 #[tokio::test]
+async fn tls_mismatch_ends_the_first_join_at_once() {
+    let plain = PostgresServer::start().await;
+    let untrusted = PostgresServer::start_with_tls(&Identity::self_signed("postgres")).await;
+    let directory = temp_dir();
+    let ca = directory.path().join("ca");
+    fs::write(&ca, Authority::new("other").pem).unwrap();
+
+    for server in [plain, untrusted] {
+        let url = server.url(&format!("sslmode=verify-full&sslrootcert={}", ca.display()));
+        let error = refusal(&*backend(&url)).await;
+        assert!(!error.is_retryable(), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn each_ssl_mode_checks_what_libpq_checks() {
     let authority = Authority::new("ours");
     let nameless = Identity::self_signed("postgres");
@@ -88,7 +104,7 @@ async fn each_ssl_mode_checks_what_libpq_checks() {
     }
     assert_refused(
         &self_signed.url(&format!("sslmode=verify-full&sslrootcert={own}")),
-        "verify-ca",
+        "subjectAltName, or set `sslmode=verify-ca`",
     )
     .await;
     for (name, server, query) in [

@@ -19,7 +19,7 @@ const WAITING: &str = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_even
 const IS_STORED: &str = "SELECT count(*) = 1 FROM pogo.records WHERE key = 'new'";
 
 /// Makes every synchronous commit wait, as on a primary whose standby has been promoted.
-async fn lose_standby(server: &PostgresServer) {
+pub(super) async fn lose_standby(server: &PostgresServer) {
     server.set("synchronous_standby_names", "absent").await;
     // The checkpointer applies this setting, and does so before its next checkpoint.
     server.sql("CHECKPOINT").await;
@@ -102,7 +102,7 @@ async fn abandoned_call_frees_its_server_process_behind_a_pooler() {
 
 #[tokio::test]
 async fn error_after_the_first_commit_has_an_unknown_outcome_and_fences_the_connection() {
-    const LATE_WRITE: &str = "SELECT pogo.lock_session_v1(scope, generation, session, 1) FROM pogo.members, pogo.clusters";
+    const LATE_WRITE: &str = "SELECT pogo.lock_session_v1(scope, generation, session, (connection >> 32 << 32) + 1) FROM pogo.members, pogo.clusters";
     let server = PostgresServer::start().await;
     let member = quiet_member(&server.endpoint(), "writer").await;
     server.sql("REVOKE UPDATE ON pogo.anchors FROM shop").await;
@@ -112,6 +112,19 @@ async fn error_after_the_first_commit_has_an_unknown_outcome_and_fences_the_conn
     server.sql("GRANT UPDATE ON pogo.anchors TO shop").await;
     member.sees("the recovery", Observed::is_healthy).await;
     assert!(server.try_sql(LATE_WRITE).await.unwrap_err().contains("no longer current"));
+}
+
+#[tokio::test]
+async fn unrelated_warning_fails_no_request() {
+    const WARN: &str = "CREATE FUNCTION warn() RETURNS trigger LANGUAGE plpgsql \
+            AS 'BEGIN SET client_min_messages = warning; RAISE WARNING ''must be vacuumed''; RETURN NULL; END'; \
+        CREATE TRIGGER warn AFTER INSERT ON pogo.records EXECUTE FUNCTION warn()";
+    let server = PostgresServer::start().await;
+    let member = quiet_member(&server.endpoint(), "writer").await;
+
+    server.sql(WARN).await;
+
+    assert_eq!(create(&member, "new").await.unwrap(), [PutOutcome::Applied]);
 }
 
 #[tokio::test]

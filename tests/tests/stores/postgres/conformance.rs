@@ -75,7 +75,7 @@ impl<A: Access> Harness for Postgres<A> {
     }
 
     fn means(&self) -> BTreeSet<Means> {
-        means()
+        means().into_iter().filter(|it| *it != Means::Fill).collect()
     }
 
     fn slack(&self) -> Duration {
@@ -90,7 +90,7 @@ struct Deployment<A> {
 }
 
 fn login(endpoint: &str, query: &str, password: &str) -> PostgresMembership {
-    let url = url(endpoint, &format!("ttl={}s&{query}", TTL.as_secs()));
+    let url = url(endpoint, &format!("ttl={}s&calls=127.0.0.1:0&expel=no&{query}", TTL.as_secs()));
     PostgresMembership::new(
         PostgresConfig::from_url(&url).expect("a valid URL").0.password(password),
     )
@@ -106,7 +106,7 @@ impl<A: Access> Server for Deployment<A> {
 
     async fn start_for(kind: Kind, authority: &Authority) -> Arc<Self> {
         let protection = match kind {
-            Kind::Shared | Kind::Own => Protection::None,
+            Kind::Shared | Kind::Own | Kind::Small => Protection::None,
             Kind::WithLogin => Protection::Password,
             Kind::Encrypted => Protection::Tls(authority.issue("postgres")),
         };
@@ -130,7 +130,7 @@ impl<A: Access> Server for Deployment<A> {
         endpoints: &[String],
     ) -> PostgresMembership {
         let query = match kind {
-            Kind::Shared | Kind::Own => "",
+            Kind::Shared | Kind::Own | Kind::Small => "",
             Kind::WithLogin => "user=guarded",
             Kind::Encrypted => "sslmode=require",
         };
@@ -179,6 +179,10 @@ impl<A: Access> Server for Deployment<A> {
         })));
     }
 
+    async fn set_full(&self, _: bool) -> Result<(), HarnessError> {
+        Err("PostgreSQL has no quota".into())
+    }
+
     async fn intruder(&self) -> Arc<dyn Membership> {
         let endpoint =
             self.pooler.as_ref().map_or_else(|| self.server.endpoint(), Pooler::endpoint);
@@ -193,11 +197,29 @@ impl<A: Access> Server for Deployment<A> {
     }
 }
 
-conformance_tests! { Postgres(Direct), skips: [backend_without_claims_says_so] }
+conformance_tests! {
+    Postgres(Direct),
+    skips: [
+        backend_without_claims_says_so,
+        only_a_majority_serves_quorum_requests,
+        quorum_of_one_reads_the_local_replica,
+        contacts_advance_only_while_peers_respond,
+        full_store_serves_reads_and_recovers,
+    ],
+}
 
 /// The default tier tests what a pooler changes: warnings, cancellation, notifications and failovers.
 mod soak {
     use super::{Pooled, Postgres, conformance_tests};
 
-    conformance_tests! { Postgres(Pooled), skips: [backend_without_claims_says_so] }
+    conformance_tests! {
+        Postgres(Pooled),
+        skips: [
+            backend_without_claims_says_so,
+            only_a_majority_serves_quorum_requests,
+            quorum_of_one_reads_the_local_replica,
+            contacts_advance_only_while_peers_respond,
+            full_store_serves_reads_and_recovers,
+        ],
+    }
 }

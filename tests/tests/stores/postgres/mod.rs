@@ -1,13 +1,21 @@
 //! Tests the PostgreSQL backend against real servers.
 
 mod access;
+mod administration;
 mod confirmation;
 mod conformance;
 mod failover;
+pub(crate) mod fixture;
 mod leases;
+mod logins;
+mod migrations;
 mod pooler;
+mod rows;
 mod server;
+#[cfg(target_os = "linux")]
+mod sharded_bench;
 mod tables;
+mod urls;
 
 use std::sync::Arc;
 

@@ -2,14 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use pogo_membership_postgres::Schema;
 use pogo_test_support::postgres::FIND_PROGRAMS;
 use tokio::sync::OnceCell;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use crate::{
-    etcd::Identity,
+    etcd::{Authority, Identity},
     proxy::{Proxy, Route},
-    server_host::{Engine, Machine, Ports, Subnet, Targets, Traffic},
+    server_host::{Engine, Machine, Ports, Subnet, Targets, Traffic, local_process},
     wait::eventually_every,
 };
 
@@ -70,6 +71,28 @@ impl PostgresServer {
         server.start_from(template().await).await
     }
 
+    /// Starts a server on this machine, which also has a Unix socket. `access` precedes the usual rules of `pg_hba.conf`.
+    pub(super) async fn start_local(tls: Option<&Authority>, access: &str) -> Self {
+        let machine = local_process(&POSTGRES);
+        let [directory, rules, ca] = ["", "rules.conf", "ca.crt"].map(|it| machine.path(it));
+        machine.write("rules.conf", format!("{access}\nlocal all all trust\n{ACCESS}").as_bytes());
+        let mut settings =
+            vec![format!("unix_socket_directories = '{directory}'\nhba_file = '{rules}'")];
+
+        if let Some(authority) = tls {
+            let identity = authority.issue("postgres");
+            machine.write("server.crt", identity.cert.as_bytes());
+            machine.write("server.key", identity.key.as_bytes());
+            machine.write("ca.crt", authority.pem.as_bytes());
+            settings.push(format!("ssl = on\nssl_ca_file = '{ca}'"));
+        }
+
+        // The template may come from another version, in a container.
+        let server = Self::on(machine, &settings.join("\n")).await;
+        server.initialize().await;
+        server
+    }
+
     /// Starts a primary with `settings`, and a standby that streams from it.
     pub(super) async fn start_with_standby(settings: &str) -> [Arc<Self>; 2] {
         let subnet = Subnet::private(&POSTGRES, Traffic::All).await;
@@ -86,12 +109,25 @@ impl PostgresServer {
     }
 
     async fn new(subnet: &Subnet, settings: &str) -> Self {
+        Self::on(subnet.add_machine(&POSTGRES).await, settings).await
+    }
+
+    async fn on(machine: Box<dyn Machine>, settings: &str) -> Self {
         let targets = Targets::default();
         Self {
-            machine: subnet.add_machine(&POSTGRES).await,
+            machine,
             front: Proxy::before(&targets.client).await,
             targets,
             settings: settings.to_owned(),
+        }
+    }
+
+    /// Starts a server without data, and creates the roles and the database.
+    async fn initialize(&self) {
+        self.start_again().await;
+        let admin = self.connect("postgres").await.expect("the server is ready");
+        for statements in [ROLES, "CREATE DATABASE shop OWNER shop"] {
+            admin.batch_execute(statements).await.expect("the setup failed");
         }
     }
 
@@ -115,7 +151,11 @@ impl PostgresServer {
         Route::to([&self.targets.client]).await
     }
 
-    fn port(&self) -> String {
+    pub(super) fn directory(&self) -> String {
+        self.machine.path("")
+    }
+
+    pub(super) fn port(&self) -> String {
         self.machine.binds().client.rsplit(':').next().expect("a port").to_owned()
     }
 
@@ -149,9 +189,10 @@ impl PostgresServer {
         self.front.break_connections();
     }
 
-    /// Restarts the server with an empty database.
+    /// Restarts the server with empty tables. Running members would not create them again.
     pub(super) async fn wipe(&self) {
         self.restart_from(template().await).await;
+        self.sql(&format!("SET ROLE shop; {}", Schema::default().sql_for(&[]))).await;
     }
 
     /// Takes a physical backup, which replaces any earlier one.
@@ -180,7 +221,7 @@ impl PostgresServer {
     /// Replaces Pogo's schema with a logical backup, while the server runs.
     pub(crate) async fn load_dump(&self, dump: &[u8]) {
         self.machine.write("load.sql", dump);
-        self.run("psql -X -1 -v ON_ERROR_STOP=1 -c 'DROP SCHEMA pogo CASCADE' -f load.sql shop")
+        self.run("psql -X -1 -v ON_ERROR_STOP=1 -c 'DROP SCHEMA IF EXISTS pogo CASCADE' -f load.sql shop")
             .await;
     }
 
@@ -199,7 +240,7 @@ impl PostgresServer {
         result.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    async fn connect(&self, database: &str) -> Result<Client, tokio_postgres::Error> {
+    pub(super) async fn connect(&self, database: &str) -> Result<Client, tokio_postgres::Error> {
         let address = self.targets.operators.address().expect("the server should be running");
         let url = format!("postgres://postgres@{address}/{database}");
         let (client, connection) = Box::pin(tokio_postgres::connect(&url, NoTls)).await?;
@@ -252,11 +293,7 @@ async fn template() -> &'static [u8] {
     static TEMPLATE: OnceCell<Vec<u8>> = OnceCell::const_new();
     let create = || async {
         let server = PostgresServer::new(&Subnet::default(), "").await;
-        server.start_again().await;
-        let admin = server.connect("postgres").await.expect("the server is ready");
-        for statements in [ROLES, "CREATE DATABASE shop OWNER shop"] {
-            admin.batch_execute(statements).await.expect("the setup failed");
-        }
+        server.initialize().await;
         server.back_up().await
     };
     Box::pin(TEMPLATE.get_or_init(create)).await

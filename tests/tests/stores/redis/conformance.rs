@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 
 use super::{PASSWORD, RedisServer, Settings, USER, config};
 use crate::{
-    conformance_harness::{Kind, SLACK, Server, Store, means},
+    conformance_harness::{Kind, SLACK, Server, Store, calls, means},
     etcd::Authority,
     members::WITHIN,
     proxy::Route,
@@ -58,7 +58,7 @@ impl Server for RedisServer {
 
     async fn start_for(kind: Kind, authority: &Authority) -> Arc<Self> {
         let settings = match kind {
-            Kind::Shared | Kind::Own => Settings::default(),
+            Kind::Shared | Kind::Own | Kind::Small => Settings::default(),
             Kind::WithLogin => {
                 // The default user stays enabled for administration.
                 let lines = vec![format!("user {USER} on \">{PASSWORD}\" ~{{pogo:* +@all")];
@@ -87,9 +87,9 @@ impl Server for RedisServer {
         cluster: &ClusterName,
         endpoints: &[String],
     ) -> RedisMembership {
-        let config = config(endpoints);
+        let config = config(endpoints).calls(calls());
         let backend = RedisMembership::new(match kind {
-            Kind::Shared | Kind::Own => config,
+            Kind::Shared | Kind::Own | Kind::Small => config,
             Kind::WithLogin => config.credentials(USER, PASSWORD),
             Kind::Encrypted => {
                 let me = authority.issue("member");
@@ -148,6 +148,11 @@ impl Server for RedisServer {
         })));
     }
 
+    async fn set_full(&self, is_full: bool) -> Result<(), HarnessError> {
+        self.admin(&["config", "set", "maxmemory", if is_full { "1" } else { "0" }]).await;
+        Ok(())
+    }
+
     async fn intruder(&self) -> Arc<dyn Membership> {
         let config = config(&[self.endpoint()]).credentials(USER, "wrong");
         Arc::new(RedisMembership::new(config))
@@ -163,4 +168,12 @@ impl Server for RedisServer {
     }
 }
 
-conformance_tests! { Redis, skips: [backend_without_claims_says_so] }
+conformance_tests! {
+    Redis,
+    skips: [
+        backend_without_claims_says_so,
+        only_a_majority_serves_quorum_requests,
+        quorum_of_one_reads_the_local_replica,
+        contacts_advance_only_while_peers_respond,
+    ],
+}

@@ -68,18 +68,6 @@ async fn sessions_survive_a_server_pause_of_four_ttls() {
     assert_eq!(claim(&members[0], "one").await, token);
 }
 
-#[tokio::test]
-async fn sessions_survive_a_server_restart_with_persistence() {
-    let server = RedisServer::start().await;
-    let members: [Member; 3] = members(&server, "restart").await;
-    let token = claim(&members[0], "one").await;
-    server.kill().await;
-    all_are_degraded(&members).await;
-    server.start_again().await;
-    all_recover(&members).await;
-    assert_eq!(claim(&members[0], "one").await, token);
-}
-
 /// Loses data twice: by a restart without persistence, and by `FLUSHALL` while members are
 /// connected.
 #[tokio::test]

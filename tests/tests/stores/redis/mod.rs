@@ -6,6 +6,7 @@ mod access;
 mod conformance;
 mod cost;
 mod faults;
+pub(crate) mod fixture;
 mod lockout;
 mod memory;
 mod planned_changes;
@@ -243,30 +244,6 @@ impl RedisServer {
     fn bus_port(&self) -> String {
         let address: SocketAddr = self.machine.binds().peer.parse().expect("valid address");
         address.port().to_string()
-    }
-
-    /// Makes the running server use another certificate, and trust only clients of `authority`.
-    pub(crate) async fn rotate_certificates(&self, identity: &Identity, authority: &str) {
-        let files = [
-            ("next.crt", identity.cert.as_str()),
-            ("next.key", &identity.key),
-            ("next-ca.crt", authority),
-        ];
-        let [cert, key, ca] = files.map(|(file, pem)| {
-            self.machine.write(file, pem.as_bytes());
-            self.machine.path(file)
-        });
-        self.admin(&[
-            "config",
-            "set",
-            "tls-cert-file",
-            &cert,
-            "tls-key-file",
-            &key,
-            "tls-ca-cert-file",
-            &ca,
-        ])
-        .await;
     }
 
     /// Returns the host and port that other servers and redirected clients use.

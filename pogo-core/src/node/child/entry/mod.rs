@@ -218,6 +218,7 @@ impl Child {
             && self.detail().is_empty()
             && !self.is_reported()
             && !self.has_alarm_or_completion()
+            && self.unannounced_loss().is_none()
     }
 
     /// Returns whether the child should run but no member has an instance.

@@ -229,6 +229,7 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
         set_phase(view, Phase::Backoff { until }, "failed");
     }
     reject_after_failure(view, reason);
+    view.push(Effect::Failed(reason.clone()));
 }
 
 /// Returns whether a child that cannot start may become idle, so that only the next call retries it.

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// A move has succeeded once a run on the new member has been ready for this long.
-const PROBATION: Duration = Duration::from_secs(10);
+pub(in crate::node) const PROBATION: Duration = Duration::from_secs(10);
 /// A move is undone after this many failed attempts during probation.
 const PROBATION_ATTEMPTS: u32 = 3;
 
@@ -34,8 +34,12 @@ pub(in crate::node) enum Check {
 pub(in crate::node) enum Evidence {
     /// A check failed. It can be repeated without disturbing the child.
     Check,
-    /// A run failed. Only another move could show whether the cause is gone.
+    /// A run failed. Only another move could show whether the cause is gone, so it is retried with growing delays.
     Run,
+    /// A run could not decode its state or arguments. A retry would be futile.
+    Incompatible,
+    /// A run failed after it had consumed handed-over state. A retry could destroy state again.
+    LostState,
 }
 
 impl Child {
@@ -56,7 +60,6 @@ impl Child {
 
 impl Local {
     /// Returns whether the child has moved here in good health, and does not run well yet.
-    #[cfg(feature = "runtime")]
     pub(in crate::node) fn is_unproven(&self) -> bool {
         self.is_on_probation && !(self.is_running() && self.failures.is_clear())
     }
@@ -64,6 +67,7 @@ impl Local {
     pub(super) fn end_probation_if_stable(&mut self, now: Timestamp) {
         if matches!(self.phase, Phase::Running { since, .. } if now.since(since) >= PROBATION) {
             self.is_on_probation = false;
+            self.state.on_stable_run();
         }
     }
 }
@@ -100,7 +104,9 @@ pub(in crate::node) fn reconsider_rejection(view: &mut ChildView<'_>, rejection:
     }
     match rejection {
         Some(Evidence::Check) => begin_check(view),
-        Some(Evidence::Run) => withdraw_rejection(view),
+        Some(Evidence::Run | Evidence::Incompatible | Evidence::LostState) => {
+            withdraw_rejection(view);
+        }
         None => {}
     }
 }
@@ -125,16 +131,37 @@ pub(super) fn reject_after_failure(view: &mut ChildView<'_>, reason: &ExitReason
 fn evidence(config: &Config, local: &Local, reason: &ExitReason) -> Option<Evidence> {
     let is_specific = match reason {
         ExitReason::Unstartable(_) if config.check_moves => return Some(Evidence::Check),
-        ExitReason::Unstartable(_) => true,
+        ExitReason::Unstartable(_) => return Some(Evidence::Incompatible),
+        ExitReason::Failed(_) | ExitReason::Panicked(_) if local.state.is_undecodable() => {
+            return Some(Evidence::Incompatible);
+        }
         ExitReason::StartTimeout => local.is_on_probation,
         ExitReason::Failed(_) | ExitReason::Panicked(_) => {
             let keeps_failing =
                 local.attempt >= PROBATION_ATTEMPTS || local.failures.is_excessive(&config.restart);
-            local.state.is_undecodable() || (local.is_on_probation && keeps_failing)
+            local.is_on_probation && keeps_failing
         }
         ExitReason::Normal | ExitReason::Aborted => false,
     };
-    is_specific.then_some(Evidence::Run)
+    is_specific.then(|| evidence_of_run(local))
+}
+
+fn evidence_of_run(local: &Local) -> Evidence {
+    if local.state.has_consumed_handover() { Evidence::LostState } else { Evidence::Run }
+}
+
+/// Rejects a child whose run has just failed, if another member can take over.
+pub(in crate::node) fn reject_failing(view: &mut ChildView<'_>, reason: &ExitReason) {
+    let may_reject = has_alternative_owner(view) && !view.child.is_rejected_by(view.member.boot);
+    let Some(local) = view.child.local_mut().filter(|_| may_reject) else { return };
+
+    // Any other child keeps its counters. It would otherwise look healthy, visit every member and escape quarantine.
+    if local.is_on_probation {
+        local.failures.attribute_to_member();
+    }
+
+    let evidence = evidence_of_run(local);
+    view.push(Effect::Reject(reason.to_string(), evidence));
 }
 
 /// Returns whether this member owns the child, and another would take it after a rejection.

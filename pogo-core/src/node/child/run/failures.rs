@@ -125,8 +125,13 @@ impl Failures {
         self.0.as_ref().map_or(0, |it| it.restarts)
     }
 
+    /// Returns when the current series of failures began, or when this member inherited it.
+    pub(in crate::node) fn since(&self) -> Option<Timestamp> {
+        self.0.as_ref()?.since
+    }
+
     /// Returns the reason for the latest failure.
-    pub(super) fn last(&self) -> String {
+    pub(in crate::node) fn last(&self) -> String {
         self.0.as_ref().map(|it| it.last.clone()).unwrap_or_default()
     }
 

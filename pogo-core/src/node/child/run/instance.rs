@@ -49,9 +49,9 @@ pub(in crate::node) struct Local {
 pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
     /// The application-defined status.
-    pub(super) finding: Option<AppStatus>,
+    pub(in crate::node) finding: Option<AppStatus>,
     /// The reason why the latest run reported itself unhealthy.
-    pub(super) unhealthy: Option<String>,
+    pub(in crate::node) unhealthy: Option<String>,
     /// The error with which a completed child ended, if any.
     pub(in crate::node) failure: Option<String>,
     /// The backend error that keeps a starting child from getting its claim.
@@ -200,6 +200,14 @@ impl Local {
         matches!(self.phase, Phase::Running { .. })
     }
 
+    /// Returns whether the child has recently failed on this member, or waits here after a failure.
+    pub(in crate::node) fn has_failed_here(&self) -> bool {
+        let is_preparing = matches!(self.phase, Phase::Preparing(_));
+        let is_retry = self.attempt > 1 || (self.attempt == 1 && is_preparing);
+
+        self.phase.retries_at().is_some() || (is_retry && !self.failures.is_clear())
+    }
+
     /// Returns why the run is stopping, if it is.
     pub(in crate::node) const fn stop_cause(&self) -> Option<StopCause> {
         if let Phase::Stopping { cause, .. } = self.phase { Some(cause) } else { None }
@@ -278,7 +286,10 @@ impl Local {
             failure.clone()
         };
         let stop = self.hold.pending_stop();
+        let are_failures_inherited =
+            self.failures.published_count() > 0 && self.is_instance() && !self.has_failed_here();
         let has_more = finding.is_some()
+            || are_failures_inherited
             || failure.is_some()
             || stop != PendingStop::default()
             || offer.is_some()
@@ -291,7 +302,14 @@ impl Local {
             token,
             endpoint: endpoint.clone(),
             more: has_more.then(|| {
-                Box::new(More { finding: finding.clone(), failure, stop, offer, unhealthy })
+                Box::new(More {
+                    finding: finding.clone(),
+                    failure,
+                    stop,
+                    offer,
+                    unhealthy,
+                    are_failures_inherited,
+                })
             }),
         }
     }

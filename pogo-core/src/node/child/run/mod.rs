@@ -35,7 +35,8 @@ pub(in crate::node) use self::{
     crashes::{clear_suspicion, retract_crash},
     exits::{Unplaced, complete, conclude, on_completion_stored, on_exited, retry},
     failed_moves::{
-        Check, Evidence, begin_check, on_checked, reconsider_rejection, withdraw_rejection,
+        Check, Evidence, PROBATION, begin_check, on_checked, reconsider_rejection, reject_failing,
+        withdraw_rejection,
     },
     handover::{forward, pass_on, restart_in_place, set_offer},
     instance::{FailureHistory, Local},

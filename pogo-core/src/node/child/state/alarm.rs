@@ -37,7 +37,7 @@ pub enum AlarmChange {
 }
 
 impl AlarmChange {
-    fn due_time(self, now: WallTime) -> Option<WallTime> {
+    pub(crate) fn due_time(self, now: WallTime) -> Option<WallTime> {
         match self {
             Self::At(at) => Some(at),
             Self::After(delay) => {

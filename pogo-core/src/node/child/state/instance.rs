@@ -102,6 +102,18 @@ impl InstanceState {
         self.has_consumed && !self.has_checkpoint()
     }
 
+    /// Returns whether a short run has consumed handed-over state, without storing a checkpoint instead.
+    pub(in crate::node::child) fn has_consumed_handover(&self) -> bool {
+        self.loading().has_consumed_handover && self.is_volatile()
+    }
+
+    /// Records that a run has lasted, so that its failure is not a result of the move.
+    pub(in crate::node::child) fn on_stable_run(&mut self) {
+        if let Some(machines) = &mut self.machines {
+            machines.loading.has_consumed_handover = false;
+        }
+    }
+
     /// Returns whether giving up the instance needs a write of its state.
     pub(in crate::node) fn needs_storing(&self, has_run: bool) -> bool {
         self.is_retained() || (has_run && (self.is_stateful || self.has_checkpoint()))

@@ -92,6 +92,11 @@ pub(in crate::node::child) fn mark_idle(
     update_spec(view, |known, me, time| register::idle(known, state, is_undecodable, me, time));
 }
 
+/// Announces the checkpoint `lost`, so that every later start waits for it (R9).
+pub(in crate::node) fn announce_loss(view: &mut ChildView<'_>, lost: StateSequence) {
+    update_spec(view, |known, me, time| register::announcing(known, lost, me, time));
+}
+
 /// Removes the idle mark.
 pub(super) fn wake(view: &mut ChildView<'_>) {
     update_spec(view, register::woken);

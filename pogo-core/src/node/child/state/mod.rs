@@ -79,7 +79,7 @@ pub(in crate::node) use self::{
         alarm_copy::AlarmCopy,
         alarm_writes::{replace_alarm_copy, sweep_alarm_copy},
     },
-    marks::{end_hold, store_crashes},
+    marks::{announce_loss, end_hold, store_crashes},
     merge::{Received, end_life, on_absent, on_repair_refused},
     reconcile::reconcile,
     undo::allow_store_attempt,

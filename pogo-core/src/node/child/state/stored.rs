@@ -194,6 +194,15 @@ impl Child {
             .then(|| STATE_IS_UNDECODABLE.to_owned())
     }
 
+    /// Returns the sequence number of a lost checkpoint that neither the state record nor the spec record shows.
+    pub(in crate::node) fn unannounced_loss(&self) -> Option<StateSequence> {
+        let replica = self.stored().replica()?;
+        let lost = replica.rolled_back_from(self.life(), &self.live_spec()?.0.kind)?;
+
+        // A temporary child would run again under a new version (R5).
+        (Some(lost) > self.activation().state && !self.is_temporary()).then_some(lost)
+    }
+
     /// Returns what the next attempt of `local` would inherit from the backend.
     pub(in crate::node) fn inheritance(&self, local: &Local) -> Inheritance {
         let replica = self.stored().replica();

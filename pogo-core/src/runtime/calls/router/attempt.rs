@@ -8,7 +8,7 @@ use crate::{
         calls::{directory::Target, error::CallError, request::CallRequest},
         child::reason::shorten,
         error::Stopped,
-        messages::response::{Outcome, Replied, Unread},
+        messages::response::{Delay, Outcome, Replied, Unread},
     },
 };
 
@@ -18,6 +18,8 @@ pub(super) enum AttemptError {
     Retry,
     /// The child must be woken first.
     Idle,
+    /// Like `Retry`, with the reason that a timeout reports.
+    Delayed(Delay),
     Fatal(CallError),
 }
 
@@ -75,6 +77,7 @@ pub(super) fn rejection(id: &ChildId, kind: Option<&'static str>, why: Unread) -
     let id = id.clone();
     AttemptError::Fatal(match why {
         Unread::NotHere | Unread::Expired => return AttemptError::Retry,
+        Unread::Delayed(delay) => return AttemptError::Delayed(delay),
         Unread::OtherKind => CallError::OtherKind { id, kind: kind.unwrap_or_default() },
         Unread::Busy => CallError::Busy { id },
         Unread::Illegible(reason) => CallError::Illegible { id, reason },

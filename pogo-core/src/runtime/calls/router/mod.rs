@@ -4,11 +4,13 @@
 //! This file has the retry loop. [`local`] and [`remote`] make one attempt each.
 
 mod attempt;
+pub(in crate::runtime) mod dial_failures;
 mod local;
 mod pool;
 mod processes;
 pub(in crate::runtime) mod progress;
 mod remote;
+mod sharded;
 mod wake;
 
 use std::{
@@ -23,7 +25,10 @@ use std::{
 
 use tokio::{runtime::Handle, time::Instant};
 
-use self::{attempt::AttemptError, pool::Pool, processes::Processes, progress::Progress};
+use self::{
+    attempt::AttemptError, dial_failures::DialFailures, pool::Pool, processes::Processes,
+    progress::Progress,
+};
 use super::{
     counter::CallCounter,
     directory::{Absence, ChildStatus, Directory, Target},
@@ -33,7 +38,7 @@ use super::{
     timer::CallTimer,
 };
 use crate::{
-    id::{ChildId, Kind},
+    id::{ChildId, Kind, MemberName},
     membership::{DownReason, Health, MemberStatus},
     node::{ChildInfo, Event, Status},
     runtime::{error::Stopped, messages::response::Replied, metrics::CallMetrics},
@@ -90,6 +95,7 @@ impl Router {
         let (member, has_failed) = if let Event::MemberGone { member, reason } = event {
             let has_failed = *reason != DownReason::Left;
             self.processes().remove(member, has_failed);
+            self.pool.failures.clear(&member.name);
             (member, has_failed)
         } else if let Event::Member(member) = event {
             if member.is_me && member.status == MemberStatus::Draining {
@@ -114,6 +120,20 @@ impl Router {
 
     pub(in crate::runtime) fn processes(&self) -> MutexGuard<'_, Processes> {
         lock(&self.processes)
+    }
+
+    pub(in crate::runtime) fn dial_failures(&self) -> &DialFailures {
+        &self.pool.failures
+    }
+
+    /// Tries again to connect to `member`. The result appears in [`dial_failures`](Self::dial_failures).
+    pub(in crate::runtime) fn redial(&self, member: &MemberName) {
+        self.pool.redial(member, &*self.directory);
+    }
+
+    /// Returns whether this member cannot use its backend.
+    pub(in crate::runtime) fn is_degraded(&self) -> bool {
+        lock(&self.degradation).is_some()
     }
 
     /// Delivers a request to a child, and waits for the reply if the request expects one.
@@ -143,7 +163,7 @@ impl Router {
         let ended = {
             let timed_out = pin!(self.timer.sleep(within));
             let deadline = began + within.min(MAX_TIMEOUT);
-            let tries = pin!(self.try_until(target, call, deadline, &progress));
+            let tries = pin!(self.deliver(target, call, deadline, &progress));
             tokio::select! {
                 biased;
                 ended = tries => Some(ended),
@@ -159,6 +179,7 @@ impl Router {
 
     fn known_kind(&self, id: &ChildId) -> Option<Kind> {
         let local = self.local_runs.run(id).map(|run| run.start.spec.kind.clone());
+        let local = local.or_else(|| Some(self.local_runs.homes.shard_of(id)?.kind.clone()));
         local.or_else(|| Some(lock(&self.statuses).get(id)?.borrow().as_ref()?.kind.clone()))
     }
 
@@ -187,7 +208,7 @@ impl Router {
             }
             let tried = match self.local_runs.run(id) {
                 Some(run) => self.call_local(&run, call, deadline, progress).await,
-                None => self.call_remote(&target, call, deadline, progress).await,
+                None => self.call_remote(&target, id, call, deadline, progress).await,
             };
             match tried {
                 Ok(replied) => return Ok(replied),
@@ -213,7 +234,7 @@ impl Router {
                 Err(AttemptError::Retry) if self.is_in_vain(id, status.as_ref()).await? => {
                     return Err(Stopped.into());
                 }
-                Err(AttemptError::Retry | AttemptError::Idle) => {}
+                Err(AttemptError::Retry | AttemptError::Idle | AttemptError::Delayed(_)) => {}
             }
             match &mut status {
                 None => status = Some(self.status(id).await?),

@@ -8,7 +8,7 @@ use std::{
 
 use tokio::{runtime::Handle, time::Instant};
 
-use super::lock;
+use super::{dial_failures::DialFailures, lock};
 use crate::{
     id::MemberName,
     membership::MembershipError,
@@ -26,6 +26,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) struct Pool {
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
+    pub(super) failures: Arc<DialFailures>,
     /// The runtime that performs connection I/O.
     runtime: Handle,
 }
@@ -62,7 +63,7 @@ pub(super) enum ConnectError {
 
 impl Pool {
     pub(super) fn new(runtime: Handle) -> Self {
-        Self { connections: Mutex::default(), runtime }
+        Self { connections: Mutex::default(), failures: Arc::default(), runtime }
     }
 
     /// Returns the entry for `member`, creating it if necessary.
@@ -92,6 +93,11 @@ impl Pool {
                 Err(_closed) => Err(ConnectError::UnknownMember),
             },
         }
+    }
+
+    /// Starts connecting to `member` without a call, unless that is unnecessary or too early.
+    pub(super) fn redial(&self, member: &MemberName, directory: &dyn Directory) {
+        drop(self.open(&self.slot(member), member, directory));
     }
 
     /// Returns the result of the last connection attempt, or a receiver for the attempt in
@@ -127,12 +133,22 @@ impl Pool {
         let slot = Arc::clone(slot);
         let runtime = self.runtime.clone();
         let connect = directory.connect(member);
+        let member = member.clone();
+        let failures = Arc::clone(&self.failures);
+        failures.begin(&member);
+
         self.runtime.spawn(async move {
             let opened = match connect.await {
                 Err(Stopped) => Err(ConnectError::Stopped),
                 Ok(None) => Err(ConnectError::UnknownMember),
                 Ok(Some(connect)) => connect.await.map_err(ConnectError::Error),
             };
+            if let Err(ConnectError::Error(error)) = &opened {
+                failures.fail(&member, error.to_string());
+            } else {
+                failures.clear(&member);
+            }
+
             let opened = opened.map(|stream| Arc::new(Outbound::new(stream, &runtime)));
             *lock(&slot.state) = match &opened {
                 Ok(connection) => State::Open(Arc::clone(connection)),

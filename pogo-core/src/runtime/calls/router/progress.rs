@@ -12,7 +12,10 @@ use super::lock;
 use crate::{
     id::ChildId,
     node::{ChildInfo, Status},
-    runtime::calls::{directory::UNCONFIRMED, error::CallError},
+    runtime::{
+        calls::{directory::UNCONFIRMED, error::CallError},
+        messages::response::Delay,
+    },
 };
 
 /// The progress of a call, used to choose its error if it times out.
@@ -41,6 +44,17 @@ impl Progress {
 
     pub(super) fn set_wait_reason(&self, reason: String) {
         *lock(&self.wait_reason) = Some(reason);
+    }
+
+    /// Remembers why the sharded entity `id` has not started.
+    pub(super) fn note_delay(&self, id: &ChildId, delay: Delay) {
+        match delay {
+            Delay::Waiting(reason) => self.set_wait_reason(reason),
+            Delay::Failing(reason) => {
+                let error = CallError::Failing { id: id.clone(), reason, is_quarantined: false };
+                *lock(&self.failure) = Some(error);
+            }
+        }
     }
 
     pub(super) fn note_wake(&self) {

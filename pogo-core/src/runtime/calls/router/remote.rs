@@ -1,13 +1,12 @@
 //! Delivers a request to a child that runs on another member.
 
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 
 use super::{
     Router,
     attempt::{AttemptError, decode_response, rejection},
-    lock,
     pool::{ConnectError, Slot},
     progress::Progress,
 };
@@ -29,19 +28,24 @@ use crate::{
     spec::limits,
 };
 
+/// If a call times out after waiting this long for a first connection, its error names the member.
+const SLOW_CONNECT: Duration = Duration::from_millis(500);
+
 impl Router {
-    /// Makes one attempt to call the child on the member that runs it according to the local view.
+    /// Makes one attempt to call the target on the member that runs the child `placed`: the target itself, or its shard.
     pub(super) async fn call_remote<E: CallRequest>(
         &self,
         target: &Target<'_>,
+        placed: &ChildId,
         call: &E,
         deadline: Instant,
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, AttemptError> {
         let id = target.id;
-        let status = self.status(id).await?;
-        let is_degraded = lock(&self.degradation).is_some();
-        let member = holder(id, call.kind(), status.borrow().as_ref(), is_degraded)?;
+        let status = self.status(placed).await?;
+        let kind = call.kind().filter(|_| placed == id);
+        let is_degraded = self.is_degraded();
+        let member = holder(id, kind, status.borrow().as_ref(), is_degraded)?;
         let slot = self.pool.slot(&member);
         let failure = slot.watch_failure();
         let connection = tokio::select! {
@@ -50,12 +54,7 @@ impl Router {
             // Connecting to a member that has left can take longer than the caller waits.
             () = runs_elsewhere(status.clone(), &member) => return Err(AttemptError::Retry),
         };
-        let request = call.to_json().map_err(|error| invalid_request(id, &error))?;
-        if request.len() > limits::CALL_BYTES {
-            let len = request.len();
-            let max = limits::CALL_BYTES;
-            return Err(AttemptError::Fatal(CallError::TooLarge { len, max }));
-        }
+        let request = encode(id, call)?;
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let header = |number| RequestHeader::Call {
             number,
@@ -111,12 +110,21 @@ impl Router {
         member: &MemberName,
         progress: &Progress,
     ) -> Result<Option<Arc<Outbound>>, AttemptError> {
-        let error = match self.pool.connect(slot, member, &*self.directory).await {
+        let opened = tokio::select! {
+            biased;
+            opened = self.pool.connect(slot, member, &*self.directory) => opened,
+            never = self.explain_wait(id, member, progress) => match never {},
+        };
+        progress.set_last_error(None);
+
+        let error = match opened {
             Ok(connection) => return Ok(connection.established().await.then_some(connection)),
             Err(ConnectError::UnknownMember) => return Ok(None),
             Err(ConnectError::Stopped) => return Err(Stopped.into()),
             Err(ConnectError::Error(error)) => error,
         };
+        self.pool.failures.note_call(member);
+
         let id = id.clone();
         let member = member.clone();
         let reason = error.to_string();
@@ -129,6 +137,29 @@ impl Router {
         }
         progress.set_last_error(Some(unreachable));
         Ok(None)
+    }
+
+    /// Sets the error for a call that times out during an attempt to connect, as it does if a firewall drops packets.
+    async fn explain_wait(
+        &self,
+        id: &ChildId,
+        member: &MemberName,
+        progress: &Progress,
+    ) -> Infallible {
+        let previous = self.pool.failures.note_call(member);
+        if previous.is_none() {
+            // Boxed, to keep the future of a call small.
+            Box::pin(self.timer.sleep(SLOW_CONNECT)).await;
+        }
+
+        let reason =
+            previous.unwrap_or_else(|| "the connection attempt has no response yet".to_owned());
+        progress.set_last_error(Some(CallError::NoWay {
+            id: id.clone(),
+            member: member.clone(),
+            reason,
+        }));
+        std::future::pending().await
     }
 }
 
@@ -173,6 +204,13 @@ async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
         // The supervisor has stopped, so the status will not change again.
         std::future::pending::<()>().await;
     }
+}
+
+fn encode(id: &ChildId, call: &impl CallRequest) -> Result<Vec<u8>, AttemptError> {
+    let request = call.to_json().map_err(|error| invalid_request(id, &error))?;
+    let len = request.len();
+    let max = limits::CALL_BYTES;
+    if len > max { Err(AttemptError::Fatal(CallError::TooLarge { len, max })) } else { Ok(request) }
 }
 
 fn invalid_request(id: &ChildId, error: &serde_json::Error) -> AttemptError {

@@ -16,6 +16,11 @@ impl Mailbox {
         self.lock().losses.are_sustained()
     }
 
+    /// Returns whether the run has ever looked for a request.
+    pub(in crate::runtime) fn has_reader(&self) -> bool {
+        self.lock().responsiveness.has_begun()
+    }
+
     pub(in crate::runtime) fn has_served(&self) -> bool {
         self.lock().responsiveness.has_served
     }

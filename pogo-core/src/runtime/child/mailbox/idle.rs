@@ -13,6 +13,7 @@ use tokio::{
 };
 
 use crate::{
+    host::is_hosted,
     runtime::{
         child::{context::ChildContext, run::Run},
         messages::notice::Notice,
@@ -93,7 +94,7 @@ impl IdleTimer {
             let mut left = self.time_left(received);
             if left.is_zero() {
                 // The query is boxed, because every waiting run would pay for its size.
-                if Box::pin(may_go_idle(run)).await
+                if (is_hosted(run.start.run) || Box::pin(may_go_idle(run)).await)
                     && !holds_guard(run)
                     && run.mailbox.close_if_unused(received)
                 {
@@ -120,6 +121,16 @@ impl IdleTimer {
 
     fn lock(&self) -> MutexGuard<'_, Activity> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Run {
+    /// Closes the mailbox before the idle timeout, unless the run is in use. Returns whether it did.
+    pub(in crate::runtime) fn close_for_eviction(&self, awaits_request: bool) -> bool {
+        let received = self.mailbox.received();
+        (received > 0 || !awaits_request)
+            && !holds_guard(self)
+            && self.mailbox.close_if_unused(received)
     }
 }
 

@@ -4,29 +4,21 @@ use std::{collections::BTreeMap, time::Duration};
 
 use rustc_hash::FxHashMap;
 
-use super::watchdog;
+use super::{missing_members::MissingMembers, watchdog};
 use crate::{
-    id::{ChildId, MemberName},
-    membership::{DownReason, Health, MemberStatus, Role},
+    id::ChildId,
+    membership::{DownReason, Health, MemberStatus},
     node::{Event, ExitReason, Inspect, Status, StopReason},
     runtime::metrics::Metrics,
     time::Timestamp,
 };
-
-/// How long a failed member counts as missing.
-const MISSING_FOR: Duration = Duration::from_secs(60 * 60);
-/// Maximum number of missing members tracked. The oldest are dropped first.
-const MAX_MISSING: usize = 256;
 
 /// Collects metrics from the node's events.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct MetricsCollector {
     /// The counters and histograms. Gauges are computed on each read.
     counted: Metrics,
-    /// The failure time of each member that has not returned.
-    missing: BTreeMap<MemberName, Timestamp>,
-    /// The live members that are not missed if they fail, because they do not vote.
-    non_voters: BTreeMap<crate::id::BootId, Role>,
+    missing: MissingMembers,
     /// The time at which each previously running child stopped running.
     down_since: FxHashMap<ChildId, Timestamp>,
     /// The time at which each superseded local instance began to overlap with another.
@@ -49,19 +41,11 @@ impl MetricsCollector {
         } else if let Event::Superseded { .. } = event {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
-            self.missing.remove(&member.id.name);
-            if member.role == Role::Voter {
-                self.non_voters.remove(&member.id.boot);
-            } else {
-                self.non_voters.insert(member.id.boot, member.role);
-            }
+            self.missing.on_member(now, member, detection(node));
         } else if let Event::MemberGone { member, reason } = event {
-            let role = self.non_voters.remove(&member.boot).unwrap_or_default();
             let has_failed = *reason == DownReason::Failed;
-            counted.members_failed += u64::from(has_failed && role != Role::Client);
-            if has_failed && role == Role::Voter {
-                self.miss(now, member.name.clone());
-            }
+            counted.members_failed += u64::from(has_failed && !self.missing.is_client(member));
+            self.missing.on_member_gone(now, member, *reason, detection(node));
         }
     }
 
@@ -92,24 +76,9 @@ impl MetricsCollector {
         }
     }
 
-    fn miss(&mut self, now: Timestamp, name: MemberName) {
-        self.missing.insert(name, now);
-        if self.missing.len() > MAX_MISSING {
-            let first = self.missing.iter().min_by_key(|(_, since)| **since);
-            if let Some(name) = first.map(|(name, _)| name.clone()) {
-                self.missing.remove(&name);
-            }
-        }
-    }
-
     /// Returns the counters together with the node's current gauges.
     pub(in crate::runtime) fn read(&self, now: Timestamp, node: Inspect<'_>) -> Metrics {
         let seen = node.members();
-        // A new incarnation may have joined before the old one was declared failed.
-        let is_here = |name: &MemberName| seen.iter().any(|member| member.id.name == *name);
-        let is_missing = |(name, since): &(&MemberName, &Timestamp)| {
-            now.since(**since) <= MISSING_FOR && !is_here(name) && !node.is_forgotten(name)
-        };
         let statuses = [MemberStatus::Joining, MemberStatus::Active, MemberStatus::Draining];
         let mut members: BTreeMap<_, _> = statuses.map(|status| (of_member(status), 0)).into();
         for member in &seen {
@@ -127,7 +96,7 @@ impl MetricsCollector {
             }
         }
         let missing_names: Vec<_> =
-            self.missing.iter().filter(is_missing).map(|(name, _)| name.clone()).collect();
+            self.missing.names(now).filter(|name| !node.is_forgotten(name)).cloned().collect();
         Metrics {
             members_missing: missing_names.len() as u64,
             missing_names,
@@ -141,6 +110,11 @@ impl MetricsCollector {
             ..self.counted.clone()
         }
     }
+}
+
+/// Returns the longest time from the crash of a member until it is declared failed.
+fn detection(node: Inspect<'_>) -> Duration {
+    node.capabilities().map_or(Duration::ZERO, |capabilities| capabilities.detection)
 }
 
 const fn of_member(status: MemberStatus) -> &'static str {

@@ -1,6 +1,7 @@
 //! Observes the node and the runs from the driver thread, to collect metrics and to log problems.
 
 pub(super) mod collector;
+mod missing_members;
 pub(super) mod problem_log;
 pub(super) mod wait_log;
 pub(super) mod watchdog;

@@ -15,6 +15,7 @@ use crate::{
         MembershipError, MembershipRequest, NameChoice, OwnedUpdate, Presence, Put, PutOutcome,
         Session, SharedRecords,
     },
+    random::Rng,
     record::{Key, Record},
     runtime::{
         driver::session::{Joiner, SessionInput, SessionManager},
@@ -209,6 +210,75 @@ async fn progress_of_failed_attempts_does_not_extend_the_join_timeout() {
     let result = tokio::time::timeout(Duration::from_secs(30), joiner.first()).await;
     let error = result.expect("the join should time out").unwrap_err();
     assert!(matches!(error, StartError::JoinTimeout { last: Some(_), .. }), "{error}");
+}
+
+/// A store whose joins fail until `recovers_at`, each after waiting for a previous lease for `wait`.
+#[derive(Debug)]
+struct Recovering {
+    recovers_at: tokio::time::Instant,
+    wait: Option<Duration>,
+    progress: JoinProgress,
+}
+
+impl Recovering {
+    const TTL: Duration = Duration::from_secs(30);
+
+    fn joiner(outage_seconds: u64, wait: Option<Duration>) -> Joiner {
+        let recovers_at = tokio::time::Instant::now() + Duration::from_secs(outage_seconds);
+        let membership = Arc::new(Self { recovers_at, wait, progress: JoinProgress::new() });
+        Joiner { membership, ..joiner(&Fake::new(vec![])) }
+    }
+}
+
+#[async_trait]
+impl Membership for Recovering {
+    fn name(&self) -> &'static str {
+        "recovering"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            lease_ttl: Some(Self::TTL),
+            ..Capabilities::least(Self::TTL, Duration::ZERO)
+        }
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.progress.is_progressing()
+    }
+
+    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+        if let Some(wait) = self.wait {
+            let expiry = tokio::time::timeout(wait, std::future::pending::<()>());
+            self.progress.wait_for_lease(join.name.wished(), expiry).await.unwrap_err();
+        }
+
+        if tokio::time::Instant::now() < self.recovers_at {
+            return Err(unavailable());
+        }
+        Shared(Fake::new(vec![])).join(join).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn join_finds_a_store_that_returns_a_second_before_the_timeout() {
+    let mut rng = Rng::new(1);
+    for _ in 0..20 {
+        Joiner { seed: rng.next_u64(), ..Recovering::joiner(14, None) }.first().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_after_the_wait_for_a_lease_is_retried() {
+    Recovering::joiner(40, Some(Recovering::TTL)).first().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_or_endless_waits_for_a_lease_time_out() {
+    for wait in [Recovering::TTL, Duration::from_secs(3_600)] {
+        let error = Recovering::joiner(1_000, Some(wait)).first().await.unwrap_err();
+        assert!(matches!(error, StartError::JoinTimeout { .. }), "{error}");
+    }
 }
 
 fn unavailable() -> MembershipError {

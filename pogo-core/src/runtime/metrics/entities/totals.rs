@@ -12,9 +12,6 @@ use crate::runtime::metrics::{
 
 /// The size above which a state is near its limit. It is the bound of a bucket, so that an alert can use it.
 pub const LARGE_STATE_BYTES: usize = 768 << 10;
-/// Why such an entity is unhealthy. It still serves requests, so no deploy waits for this to end.
-pub const LARGE_STATE_REASON: &str =
-    "its state is over 768 KiB, near the limit of 1 MiB: remove old data or split the entity";
 
 const SIZE_BOUNDS: [usize; 9] =
     [256, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 512 << 10, LARGE_STATE_BYTES, 1 << 20];

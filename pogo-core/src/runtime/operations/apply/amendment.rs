@@ -1,4 +1,4 @@
-//! Applies a list in the background if it must wait for the set's other callers (R33).
+//! Delays a list that must wait for the set's other callers (R33).
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
@@ -8,7 +8,10 @@ use crate::{
     id::SetName,
     invisible::Escaped,
     membership::Backoff,
-    node::sets::{Manifest, amendment::Verdict},
+    node::{
+        rollout::TrialStage,
+        sets::{Manifest, amendment::Verdict},
+    },
     runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
     spec::ChildSpec,
     store::lock,
@@ -16,6 +19,8 @@ use crate::{
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const LONGEST_RETRY: Duration = Duration::from_secs(30);
+/// How long a failing member leaves a new revision to the other callers.
+const LONGEST_YIELD: Duration = Duration::from_secs(60);
 
 /// The sets for which a member has a background task. Only the revision that a set had at the member's start can wait.
 #[derive(Default)]
@@ -75,4 +80,35 @@ async fn apply_when_agreed(
             }
         }
     }
+}
+
+/// Lets another caller store the revision first if this member fails its trial, because its specs may be broken too (R31).
+/// Returns whether it has waited.
+pub(super) async fn yield_if_failing(
+    member: &Supervisor<()>,
+    options: &ApplyOptions,
+) -> Result<bool, Stopped> {
+    let Some((set, revision)) = options.set.as_ref().zip(options.revision) else {
+        return Ok(false);
+    };
+    if !member.read(|node| node.trial_stage() == TrialStage::Failing).await? {
+        return Ok(false);
+    }
+
+    let mut waited = Duration::ZERO;
+    while waited < LONGEST_YIELD {
+        let name = set.clone();
+        if !member.read(move |node| node.may_other_caller_store(&name, revision)).await? {
+            break;
+        }
+        if waited.is_zero() {
+            let message = "this member cannot run its children, so it waits for another caller to apply the new revision";
+            tracing::warn!(target: LOG, set = %Escaped(set), revision, "{message}");
+        }
+
+        member.inner.ask(|reply| Command::Sleep(CHECK_INTERVAL, reply)).await?;
+        waited += CHECK_INTERVAL;
+    }
+
+    Ok(!waited.is_zero())
 }

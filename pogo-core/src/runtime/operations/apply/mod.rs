@@ -129,6 +129,9 @@ impl<B> Supervisor<B> {
     /// the call succeeds and returns [`waits_for`](ApplyReport::waits_for). The member then applies the list in the background,
     /// once every live member that applies the set has passed the same list. A rollback works in the same way.
     ///
+    /// If this member cannot run its children and has halted a rollout, a call that would replace specs first waits up to
+    /// 60 s for another caller to store the revision.
+    ///
     /// # Errors
     /// Returns [`ApplyError::Incomplete`] if a spec is refused, for example because its child is in
     /// another set. The other specs are then applied, but no child is stopped.
@@ -213,7 +216,7 @@ pub(super) enum Caller {
     Application,
     /// `apply`, which gets a conflict.
     Operator,
-    /// `Builder::declare`, which has its own agreement (R36).
+    /// `Builder::declare`, which has its own agreement (R36), or the poller of a list, which needs none.
     Declaration,
 }
 

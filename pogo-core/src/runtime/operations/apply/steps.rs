@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures_util::future::join_all;
 
-use super::{ApplyError, ApplyOptions, ApplyReport, Caller};
+use super::{ApplyError, ApplyOptions, ApplyReport, Caller, amendment::yield_if_failing};
 use crate::{
     id::{ChildId, SetName},
     node::{
@@ -40,6 +40,8 @@ struct Apply<'a> {
     list: Arc<Declaration>,
     listed: Arc<BTreeSet<ChildId>>,
     manifest: Option<Manifest>,
+    /// Whether the list takes effect because all members have come to agree on it.
+    is_agreed: bool,
     report: ApplyReport,
 }
 
@@ -57,9 +59,20 @@ pub(super) async fn run(
         list: Arc::new(list),
         listed: Arc::new(specs.iter().map(|it| &it.id).chain(&options.keep).cloned().collect()),
         manifest: options.revision.map(|revision| Manifest::new(revision, &specs, &options.keep)),
+        is_agreed: caller == Caller::Declaration,
         report: ApplyReport::default(),
     };
-    let steps = apply.plan(specs).await?;
+    let mut steps = apply.plan(specs).await?;
+
+    let replaces = steps.iter().any(|it| matches!(it.action, Ok(Action::Replace)));
+    if replaces
+        && caller == Caller::Application
+        && yield_if_failing(&apply.supervisor, options).await?
+    {
+        let specs = steps.into_iter().map(|it| Arc::unwrap_or_clone(it.spec)).collect();
+        steps = apply.plan(specs).await?;
+    }
+
     // Members act on a manifest that prunes, so it must wait for the specs if that would stop a child.
     let is_valid = steps.iter().all(|it| it.action.is_ok());
     let prunes = options.prune && is_valid && apply.removals().await?.is_empty();
@@ -67,6 +80,7 @@ pub(super) async fn run(
         return Ok(apply.report);
     }
     apply.register().await;
+    apply.watch(&steps).await;
     apply.write(steps).await;
     if apply.report.failed.is_empty() && apply.store_manifest(options.prune).await? && options.prune
     {
@@ -160,7 +174,7 @@ impl Apply<'_> {
                             self.report.waits_for = members;
                             return Ok(false);
                         }
-                        Verdict::Apply => {}
+                        Verdict::Apply => self.is_agreed = true,
                     }
                 }
                 _ if self.options.dry_run => return Ok(true),
@@ -185,6 +199,19 @@ impl Apply<'_> {
         {
             // Only a leaving member refuses this, and it refuses the specs too.
             self.request(ListRequest::Applied(set.clone(), manifest.id())).await;
+        }
+    }
+
+    /// Lets the node notice if the new arguments of an agreed list break their children (R31).
+    async fn watch(&self, steps: &[Step]) {
+        let Some(set) = self.options.set.as_ref().filter(|_| self.is_agreed) else { return };
+
+        let has_new_args =
+            |step: &&Step| step.previous.as_ref().is_some_and(|it| it.args != step.spec.args);
+        let changed: Vec<_> =
+            steps.iter().filter(has_new_args).map(|it| Arc::clone(&it.spec)).collect();
+        if !changed.is_empty() {
+            self.request(ListRequest::Watch(set.clone(), changed)).await;
         }
     }
 

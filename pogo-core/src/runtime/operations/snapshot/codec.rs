@@ -59,7 +59,7 @@ impl Encoder {
         bytes
     }
 
-    /// Returns the sets, the alarms, the origin and the checksum.
+    /// Returns the parts that follow the children, and the checksum.
     pub(super) fn finish(mut self, outline: &ClusterSnapshot) -> Vec<u8> {
         let mut tail = outline.appendix();
         self.0.update(&tail);

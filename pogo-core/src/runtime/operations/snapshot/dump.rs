@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    RETRY_INTERVAL, SnapshotError, batches,
+    RETRY_INTERVAL, SnapshotError, batches, marker,
     spool::{Slot, Spool},
 };
 use crate::{
     id::{ChildId, MemberName, SetName},
     membership::{Answer, DumpPage, MembershipError, MembershipRequest},
     node::snapshot::{
-        ClusterSnapshot, DumpPlan, SavedChild, SavedKey, Stored, is_cordon, is_entity_state,
+        ClusterSnapshot, Coverage, DumpPlan, SavedChild, SavedKey, Stored, is_cordon,
+        is_entity_state,
     },
     record::Record,
     runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
@@ -47,6 +48,7 @@ struct Pages {
     states: BTreeMap<ChildId, Slot>,
     cordons: BTreeMap<MemberName, Record>,
     sets: BTreeMap<SetName, Record>,
+    has_marker: bool,
 }
 
 /// Why an attempt has failed.
@@ -154,6 +156,9 @@ impl Pages {
                 Some(SavedKey::Set(name)) => {
                     set(&mut self.sets, name, record.filter(|it| it.value.is_some()));
                 }
+                None if key.as_str() == marker::KEY => {
+                    self.has_marker = record.is_some_and(|it| it.value.is_some());
+                }
                 None => {}
             }
         }
@@ -180,6 +185,9 @@ impl Pages {
     }
 
     fn finish(mut self, plan: DumpPlan, outline: &mut ClusterSnapshot) -> Dump {
+        if self.has_marker {
+            outline.coverage = Coverage::DuringRestore;
+        }
         outline.cordons = self.cordons.into_iter().collect();
         outline.sets = self.sets.into_iter().collect();
         let child = |(id, spec)| DumpedChild { state: self.states.remove(&id), id, spec };

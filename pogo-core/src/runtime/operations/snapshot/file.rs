@@ -7,8 +7,8 @@ use std::{
 
 use super::codec::{Decoder, Encoder, Extent, invalid};
 use crate::node::snapshot::{
-    ClusterSnapshot, SavedChild, SavedEntity, SnapshotFormatError, SnapshotSummary, is_readable,
-    is_runnable,
+    ClusterSnapshot, Coverage, SavedChild, SavedEntity, SnapshotFormatError, SnapshotSummary,
+    is_readable, is_runnable,
 };
 
 /// A verified snapshot file. Unlike a [`ClusterSnapshot`], it reads each child's state only when that is needed.
@@ -77,13 +77,22 @@ impl<R: Read + Seek> SnapshotFile<R> {
         let alarms = if decoder.is_at_end() { Vec::new() } else { decoder.list()? };
         let alarms = alarms.into_iter().collect();
         let origin = if decoder.is_at_end() { None } else { Some(decoder.item()?.0) };
+        let coverage = if decoder.is_at_end() { Coverage::Whole } else { decoder.item()?.0 };
         // Damage is reported first, because it also makes records unreadable.
         decoder.finish()?;
         if let Some(id) = unreadable {
             return Err(invalid(SnapshotFormatError::Unreadable { id }));
         }
-        let outline =
-            ClusterSnapshot { epoch, running, cordons, children: Vec::new(), sets, alarms, origin };
+        let outline = ClusterSnapshot {
+            epoch,
+            running,
+            cordons,
+            children: Vec::new(),
+            sets,
+            alarms,
+            origin,
+            coverage,
+        };
         Ok(Self { source, outline, children })
     }
 

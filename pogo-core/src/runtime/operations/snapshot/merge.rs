@@ -12,6 +12,7 @@ use std::{
 use super::{
     SnapshotError, batches, blocking,
     file::IndexedChild,
+    recreated::Recreated,
     restore::{RestoreOptions, RestoreReport},
     revival::without_outdated_schedule,
     target::Target,
@@ -69,27 +70,28 @@ pub(super) struct FirstPass {
 }
 
 /// A child with its state.
-struct Loaded<'a> {
-    indexed: &'a IndexedChild,
-    saved: SavedChild,
+pub(super) struct Loaded<'a> {
+    pub(super) indexed: &'a IndexedChild,
+    pub(super) saved: SavedChild,
 }
 
 /// The writes for one child, and the records that they replace.
-struct Planned<'a> {
-    child: Loaded<'a>,
-    stored: Stored,
-    plan: RestorePlan,
+pub(super) struct Planned<'a> {
+    pub(super) child: Loaded<'a>,
+    pub(super) stored: Stored,
+    pub(super) plan: RestorePlan,
 }
 
 /// A restore whose checks have passed.
 pub(super) struct Merge<'a> {
-    pub(super) target: Target,
+    pub(super) target: &'a Target,
     pub(super) outline: &'a ClusterSnapshot,
     pub(super) children: &'a [IndexedChild],
     pub(super) source: Source<'a>,
     pub(super) options: RestoreOptions,
     pub(super) report: RestoreReport,
     pub(super) first_pass: FirstPass,
+    pub(super) recreated: Recreated,
 }
 
 impl<'a> Merge<'a> {
@@ -102,7 +104,9 @@ impl<'a> Merge<'a> {
                 self.prepare(&batch).await?;
                 progress(&self.report);
             }
+            self.recreated.pause_receivers(self.target).await?;
         }
+
         for phase in [Phase::Inactive, Phase::Passive, Phase::Held, Phase::Active] {
             let batches = self.batches_of(|it| self.phase(it) == phase);
             for batch in &batches {
@@ -118,8 +122,11 @@ impl<'a> Merge<'a> {
                 }
             }
         }
-        let RestoreReport { skipped, would_restore, recreated, paused, .. } = &mut self.report;
-        for ids in [skipped, would_restore, recreated, paused] {
+
+        self.report.recreated.sort_unstable();
+        self.recreated.add_to(&mut self.report, self.options.dry_run);
+        let RestoreReport { skipped, would_restore, paused, .. } = &mut self.report;
+        for ids in [skipped, would_restore, paused] {
             ids.sort_unstable();
         }
         Ok(self.report)
@@ -168,11 +175,11 @@ impl<'a> Merge<'a> {
         Ok(both.map(|(indexed, saved)| Loaded { indexed, saved }).collect())
     }
 
-    async fn plan(&self, children: Vec<Loaded<'a>>) -> Result<Vec<Planned<'a>>, SnapshotError> {
+    /// Reads the records of the children, and decides what to write.
+    async fn plan(&mut self, children: Vec<Loaded<'a>>) -> Result<Vec<Planned<'a>>, SnapshotError> {
         let member = &self.target.member;
         let ids: Vec<_> = children.iter().map(|it| it.saved.id.clone()).collect();
-        member.retrying(|| member.check_synced()).await?;
-        let stored = member.retrying(|| member.get_children(&ids)).await?;
+        let stored = self.target.get_children(&ids).await?;
         let held: Vec<_> =
             member.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
         let now = member.clock().now().wall;
@@ -184,14 +191,37 @@ impl<'a> Merge<'a> {
             let plan = child.saved.plan(&stored, is_held, self.options.revive, now);
             planned.push(Planned { child, stored, plan });
         }
+
+        self.write_back(&planned).await?;
+        self.recreated.note(self.target, &planned).await?;
         Ok(planned)
+    }
+
+    /// Writes the records that stay to the quorum. An earlier attempt may have left them on this member alone.
+    async fn write_back(&self, batch: &[Planned<'_>]) -> Result<(), SnapshotError> {
+        if self.target.quorum.is_none() || self.options.dry_run {
+            return Ok(());
+        }
+
+        let mut puts = Vec::new();
+        for Planned { child, stored, plan } in batch {
+            let id = &child.saved.id;
+            let writes_state = plan.state.is_some() || self.first_pass.prepared.contains(id);
+            let state = stored.state.clone().filter(|_| !writes_state);
+            let spec = stored.spec.clone().filter(|_| plan.spec.is_none());
+
+            for (key, record) in SavedChild::keys(id).into_iter().zip([state, spec]) {
+                puts.extend(record.map(|record| Put { key, record, expect: Expect::Newer }));
+            }
+        }
+        self.target.put(&puts).await.map(drop)
     }
 
     /// Writes the states of the children that the cluster lacks. Nothing runs as a result. It omits stopped children, because
     /// a start after a stop inherits no earlier state.
     async fn prepare(&mut self, batch: &[usize]) -> Result<(), SnapshotError> {
-        let member = &self.target.member;
-        let planned = self.plan(self.load(batch).await?).await?;
+        let children = self.load(batch).await?;
+        let planned = self.plan(children).await?;
         let (absent, known): (Vec<_>, Vec<_>) =
             planned.into_iter().partition(|it| it.stored.spec.is_none());
         let omitted = known.into_iter().filter(Planned::has_writes);
@@ -200,7 +230,7 @@ impl<'a> Merge<'a> {
         }
         let (ids, states): (Vec<_>, Vec<_>) =
             absent.into_iter().filter_map(|it| Some((it.child.saved.id, it.plan.state?))).unzip();
-        let stale = member.retrying(|| member.put_records(&states)).await?;
+        let stale = self.target.put(&states).await?;
         let written = ids.into_iter().zip(&states).filter(|(_, put)| !stale.contains(&put.key));
         self.first_pass.prepared.extend(written.map(|(id, _)| id));
         Ok(())
@@ -223,7 +253,7 @@ impl<'a> Merge<'a> {
                 let Some(record) = change(&current) else { continue };
                 puts.push(Put { key, record, expect: Expect::Exactly(current.stamp) });
             }
-            keys = member.retrying(|| member.put_records(&puts)).await?;
+            keys = self.target.put(&puts).await?;
             if keys.is_empty() {
                 return Ok(());
             }
@@ -278,8 +308,7 @@ impl<'a> Merge<'a> {
             }
         }
         if !self.options.dry_run {
-            let member = &self.target.member;
-            member.retrying(|| member.put_records(&others)).await?;
+            self.target.put(&others).await?;
             again.extend(self.write(&mut changed).await?);
         }
         for Planned { child, .. } in &changed {
@@ -297,12 +326,11 @@ impl<'a> Merge<'a> {
     ) -> Result<Vec<Loaded<'a>>, SnapshotError> {
         let member = &self.target.member;
         for it in planned.iter().filter(|it| it.exists() && self.pauses(it.child.indexed)) {
-            let paused = member.pause_child(&it.child.saved.id).await;
-            paused.map_err(|error| unavailable(&format!("cannot pause an entity: {error}")))?;
+            self.target.pause(&it.child.saved.id).await?;
         }
         // A child starts as soon as its spec is written, so its state must be stored first.
         let states: Vec<_> = planned.iter_mut().filter_map(|it| it.plan.state.take()).collect();
-        let mut stale = member.retrying(|| member.put_records(&states)).await?;
+        let mut stale = self.target.put(&states).await?;
         let mut specs = Vec::new();
         for Planned { child, stored, plan } in planned.iter_mut() {
             let put = plan.spec.take().filter(|_| !child.saved.has_key_in(&stale));
@@ -315,11 +343,11 @@ impl<'a> Merge<'a> {
             }
             specs.push(put);
         }
-        stale.extend(member.retrying(|| member.put_records(&specs)).await?);
+        stale.extend(self.target.put(&specs).await?);
         let again = planned.extract_if(.., |it| it.child.saved.has_key_in(&stale));
         let again = again.map(|it| it.child).collect();
         let restored = planned.iter().map(|it| it.child.saved.id.clone()).collect();
-        member.accept_rollbacks(restored).await?;
+        member.accept_rollbacks(restored, self.target.quorum).await?;
         Ok(again)
     }
 
@@ -348,7 +376,7 @@ impl<'a> Merge<'a> {
 }
 
 impl Planned<'_> {
-    const fn has_writes(&self) -> bool {
+    pub(super) const fn has_writes(&self) -> bool {
         self.plan.state.is_some() || self.plan.spec.is_some()
     }
 

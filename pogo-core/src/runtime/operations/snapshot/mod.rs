@@ -5,18 +5,24 @@ mod save;
 pub(in crate::runtime) mod stream;
 
 mod codec;
+mod cordons;
 mod dump;
 pub(in crate::runtime) mod file;
 mod merge;
 mod overwrite;
+mod quorum;
+mod recreated;
 pub(in crate::runtime) mod restore;
 mod revival;
+mod rows;
 pub(in crate::runtime) mod scan;
+mod seal;
 mod selection;
 mod spool;
 pub(in crate::runtime) mod state;
 mod target;
 
+pub(in crate::runtime) mod marker;
 pub(in crate::runtime) mod replacement;
 
 use std::{io, num::NonZeroU32, time::Duration};
@@ -76,6 +82,15 @@ pub enum SnapshotError {
         /// The child's id.
         id: ChildId,
         /// The cause, and whether the child was changed.
+        reason: String,
+    },
+    /// The restore needs a quorum of voters, and this member has not reached one for 30 s. Nothing was changed.
+    #[error(
+        "nothing was restored, because this member reaches no quorum of voters ({reason}): start the voters, or restore through a member that reaches them"
+    )]
+    #[non_exhaustive]
+    NoQuorum {
+        /// The error of the last read.
         reason: String,
     },
 }

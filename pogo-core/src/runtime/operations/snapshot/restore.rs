@@ -1,6 +1,7 @@
 //! Checks a snapshot against the cluster, then writes its epoch, cordons, sets and children.
 
 use std::{
+    collections::BTreeMap,
     io::{Read, Seek},
     sync::{Arc, Mutex},
 };
@@ -10,16 +11,19 @@ use serde::{Deserialize, Serialize};
 use super::{
     SnapshotError,
     file::{IndexedChild, SnapshotFile},
+    marker::UnfinishedRestore,
     merge::{FirstPass, Merge, Source},
+    recreated::Recreated,
     target::Target,
     unavailable,
 };
 use crate::{
-    id::ChildId,
+    id::{ChildId, MemberName},
     membership::{Expect, Guarantee, MembershipError, Put, TokenEpoch},
+    mutant::is_mutated,
     node::{
         sets::plan::set_key,
-        snapshot::{ClusterSnapshot, cordon_key, epoch_write},
+        snapshot::{ClusterSnapshot, Coverage, epoch_write},
     },
     runtime::handle::supervisor::Supervisor,
     store::LARGEST_EPOCH,
@@ -65,20 +69,29 @@ pub struct RestoreReport {
     /// In a dry run, the children that are counted in `restored`. Otherwise it is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub would_restore: Vec<ChildId>,
-    /// The skipped children that lack their saved state, which the option `overwrite` restores. These are entities that were
+    /// The skipped children that lack their saved state. These are entities that were
     /// created anew before their state was back, and with `revive`, all children whose id was used again after the stop.
+    /// The option `overwrite` restores those that are not in [`forks`](Self::forks).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recreated: Vec<ChildId>,
     /// The number of effects in the outboxes of the restored entities. They run with their saved ids, even if they have run
     /// since the save.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub pending_effects: usize,
-    /// The entities that the option `paused` has paused.
+    /// The entities that the option `paused` has paused, and the paused ones in [`forks`](Self::forks). Resume the
+    /// latter only after all choices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused: Vec<ChildId>,
     /// The scope of the snapshot, if it differs from the one that was restored into.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_scope: Option<String>,
+    /// The entities that were created anew, each with the name of the fork that retains its saved checkpoint. Pass it to
+    /// [`Supervisor::choose_state`]. Unlike `overwrite`, that also brings back the pending messages.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub forks: BTreeMap<ChildId, String>,
+    /// The names that the snapshot forgets. A member with such a name does not vote until [`Supervisor::uncordon`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forgotten: Vec<MemberName>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
@@ -103,8 +116,14 @@ impl<B> Supervisor<B> {
     /// `progress` once the checks have passed, and again after each batch of children.
     ///
     /// The states of absent children are written before the first spec, so a message that creates its receiver finds the saved
-    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated). Entities and
-    /// singletons get the mode that this cluster gives new ones.
+    /// state. An entity that a client has created earlier is listed in [`recreated`](RestoreReport::recreated), and is paused if a
+    /// saved outbox addresses it. Entities and singletons get the mode that this cluster gives new ones.
+    ///
+    /// From its first write until it succeeds, the restore is recorded as [unfinished](Self::unfinished_restore), unless the
+    /// snapshot is a [selection](ClusterSnapshot::select). A snapshot that was saved during a restore cannot finish an interrupted one.
+    ///
+    /// With `quorum=N`, the restore reads from and writes to a quorum of voters. There are two exceptions: a selection
+    /// without quorum children, and a restore through a non-voter before the first voters have started.
     ///
     /// A revived schedule begins at its next due time, without its run history, so that it repeats no run.
     ///
@@ -122,7 +141,7 @@ impl<B> Supervisor<B> {
     /// | Outboxes | Pending messages are delivered, and pending effects run |
     /// | Stopped and finished children | They do not run again. Neither does a temporary child that had started |
     /// | Cordons | Members with those names are cordoned, unless they were uncordoned in that cluster after the save |
-    /// | Forgotten members | They stay forgotten. A save counts them as cordoned |
+    /// | Forgotten members | They stay forgotten, unless a live member or a listed voter has the name. A save counts them as cordoned |
     /// | Fencing epoch | New tokens exceed all tokens of that epoch, even if gossip or libp2p was used in between |
     ///
     /// A restored entity gets the mode that the target gives new entities of its kind. For example, it loses the
@@ -156,7 +175,8 @@ impl<B> Supervisor<B> {
     ///
     /// # Errors
     /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
-    /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope). After other errors, repeat the call to finish the restore.
+    /// cannot run a child, or if the entities need [`other_scope`](RestoreOptions::other_scope).
+    /// [`SnapshotError::NoQuorum`] changes nothing either. After other errors, repeat the call to finish the restore.
     ///
     /// # Cancel safety
     /// Dropping the future leaves the restore incomplete. No child starts without its state.
@@ -199,40 +219,71 @@ impl<B> Supervisor<B> {
         options: RestoreOptions,
         mut progress: impl FnMut(&RestoreReport),
     ) -> Result<RestoreReport, SnapshotError> {
-        let target = Target::read(self.over(), children).await?;
+        let mut target = Target::read(self.over(), children).await?;
         let from_scope = target.other_scope(outline);
         if let Some(saved) = from_scope.filter(|_| !options.other_scope) {
             target.check_scope(saved, children).await?;
         }
-        target.check_runnable(children, options).await?;
+        let has_quorum_children = target.check_runnable(children, options).await?;
+        let is_whole = outline.coverage != Coverage::Selection;
+        target.require_quorum(has_quorum_children, is_whole).await?;
+
         let from_scope = from_scope.map(str::to_owned);
-        let report = RestoreReport { total: children.len(), from_scope, ..Default::default() };
+        let mut report = RestoreReport { total: children.len(), from_scope, ..Default::default() };
         progress(&report);
+
+        let unfinished = UnfinishedRestore::new(children.len(), options);
+        let marker = if !options.dry_run && self.needs_marker(outline.coverage).await? {
+            self.seal_voter_list().await?;
+            Some(target.mark(&unfinished).await?)
+        } else {
+            None
+        };
+
+        if let Some(epoch) = outline.epoch.filter(|_| !options.dry_run) {
+            self.retrying(|| self.restore_epoch(epoch, &target)).await?;
+        }
+        report.forgotten = target.restore_cordons(&outline.cordons, options.dry_run).await?;
         if !options.dry_run {
-            if let Some(epoch) = outline.epoch {
-                self.retrying(|| self.restore_epoch(epoch, target.capabilities.claims)).await?;
-            }
-            self.retrying(|| self.restore_cordons(outline)).await?;
             for (set, record) in &outline.sets {
-                let puts =
-                    [Put { key: set_key(set), record: record.clone(), expect: Expect::Newer }];
-                self.retrying(|| self.put_records(&puts)).await?;
+                let put = Put { key: set_key(set), record: record.clone(), expect: Expect::Newer };
+                target.put(&[put]).await?;
             }
         }
-        let options = RestoreOptions { revive: options.revive || options.overwrite, ..options };
-        let first_pass = FirstPass::default();
-        Merge { target, outline, children, source, options, report, first_pass }.run(progress).await
+
+        let merge = Merge {
+            target: &target,
+            outline,
+            children,
+            source,
+            options: RestoreOptions { revive: options.revive || options.overwrite, ..options },
+            report,
+            first_pass: FirstPass::default(),
+            recreated: Recreated::default(),
+        };
+        let report = merge.run(progress).await?;
+
+        if let Some(version) = marker {
+            target.unmark(&unfinished, version).await?;
+        }
+        Ok(report)
+    }
+
+    /// Returns whether a restore stores its own marker, which replaces that of an interrupted restore.
+    async fn needs_marker(&self, coverage: Coverage) -> Result<bool, SnapshotError> {
+        Ok(match coverage {
+            Coverage::Whole => !is_mutated("restore is not recorded"),
+            Coverage::Selection => false,
+            // A scheduled save may have replaced the operator's file with this one, which lacks the same children.
+            Coverage::DuringRestore => self.unfinished_restore().await?.is_none(),
+        })
     }
 
     /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
     /// transient error until this member's session has the new epoch.
-    async fn restore_epoch(
-        &self,
-        saved: TokenEpoch,
-        claims: Guarantee,
-    ) -> Result<(), SnapshotError> {
-        if claims == Guarantee::None {
-            return self.put_records(&[epoch_write(saved.number)]).await.map(drop);
+    async fn restore_epoch(&self, saved: TokenEpoch, target: &Target) -> Result<(), SnapshotError> {
+        if target.capabilities.claims == Guarantee::None {
+            return target.put(&[epoch_write(saved.number)]).await.map(drop);
         }
         if saved.counter.is_some() && self.token_epoch(0).await? == Some(saved) {
             return Ok(());
@@ -245,27 +296,6 @@ impl<B> Supervisor<B> {
             return Err(
                 unavailable("this member has not rejoined with the new fencing epoch").into()
             );
-        }
-        Ok(())
-    }
-
-    /// Writes the cordons. Fails with a transient error until the live members have applied them,
-    /// because a member would keep the children that it received earlier (R23).
-    async fn restore_cordons(&self, snapshot: &ClusterSnapshot) -> Result<(), SnapshotError> {
-        let puts: Vec<_> = snapshot
-            .cordons
-            .iter()
-            .map(|(name, it)| Put {
-                key: cordon_key(name),
-                record: it.clone(),
-                expect: Expect::Newer,
-            })
-            .collect();
-        self.check_synced().await?;
-        self.put_records(&puts).await?;
-        let (members, names) = self.read(|node| (node.members(), node.cordoned_names())).await?;
-        if members.iter().any(|it| !it.cordoned && names.contains(&it.id.name)) {
-            return Err(unavailable("a member has not applied its cordon").into());
         }
         Ok(())
     }

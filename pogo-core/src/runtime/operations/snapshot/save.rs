@@ -4,9 +4,13 @@ use super::{SnapshotError, batches, dump::Dump};
 use crate::{
     id::ChildId,
     membership::{Guarantee, TokenEpoch},
-    node::snapshot::{ClusterSnapshot, Origin, SavedChild, cordon_key, epoch_key, state_json},
+    node::snapshot::{
+        ClusterSnapshot, Coverage, Origin, SavedChild, cordon_key, epoch_key, state_json,
+    },
     runtime::handle::supervisor::Supervisor,
 };
+
+const DURING_RESTORE: &str = "a restore has not finished; see `pogo status`";
 
 /// # Save a snapshot
 impl<B> Supervisor<B> {
@@ -19,6 +23,11 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     #[doc(hidden)]
     pub async fn stored_state(&self, id: &ChildId) -> Result<Option<bytes::Bytes>, SnapshotError> {
+        if self.homes().shard_of(id).is_some() {
+            let current = self.row_state(id).await?.and_then(|it| it.current);
+            return Ok(current.map(|it| it.state.get().to_owned().into()));
+        }
+
         let [state_key, _] = SavedChild::keys(id);
         let record = self.get_records(vec![state_key]).await?.pop().flatten();
         Ok(record.as_ref().and_then(state_json))
@@ -29,7 +38,8 @@ impl<B> Supervisor<B> {
     ///
     /// Children keep running. The snapshot is *exact*: it has all records as of one instant, so a restore neither loses nor
     /// repeats a message between entities. If the backend cannot provide that, the children are read one after another, and
-    /// [`why_inexact`](ClusterSnapshot::why_inexact) returns the reason. It also does if entities can fork.
+    /// [`why_inexact`](ClusterSnapshot::why_inexact) returns the reason. It also does if entities can fork, or if a restore is
+    /// [unfinished](Self::unfinished_restore).
     ///
     /// To include the state that children hand over when they stop, shut down all other members
     /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
@@ -55,9 +65,10 @@ impl<B> Supervisor<B> {
                 Some(reason)
             }
         };
+        self.refuse_snapshot_of_rows().await?;
         self.add_alarms(&mut snapshot).await?;
         snapshot.epoch = self.read_epoch().await?;
-        snapshot.origin = Some(self.origin(why_inexact));
+        self.set_origin(&mut snapshot, why_inexact);
         Ok(snapshot)
     }
 
@@ -72,8 +83,12 @@ impl<B> Supervisor<B> {
         Ok(())
     }
 
-    pub(super) fn origin(&self, why_inexact: Option<String>) -> Origin {
-        Origin { scope: self.inner.scope.as_ref().map(|it| it.as_str().to_owned()), why_inexact }
+    pub(super) fn set_origin(&self, snapshot: &mut ClusterSnapshot, why_inexact: Option<String>) {
+        let is_partial = snapshot.coverage == Coverage::DuringRestore;
+        let why_inexact = is_partial.then(|| DURING_RESTORE.to_owned()).or(why_inexact);
+
+        let scope = self.inner.scope.as_ref().map(|it| it.as_str().to_owned());
+        snapshot.origin = Some(Origin { scope, why_inexact });
     }
 
     /// Returns a snapshot that has only the alarms and the number of running children.
@@ -91,6 +106,7 @@ impl<B> Supervisor<B> {
             sets: Vec::new(),
             alarms: self.read(|node| node.alarm_records()).await?,
             origin: None,
+            coverage: Coverage::Whole,
         })
     }
 
@@ -101,10 +117,17 @@ impl<B> Supervisor<B> {
         outline: &mut ClusterSnapshot,
     ) -> Result<Vec<(ChildId, bool)>, SnapshotError> {
         self.retrying(|| self.check_synced()).await?;
+        let before = self.read_marker().await?;
         let (sets, mut listed, names) = self
             .read(|node| (node.set_records(), node.recorded_children(), node.cordoned_names()))
             .await?;
         listed.sort_unstable();
+
+        let after = self.read_marker().await?;
+        if after != before || after.is_some_and(|it| it.value.is_some()) {
+            outline.coverage = Coverage::DuringRestore;
+        }
+
         let keys: Vec<_> = names.iter().map(cordon_key).collect();
         let records = if keys.is_empty() {
             Vec::new()

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::{STATEFUL_BATCH, SnapshotError};
 use crate::{
-    id::ChildId,
+    id::{ChildId, Kind},
     node::snapshot::{FoundStates, is_runnable},
     runtime::handle::supervisor::Supervisor,
 };
@@ -56,6 +56,20 @@ impl StateScan {
             if self.is_last_page {
                 return Ok(None);
             }
+
+            // A member that is still joining would list too few children, and know no shards.
+            let mut sharded = self.supervisor.sharded_kinds().await?.into_iter();
+            if let Some(kind) = sharded.find(|it| it.as_str() == self.kind) {
+                return self.next_rows(kind).await.map(Some);
+            }
+
+            // A sharded kind has no children, and its shards may not have reached this member.
+            if self.supervisor.children_page(&self.prefix, None, 1).await?.is_empty() {
+                let homes = self.supervisor.stored_homes().await?;
+                if let Some(home) = homes.into_iter().find(|it| it.kind.as_str() == self.kind) {
+                    return self.next_rows(home.kind).await.map(Some);
+                }
+            }
             self.list_page().await?;
         }
         let ids: Vec<_> = self.unread.iter().take(STATEFUL_BATCH).cloned().collect();
@@ -69,11 +83,15 @@ impl StateScan {
         Ok(Some(children))
     }
 
+    async fn next_rows(&mut self, kind: Kind) -> Result<Vec<ScannedChild>, SnapshotError> {
+        let page = self.supervisor.row_page(kind, self.prefix.clone(), self.after.clone()).await?;
+        self.is_last_page = page.is_empty();
+        self.after = page.last().map(|(id, _)| id.clone());
+        Ok(page)
+    }
+
     async fn list_page(&mut self) -> Result<(), SnapshotError> {
-        let supervisor = &self.supervisor;
-        // A member that is still joining would list too few children.
-        supervisor.retrying(|| supervisor.check_synced()).await?;
-        let page = supervisor.children_page(&self.prefix, self.after.as_ref(), PAGE).await?;
+        let page = self.supervisor.children_page(&self.prefix, self.after.as_ref(), PAGE).await?;
         self.is_last_page = page.len() < PAGE;
         self.after = page.last().map(|it| it.id.clone());
         let of_kind = page.into_iter().filter(|it| it.kind.as_str() == self.kind);

@@ -3,13 +3,18 @@
 use std::collections::BTreeSet;
 
 use super::file::SnapshotFile;
-use crate::{id::ChildId, node::snapshot::ClusterSnapshot, spec::ChildSpec};
+use crate::{
+    id::ChildId,
+    node::snapshot::{ClusterSnapshot, Coverage, Origin},
+    spec::ChildSpec,
+};
 
 impl ClusterSnapshot {
     /// Keeps only the children for which `select` returns `true`, so that a restore leaves all others alone. The spec
     /// is `None` for a child that was stopped or had finished.
     ///
     /// Cordons and the revisions of sets are removed too. The fencing epoch stays, because the selected children need it.
+    /// A restore of the result is never recorded as [unfinished](crate::runtime::Supervisor::unfinished_restore).
     #[must_use]
     pub fn select(mut self, mut select: impl FnMut(&ChildId, Option<&ChildSpec>) -> bool) -> Self {
         self.children.retain(|child| select(&child.id, child.runnable_spec().as_ref()));
@@ -22,6 +27,10 @@ impl ClusterSnapshot {
         self.alarms.retain(|id, _| selected.contains(id));
         self.cordons.clear();
         self.sets.clear();
+
+        self.coverage = Coverage::Selection;
+        let why_inexact = self.why_inexact().map(str::to_owned);
+        self.origin.get_or_insert(Origin { scope: None, why_inexact });
     }
 }
 

@@ -67,7 +67,12 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn child_state(&self, id: &ChildId) -> Result<ChildState, ChildStateError> {
-        Ok(self.read_states(id, None).await?.describe())
+        match self.read_states(id, None).await {
+            Err(ChildStateError::Refused { id, .. }) if self.homes().shard_of(&id).is_some() => {
+                self.row_state(&id).await.map_err(convert)?.ok_or(ChildStateError::NotFound { id })
+            }
+            found => Ok(found?.describe()),
+        }
     }
 
     /// Returns the children that have a retained losing state, sorted by id.
@@ -152,14 +157,18 @@ impl<B> Supervisor<B> {
     }
 
     /// Lets restored children continue from their saved checkpoints, even if members know that newer ones were lost.
-    pub(super) async fn accept_rollbacks(&self, ids: Vec<ChildId>) -> Result<(), SnapshotError> {
+    pub(super) async fn accept_rollbacks(
+        &self,
+        ids: Vec<ChildId>,
+        quorum: Option<NonZeroU32>,
+    ) -> Result<(), SnapshotError> {
         let queries = self.read(move |node| {
             ids.iter().filter_map(|id| node.rollback_query(id)).collect::<Vec<_>>()
         });
         for query in queries.await? {
             let records = self.retrying(|| self.get_records(query.keys())).await?;
             let put = query.found(records).accept_rollback();
-            self.retrying(|| self.put_records(put.as_slice())).await?;
+            self.retrying(|| self.put_records_to(quorum, put.as_slice())).await?;
         }
         Ok(())
     }
@@ -171,6 +180,12 @@ impl<B> Supervisor<B> {
         quorum: Option<NonZeroU32>,
     ) -> Result<FoundStates, ChildStateError> {
         self.retrying(|| self.check_synced()).await.map_err(convert)?;
+        if self.homes().shard_of(id).is_some() {
+            return Err(refused(
+                id,
+                "it is a sharded entity, whose state only its handlers can change",
+            ));
+        }
         if let Some(reason) = self.why_unlisted(id).await? {
             return Err(ChildStateError::Backend(unavailable(&reason)));
         }
@@ -191,7 +206,9 @@ fn convert(error: SnapshotError) -> ChildStateError {
     match error {
         SnapshotError::Backend(error) => ChildStateError::Backend(error),
         SnapshotError::Stopped(stopped) => stopped.into(),
-        SnapshotError::File { reason } => ChildStateError::Backend(unavailable(&reason)),
+        SnapshotError::File { reason } | SnapshotError::NoQuorum { reason } => {
+            ChildStateError::Backend(unavailable(&reason))
+        }
         SnapshotError::CannotRun { id, reason, .. }
         | SnapshotError::NotOverwritten { id, reason } => ChildStateError::Refused { id, reason },
     }

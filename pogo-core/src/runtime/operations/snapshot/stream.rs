@@ -61,6 +61,7 @@ impl<B> Supervisor<B> {
         let supervisor = self.over();
         let mut outline = self.new_outline().await?;
         let dump = Dump::read(&supervisor, &mut outline, true).await?;
+        self.refuse_snapshot_of_rows().await?;
         self.add_alarms(&mut outline).await?;
         outline.epoch = self.read_epoch().await?;
         let (count, children) = match dump {
@@ -134,7 +135,7 @@ impl SnapshotStream {
                 Some(reason.clone())
             }
         };
-        self.outline.origin = Some(self.supervisor.origin(why_inexact));
+        self.supervisor.set_origin(&mut self.outline, why_inexact);
         Ok(self.encoder.take().map(|it| it.finish(&self.outline).into()))
     }
 }

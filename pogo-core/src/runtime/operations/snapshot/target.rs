@@ -1,14 +1,17 @@
 //! Checks that the target of a restore can run the saved children, and adapts entities and singletons to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+};
 
-use super::{BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions};
+use super::{BATCH, SnapshotError, file::IndexedChild, restore::RestoreOptions, unavailable};
 use crate::{
     id::{ChildId, Kind, Scope},
     membership::{Capabilities, MembershipError},
     node::{
         Inspect,
-        snapshot::{ClusterSnapshot, Stored, adapted_spec, on_demand_spec, singleton_mode},
+        snapshot::{ClusterSnapshot, Stored, adapted_spec, live_spec, on_demand_spec},
     },
     record::Record,
     runtime::handle::supervisor::Supervisor,
@@ -19,6 +22,8 @@ use crate::{
 pub(super) struct Target {
     pub(super) member: Supervisor<()>,
     pub(super) capabilities: Capabilities,
+    /// The number of voters that each read and write must reach, if the restore needs a quorum.
+    pub(super) quorum: Option<NonZeroU32>,
     /// The mode that the cluster gives each kind of entity, unless this member's `configure` names one.
     modes: BTreeMap<Kind, Option<Exclusivity>>,
     /// The mode of new singletons, if the cluster can run any.
@@ -43,7 +48,7 @@ impl Target {
             (kinds.into_iter().map(with_mode).collect(), node.singleton_mode())
         });
         let (modes, singleton_mode) = modes.await?;
-        Ok(Self { member, capabilities, modes, singleton_mode })
+        Ok(Self { member, capabilities, quorum: None, modes, singleton_mode })
     }
 
     /// Returns the scope of `snapshot` if it is known to differ from this one.
@@ -73,11 +78,13 @@ impl Target {
         Err(SnapshotError::CannotRun { count, id: first.stateless.id.clone(), reason })
     }
 
+    /// Refuses children that the cluster cannot run. Returns whether any child stores its state on a quorum.
     pub(super) async fn check_runnable(
         &self,
         children: &[IndexedChild],
         options: RestoreOptions,
-    ) -> Result<(), SnapshotError> {
+    ) -> Result<bool, SnapshotError> {
+        let mut has_quorum_children = false;
         let mut refusals = Vec::new();
         for batch in children.chunks(BATCH) {
             let mut specs = Vec::new();
@@ -95,14 +102,26 @@ impl Target {
                 }
             }
             let check = move |node: Inspect<'_>| {
+                let needs_quorum = specs.iter().any(|spec| node.stores_on_quorum(spec));
                 let refused = specs.into_iter().filter_map(|spec| refusal(node, spec, options));
-                refused.collect::<Vec<_>>()
+                (refused.collect::<Vec<_>>(), needs_quorum)
             };
-            refusals.extend(self.member.read(check).await?);
+            let (refused, needs_quorum) = self.member.read(check).await?;
+            refusals.extend(refused);
+            has_quorum_children |= needs_quorum;
         }
         let count = refusals.len();
         let first = refusals.into_iter().min();
-        first.map_or(Ok(()), |(id, reason)| Err(SnapshotError::CannotRun { count, id, reason }))
+        first.map_or(Ok(has_quorum_children), |(id, reason)| {
+            Err(SnapshotError::CannotRun { count, id, reason })
+        })
+    }
+
+    /// Pauses an entity that exists.
+    pub(super) async fn pause(&self, id: &ChildId) -> Result<(), SnapshotError> {
+        let paused = self.member.pause_child(id).await;
+        paused.map_err(|error| unavailable(&format!("cannot pause an entity: {error}")))?;
+        Ok(())
     }
 
     /// Gives the spec record of an entity or singleton the mode of this cluster, and pauses it if `pause` is set.
@@ -114,13 +133,34 @@ impl Target {
         pause: bool,
     ) {
         let mode = self.mode(spec, record, stored.spec.as_ref());
-        // Only R39 can safely change the mode of a singleton that exists.
-        let resolved = stored.spec.as_ref().and_then(singleton_mode).or(self.singleton_mode);
-        if (pause || mode != spec.exclusivity || spec.is_singleton())
+        let resolved = self.resolve(spec, mode, stored);
+        if (pause || mode != spec.exclusivity || resolved != spec.resolved_exclusivity())
             && let Some(adapted) = adapted_spec(record, mode, resolved, pause)
         {
             *record = adapted;
         }
+    }
+
+    /// Returns the mode in which the child runs if its `spec` is restored with the setting `mode`.
+    fn resolve(
+        &self,
+        spec: &ChildSpec,
+        mode: Option<Exclusivity>,
+        stored: &Stored,
+    ) -> Option<Exclusivity> {
+        if mode.is_some_and(|it| it != Exclusivity::Singleton) {
+            return mode;
+        }
+
+        // Only R39 can safely change the mode of a child that exists.
+        let current = stored.spec.as_ref().and_then(live_spec);
+        if let Some(current) = current.filter(|it| it.exclusivity == mode && it.kind == spec.kind) {
+            return current.resolved_exclusivity();
+        }
+
+        let saved = spec.exclusivity.or_else(|| spec.resolved_exclusivity());
+        let mode = mode.or_else(|| self.mode_of_new(spec, saved, *self.modes.get(&spec.kind)?));
+        if mode == Some(Exclusivity::Singleton) { self.singleton_mode } else { mode }
     }
 
     /// Returns the mode of the child whose `spec` is in `record`. `current` is the spec record that the cluster has.
@@ -137,10 +177,20 @@ impl Target {
         if let Some(current) = current.and_then(on_demand_spec) {
             return current.exclusivity;
         }
+        self.mode_of_new(spec, saved, *of_kind)
+    }
+
+    /// Returns the mode of an entity that the cluster lacks, and that had the mode `saved`.
+    fn mode_of_new(
+        &self,
+        spec: &ChildSpec,
+        saved: Option<Exclusivity>,
+        of_kind: Option<Exclusivity>,
+    ) -> Option<Exclusivity> {
         match self.member.inner.kinds.code(&spec.kind).and_then(|it| it.entity_settings()) {
             Some(settings) => {
                 let configured = settings.spec(spec.id.clone(), &spec.kind);
-                let mode = configured.map_or(saved, |it| it.exclusivity.or(*of_kind));
+                let mode = configured.map_or(saved, |it| it.exclusivity.or(of_kind));
                 let is_still_singleton =
                     spec.is_singleton() && mode.is_some() && mode == self.singleton_mode;
                 if is_still_singleton { saved } else { mode }
@@ -153,7 +203,7 @@ impl Target {
             {
                 saved
             }
-            None => *of_kind,
+            None => of_kind,
         }
     }
 }

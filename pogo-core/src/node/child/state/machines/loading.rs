@@ -9,6 +9,8 @@ pub(in crate::node::child) struct Loading {
     phase: Phase,
     /// Whether the latest attempt started without state that was written before it.
     is_behind: bool,
+    /// Whether an attempt has consumed a handover, and no run has been stable since.
+    pub(in crate::node::child) has_consumed_handover: bool,
     /// The run's latest report about its inherited or final state.
     usage: Option<StateUsage>,
 }
@@ -51,7 +53,13 @@ pub(in crate::node::child) enum Loss {
 
 impl Loading {
     pub(super) const fn new() -> Self {
-        Self { read: Read::NotRequested, phase: Phase::Settled, is_behind: false, usage: None }
+        Self {
+            read: Read::NotRequested,
+            phase: Phase::Settled,
+            is_behind: false,
+            has_consumed_handover: false,
+            usage: None,
+        }
     }
 
     pub(in crate::node::child) fn has_requested_read(&self) -> bool {
@@ -115,6 +123,7 @@ impl Loading {
     pub(in crate::node::child) fn consume(&mut self) -> bool {
         let must_replace = self.phase == Phase::Unconsumed;
         if must_replace {
+            self.has_consumed_handover = true;
             self.phase = Phase::Settled;
         }
         must_replace

@@ -1,0 +1,193 @@
+//! Writes and confirms rows. Safety rests on their tags alone (R44).
+
+use std::{mem, time::Duration};
+
+use super::{
+    Effect, Host, Lane,
+    lane::{BATCH_ROWS, Batches},
+    messages::Response,
+    row::Row,
+    slot::{Operation, Phase},
+};
+use crate::{
+    id::ChildId,
+    membership::{
+        MembershipError,
+        rows::{RESPONSE_BYTES, RowRequest, RowResponse, Tag},
+    },
+    mutant::is_mutated,
+    node::{Output, StopReason},
+    spec::Shutdown,
+};
+
+/// How long a write waits for a store that has certainly not applied it. Its entity can then serve reads again.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+const REPLACED: &str = "this instance has been replaced";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome<'a> {
+    Applied,
+    NotApplied(&'a str),
+    Unknown(&'a str),
+}
+
+impl Host {
+    /// Queues an operation behind the entity's earlier ones.
+    pub(super) fn submit(&mut self, id: &ChildId, operation: Operation) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        if slot.is_fenced {
+            return self.conclude(id, &operation, Outcome::NotApplied(REPLACED));
+        }
+
+        let lane = operation.lane();
+        slot.operations.push_back(operation);
+        if slot.operations.len() == 1 {
+            self.batches(lane).queue.push_back(id.clone());
+        }
+    }
+
+    /// Compares the tag of a run that might otherwise never notice that it is outdated.
+    pub(super) fn verify(&mut self, id: &ChildId) {
+        let slot = self.slots.get(id);
+        if slot.is_some_and(|it| it.phase == Phase::Running && it.operations.is_empty())
+            && !is_mutated("tag is not verified")
+        {
+            self.submit(id, Operation::Confirm(None));
+        }
+    }
+
+    fn batches(&mut self, lane: Lane) -> &mut Batches<ChildId, (ChildId, Row)> {
+        if lane == Lane::Writes { &mut self.writes } else { &mut self.confirmations }
+    }
+
+    pub(super) fn send_commits(&mut self, lane: Lane) {
+        let batches = if lane == Lane::Writes { &mut self.writes } else { &mut self.confirmations };
+        if !batches.is_ready(self.now.mono, &mut self.timers) {
+            return;
+        }
+
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        while batch.len() < BATCH_ROWS
+            && bytes < RESPONSE_BYTES
+            && let Some(id) = batches.queue.pop_front()
+        {
+            let tag = Tag(self.rng.next_u64());
+            let next = self.slots.get(&id).and_then(|it| it.commit(id.clone(), tag, self.now.wall));
+            let Some((commit, row)) = next else { continue };
+
+            bytes += commit.change.size();
+            batch.push(commit);
+            batches.in_flight.push((id, row));
+        }
+
+        if !batch.is_empty() {
+            self.emit(Effect::Store(lane, RowRequest::Commit(batch)));
+        }
+    }
+
+    pub(super) fn on_committed(&mut self, lane: Lane, response: Response) {
+        let now = self.now.mono;
+        let sent = mem::take(&mut self.batches(lane).in_flight);
+
+        if let Ok(RowResponse::Committed(results)) = &response
+            && results.len() == sent.len()
+        {
+            for ((id, row), is_applied) in sent.iter().zip(results) {
+                if *is_applied {
+                    self.on_applied(id, row);
+                } else {
+                    self.fence(id, Outcome::NotApplied(REPLACED));
+                }
+            }
+            return;
+        }
+
+        let error = self.batches(lane).fail(now, response);
+        for (id, row) in &sent {
+            self.on_error(lane, id, row, &error);
+        }
+    }
+
+    fn on_applied(&mut self, id: &ChildId, row: &Row) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.row = *row;
+
+        self.note_progress(id);
+        self.rank(id);
+        self.advance(id, Outcome::Applied);
+    }
+
+    fn on_error(&mut self, lane: Lane, id: &ChildId, written: &Row, error: &MembershipError) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+
+        // The driver also reports the end of a session for the requests that were in flight.
+        let may_be_applied =
+            matches!(error, MembershipError::Ambiguous { .. } | MembershipError::SessionEnded);
+        if may_be_applied && written.expected != slot.row.expected {
+            return self.fence(id, Outcome::Unknown(&error.to_string()));
+        }
+
+        let waited = self.now.mono.since(*slot.refused_since.get_or_insert(self.now.mono));
+        let has_time = lane == Lane::Confirmations || waited < WRITE_TIMEOUT;
+        if error.is_retryable() && has_time && slot.phase != Phase::Exited {
+            self.batches(lane).queue.push_back(id.clone());
+        } else {
+            self.advance(id, Outcome::NotApplied(&error.to_string()));
+        }
+    }
+
+    /// Concludes the first operation, and queues the next one.
+    fn advance(&mut self, id: &ChildId, outcome: Outcome<'_>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let Some(operation) = slot.operations.pop_front() else { return };
+        slot.refused_since = None;
+
+        if let Some(lane) = slot.operations.front().map(Operation::lane) {
+            self.batches(lane).queue.push_back(id.clone());
+        }
+        self.conclude(id, &operation, outcome);
+        self.remove_if_finished(id);
+    }
+
+    /// Ends a run whose tag is outdated or unknown. Only its first operation has been sent.
+    fn fence(&mut self, id: &ChildId, mut outcome: Outcome<'_>) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        slot.is_fenced = true;
+        let operations = mem::take(&mut slot.operations);
+
+        self.stop(id, StopReason::Superseded, Shutdown::default());
+        for operation in &operations {
+            self.conclude(id, operation, outcome);
+            outcome = Outcome::NotApplied(REPLACED);
+        }
+        self.remove_if_finished(id);
+    }
+
+    /// Passes the outcome of an operation to the run or the shard that waits for it.
+    fn conclude(&mut self, id: &ChildId, operation: &Operation, outcome: Outcome<'_>) {
+        let Some(run) = self.slots.get(id).map(|it| it.run) else { return };
+        let refusal = match outcome {
+            Outcome::Applied => None,
+            Outcome::NotApplied(reason) | Outcome::Unknown(reason) => Some(reason.to_owned()),
+        };
+
+        let number = match *operation {
+            Operation::Checkpoint { number, alarm: Some(_), .. } => {
+                self.on_alarm_written(id, 0, refusal.clone());
+                number
+            }
+            Operation::Checkpoint { number, .. } | Operation::Confirm(Some(number)) => number,
+            Operation::Alarm { number, .. } => return self.on_alarm_written(id, number, refusal),
+            Operation::Hold(_) => return self.release_straggler(id),
+            Operation::Confirm(None) | Operation::SetFailures(_) | Operation::Delete => return,
+        };
+
+        let child = id.clone();
+        self.emit(Effect::Run(if let Outcome::Unknown(reason) = outcome {
+            Output::CheckpointUnknown { child, run, number, reason: reason.to_owned() }
+        } else {
+            Output::Kept { child, run, number, refusal }
+        }));
+    }
+}

@@ -1,0 +1,21 @@
+//! Ending the session of another member before its lease expires (R43).
+
+/// The key of the owned record in which members challenge each other before an expulsion. The node never receives it.
+pub const CHALLENGE_RECORD: &str = "x";
+
+/// The current [`CHALLENGE_RECORD`] of each other member that has one.
+#[cfg(feature = "runtime")]
+pub type ChallengeRecords =
+    tokio::sync::watch::Receiver<std::collections::BTreeMap<crate::id::MemberId, bytes::Bytes>>;
+
+/// The outcome of [`Presence::expel`](super::Presence::expel).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ExpelOutcome {
+    /// This request has ended the session.
+    Expelled,
+    /// The session had already ended. Nothing was changed.
+    Absent,
+    /// The session holds a claim. Nothing was changed.
+    HoldsClaim,
+}

@@ -1,0 +1,85 @@
+//! Requests for rows.
+//!
+//! Rows have a single copy, on the side of a partition that has the claims. They require a store that loses no data, so
+//! [`Hub::wipe`] and [`Hub::roll_back`] do not affect them.
+
+use super::{Hub, RowTable, SessionId, joining::unavailable};
+use crate::{
+    id::Kind,
+    membership::{
+        MembershipError,
+        rows::{RowRequest, RowResponse},
+    },
+    record::{Key, Record, Stage},
+    time::Now,
+};
+
+impl Hub {
+    /// Executes a session's request for rows, atomically and immediately.
+    ///
+    /// # Errors
+    /// Returns `Unavailable` if the store is unreachable, or `SessionEnded`. Nothing was changed.
+    #[doc(hidden)]
+    pub fn row_request(
+        &mut self,
+        now: Now,
+        session: SessionId,
+        request: &RowRequest,
+    ) -> Result<RowResponse, MembershipError> {
+        self.advance(now.mono);
+        self.check_open(session)?;
+        if self.open_session(session)?.side != self.sides.authority {
+            return Err(unavailable("the rows are on the other side of a partition"));
+        }
+
+        let is_open = |other| self.sessions.contains_key(&SessionId(other));
+        let records = || self.sides.snapshot(self.sides.authority);
+        Ok(self.rows.execute(now, session.0, request, is_open, records))
+    }
+}
+
+impl RowTable {
+    /// Executes a request of an open session. The two functions describe the rest of the store.
+    pub fn execute(
+        &mut self,
+        now: Now,
+        session: u64,
+        request: &RowRequest,
+        is_open: impl Fn(u64) -> bool,
+        records: impl Fn() -> Vec<(Key, Record)>,
+    ) -> RowResponse {
+        self.maintain(now.mono);
+        let session = SessionId(session);
+
+        match request {
+            RowRequest::Homes(wishes) => {
+                RowResponse::Homes(self.add_homes(wishes, |it| has_live_children(&records(), it)))
+            }
+            RowRequest::Load { ids, .. } => {
+                let is_peer = |other: SessionId| other != session && is_open(other.0);
+                RowResponse::Loaded { rows: self.load(now.mono, ids, is_peer), now: now.wall }
+            }
+            RowRequest::Commit(batch) => {
+                let outcomes = batch.iter().map(|it| self.commit(now.mono, session, it));
+                RowResponse::Committed(outcomes.collect())
+            }
+            RowRequest::Due(queries) => {
+                RowResponse::Due(queries.iter().map(|it| self.due(it)).collect())
+            }
+            RowRequest::Page(query) => RowResponse::Page(self.page(query)),
+            RowRequest::Purge => {
+                self.advance_epoch(now.mono);
+                self.purge();
+                RowResponse::Purged
+            }
+        }
+    }
+}
+
+fn has_live_children(records: &[(Key, Record)], kind: &Kind) -> bool {
+    let prefix = format!("spec/{kind}/");
+
+    records.iter().any(|(key, spec)| {
+        key.as_str().starts_with(&prefix) && spec.value.is_some() && spec.stamp.stage != Stage::Done
+    })
+}

@@ -1,0 +1,48 @@
+//! Keeps children out of the ids of sharded entities, and keeps their shards running (R45).
+
+use super::in_flight::Change;
+use crate::{
+    id::ChildId,
+    membership::MembershipError,
+    node::{Node, RequestError, child::Child},
+    shard,
+};
+
+const fn unsupported(subject: &'static str, what: &'static str) -> RequestError {
+    RequestError::Refused(MembershipError::Unsupported { backend: subject, what })
+}
+
+impl Node {
+    pub(super) fn is_shard(&self, id: &ChildId) -> bool {
+        self.children.get(id).and_then(Child::live_spec).is_some_and(|(it, _)| shard::is_shard(it))
+    }
+
+    /// Fails if `id` belongs to a sharded kind. A child with that id would be a second copy of the entity.
+    pub(super) fn check_unsharded(&self, id: &ChildId) -> Result<(), RequestError> {
+        let prefix = id.as_str().split_once('/').filter(|_| self.session.has_compare_and_set());
+        let first_shard = prefix.and_then(|(kind, _)| shard::shard_id(kind, 0).ok());
+        if !first_shard.is_some_and(|it| self.is_shard(&it)) {
+            return Ok(());
+        }
+
+        let what = "requests for children: call its handlers to create, change or delete it";
+        Err(unsupported("a sharded entity", what))
+    }
+
+    /// Checks a change just before it is made, because a joining member knows no shards.
+    pub(super) fn check_shards(&self, id: &ChildId, change: &Change) -> Result<(), RequestError> {
+        let exists = || self.children.get(id).and_then(Child::live_spec).is_some();
+        let is_kept =
+            matches!(change, Change::Start { .. } | Change::Check { .. } | Change::Restart);
+        if !is_kept && self.is_shard(id) {
+            let what = "stops, pauses and lists, because its entities need it: restart it, or drain its member";
+            return Err(unsupported("a shard", what));
+        }
+
+        // A child that has raced with the creation of the shards can still be removed.
+        if matches!(change, Change::Terminate | Change::Prune(_)) && exists() {
+            return Ok(());
+        }
+        self.check_unsharded(id)
+    }
+}

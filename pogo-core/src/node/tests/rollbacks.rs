@@ -1,0 +1,143 @@
+//! A member announces a checkpoint that the store has lost (R9).
+
+use super::{
+    state_loss::{node, roll_back, strict, waits_for, witness, write},
+    *,
+};
+use crate::{
+    id::StateSequence,
+    node::wire::{spec_key, state_key},
+    record::Stage,
+    spec::Restart,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn go_back_to(solo: &mut TestNode, child: &str, older: &Record) {
+    solo.store.insert(state_key(&id(child)), older.clone());
+    roll_back(solo);
+}
+
+/// Returns a new process that knows only the store of `survivor`.
+fn newcomer(survivor: &TestNode) -> TestNode {
+    let mut solo = node(&strict());
+    solo.store = survivor.store.clone();
+    solo.event(membership::Event::Shared(solo.store.clone().into_iter().collect()));
+    solo.advance(MINUTE);
+    solo
+}
+
+/// Returns a node that runs the child `x`, and a peer's announcement of its checkpoint.
+fn holder() -> (TestNode, Record) {
+    let mut solo = node(&strict());
+    solo.start(spec("x").restart(Restart::Transient)).unwrap();
+    solo.ready("x");
+    solo.keeps("x", 1, b"1");
+
+    let known = solo.node.children.get(&id("x")).unwrap().desired().unwrap();
+    let record = register::announcing(known, StateSequence::new(1), boot("b"), 1 << 40).unwrap();
+    (solo, record)
+}
+
+fn receive(solo: &mut TestNode, announcement: Record) {
+    solo.store.insert(spec_key(&id("x")), announcement.clone());
+    solo.event(membership::Event::Shared(vec![(spec_key(&id("x")), announcement)]));
+}
+
+#[test]
+fn new_process_waits_until_the_checkpoint_is_written_back() {
+    let (mut survivor, child, [older, latest]) = witness(&strict());
+    go_back_to(&mut survivor, &child, &older);
+
+    let mut later = newcomer(&survivor);
+    assert!(later.started.is_empty());
+    assert!(waits_for(&later, &child).unwrap().contains("missing"));
+    assert_eq!(later.store[&state_key(&id(&child))], older);
+
+    write(&mut later, &child, &latest);
+    assert_eq!(later.started[0].inherited.as_deref(), Some(&b"2"[..]));
+}
+
+#[test]
+#[cfg(feature = "runtime")]
+fn accepted_loss_delays_no_later_process() {
+    let (mut survivor, child, [older, _]) = witness(&strict());
+    go_back_to(&mut survivor, &child, &older);
+
+    let mut later = newcomer(&survivor);
+    let query = later.node.inspect().rollback_query(&id(&child)).unwrap();
+    let accepted = query.found(vec![Some(older)]).accept_rollback().unwrap();
+    write(&mut later, &child, &accepted.record);
+
+    for solo in [newcomer(&later), later] {
+        assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"1"[..]));
+    }
+}
+
+#[test]
+fn paused_child_stays_paused_and_waits_after_its_resume() {
+    let (mut survivor, child, [older, _]) = witness(&strict());
+    survivor.upgrade("b");
+    survivor.request(Request::Pause(id(&child)));
+    survivor.down("b", DownReason::Left);
+    survivor.event(membership::Event::Evicted);
+    survivor.input(Input::Joined { me: member_id("a"), capabilities: capabilities() });
+    go_back_to(&mut survivor, &child, &older);
+
+    let mut later = newcomer(&survivor);
+    assert_eq!(later.status(&child), Some(Status::Paused));
+
+    later.request(Request::Resume(id(&child)));
+    later.advance(MINUTE);
+    assert!(waits_for(&later, &child).unwrap().contains("missing"));
+}
+
+#[test]
+fn loss_is_not_announced_if_the_child_never_waits() {
+    let (mut survivor, child, [older, _]) = witness(&Config::default());
+    let before = survivor.store[&spec_key(&id(&child))].clone();
+
+    go_back_to(&mut survivor, &child, &older);
+    assert_eq!(survivor.store[&spec_key(&id(&child))], before);
+}
+
+#[test]
+fn loss_is_not_announced_if_the_child_has_continued() {
+    let (mut survivor, child, [older, _]) = witness(&strict());
+    let before = survivor.store[&spec_key(&id(&child))].clone();
+    survivor.store.insert(state_key(&id(&child)), older);
+    let mut early = newcomer(&survivor);
+    early.ready(&child);
+    early.keeps(&child, 1, b"other");
+
+    go_back_to(&mut survivor, &child, &early.store[&state_key(&id(&child))]);
+    assert_eq!(survivor.store[&spec_key(&id(&child))], before);
+}
+
+#[test]
+fn holder_of_the_announced_checkpoint_keeps_running() {
+    let (mut solo, announcement) = holder();
+    receive(&mut solo, announcement);
+    assert_eq!((solo.stopped.len(), solo.status("x")), (0, Some(Status::Running)));
+}
+
+#[test]
+fn announcement_loses_to_a_concurrent_stop_or_pause() {
+    for request in [Request::Terminate(id("x")), Request::Pause(id("x"))] {
+        let (mut solo, announcement) = holder();
+        solo.request(request);
+        assert!(solo.store[&spec_key(&id("x"))].stamp > announcement.stamp);
+    }
+}
+
+#[test]
+fn late_announcement_does_not_undo_a_completion() {
+    let (mut solo, announcement) = holder();
+    solo.exit("x", ExitReason::Normal);
+    solo.advance(Duration::from_secs(2));
+    assert_eq!(solo.status("x"), None);
+
+    receive(&mut solo, announcement);
+    assert_eq!(solo.store[&spec_key(&id("x"))].stamp.stage, Stage::Done);
+    assert_eq!((solo.started.len(), solo.status("x")), (1, None));
+}

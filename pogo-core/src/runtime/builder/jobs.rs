@@ -1,0 +1,224 @@
+//! The common jobs. Each registers a kind and declares its children.
+
+use std::{fmt::Display, mem, sync::Arc, time::Duration};
+
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::Builder;
+use crate::{
+    backend::Backends,
+    id::{IdError, Kind},
+    runtime::{
+        child::{
+            context::ChildContext,
+            definition::ChildError,
+            function::{IntoExit, cancel_at_stop},
+        },
+        error::StartError,
+        operations::polled_list::Poller,
+    },
+    spec::{Args, ChildSpec, Exclusivity},
+};
+
+/// # Run a common job
+impl<B: Backends> Builder<B> {
+    /// Runs `function` on one member at a time, and restarts it if it fails or returns. Every member makes the same call.
+    ///
+    /// `name` is the id of the child, its kind and its [declared set](Self::declare). Its mode is [`Exclusivity::Singleton`], so
+    /// [`start`](Self::start) fails if the backend cannot prevent a second instance. Other children keep their mode.
+    ///
+    /// A stop request cancels the function at its next await point. The function instead gets its grace period if it has a state type,
+    /// or once it has awaited [`stopping`](ChildContext::stopping), [`busy`](ChildContext::busy) or
+    /// [`next_request`](ChildContext::next_request).
+    ///
+    /// If a release removes this call, the child stays pending until you terminate it.
+    ///
+    /// # Examples
+    /// ```
+    /// # use pogo_core::runtime::{Builder, ChildContext, MemoryOnly};
+    /// # #[derive(Clone)] struct Pool;
+    /// # async fn relay(pool: Pool) -> std::io::Result<()> { Ok(()) }
+    /// # fn example(builder: Builder<MemoryOnly>, pool: Pool) -> Builder<MemoryOnly> {
+    /// builder.singleton("relay", move |_: ChildContext| relay(pool.clone()))
+    /// # }
+    /// ```
+    #[doc(alias("leader", "election"))]
+    pub fn singleton<S, F, Fut>(self, name: &str, function: F) -> Self
+    where
+        F: Fn(ChildContext<S>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output: IntoExit> + Send + 'static,
+        S: 'static,
+    {
+        match sole_child(name) {
+            Ok(spec) => self
+                .kind_fn(name, move |(): (), cx: ChildContext<S>| {
+                    cancel_at_stop(cx.clone(), function(cx))
+                })
+                .declare(name, [spec.exclusivity(Exclusivity::Singleton)]),
+            Err(error) => self.with_error(error.into()),
+        }
+    }
+
+    /// Runs `function` for each element that `load` returns, such as the rows of a query. Every member makes the same call.
+    ///
+    /// The call registers `function`, which stops like that of a [`singleton`](Self::singleton). It then calls
+    /// [`declare_from`](Self::declare_from), which has the rules for the list.
+    ///
+    /// # Examples
+    /// ```
+    /// # use std::{io, time::Duration};
+    /// # use pogo_core::runtime::{Builder, ChildContext, MemoryOnly};
+    /// # async fn load_feeds() -> io::Result<Vec<String>> { Ok(Vec::new()) }
+    /// # async fn consume(feed: String, cx: ChildContext) -> io::Result<()> { Ok(()) }
+    /// # fn example(builder: Builder<MemoryOnly>) -> Builder<MemoryOnly> {
+    /// builder.tasks_from("feed", Duration::from_secs(5), load_feeds, consume)
+    /// # }
+    /// ```
+    pub fn tasks_from<T, E, S, Rows, Fut>(
+        self,
+        kind: &str,
+        interval: Duration,
+        load: impl Fn() -> Rows + Send + Sync + 'static,
+        function: impl Fn(T, ChildContext<S>) -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Rows: Future<Output = Result<Vec<T>, E>> + Send + 'static,
+        Fut: Future<Output: IntoExit> + Send + 'static,
+        T: Display + Serialize + DeserializeOwned + Send + 'static,
+        E: Into<ChildError>,
+        S: 'static,
+    {
+        self.kind_fn(kind, move |row, cx: ChildContext<S>| {
+            cancel_at_stop(cx.clone(), function(row, cx))
+        })
+        .declare_from(kind, interval, load)
+    }
+
+    /// Keeps one child of `kind` for each element that `load` returns. Use it with [`kind`](Self::kind), for example if the
+    /// children [answer calls](crate::runtime::Supervisor::named).
+    ///
+    /// An element is the argument of the child `<kind>/<key>` in the set `kind`. Its *key* is the text that it displays, which
+    /// must not change with its other fields. Elements are stored as JSON that operators can read, so leave out secrets.
+    /// Also leave out offsets, timestamps and unordered sets, because each change of that JSON restarts the child.
+    ///
+    /// The *poller* is the child `<kind>.list`. It calls `load`, applies the list, and waits for `interval`.
+    ///
+    /// | Event | Result |
+    /// |---|---|
+    /// | An element changes | Its child restarts with its state |
+    /// | An element disappears | Its child stops. The state stays for the [`retention`](Self::retention) |
+    /// | Nothing changes | The backend gets no request |
+    /// | `load` fails, or takes longer than both 30 s and `interval` | No child changes. The poller is unhealthy, and retries after 1 s, 2 s and so on, up to `interval` |
+    /// | An element is invalid, or different elements have one key | That child stays as it is, and the others follow the list. The poller is unhealthy |
+    /// | An operator stops or replaces a child | The next poll undoes that. Pause the child or the poller instead |
+    /// | A frozen or partitioned poller returns | Its outdated list can apply until the next poll |
+    pub fn declare_from<T, E, Rows>(
+        mut self,
+        kind: &str,
+        interval: Duration,
+        load: impl Fn() -> Rows + Send + Sync + 'static,
+    ) -> Self
+    where
+        Rows: Future<Output = Result<Vec<T>, E>> + Send + 'static,
+        T: Display + Serialize,
+        E: Into<ChildError>,
+    {
+        if interval.is_zero() {
+            let setting = "the interval of `tasks_from` or `declare_from`";
+            return self.with_error(StartError::Setting { setting, reason: "must not be zero" });
+        }
+
+        match Kind::new(kind) {
+            Ok(kind) => self.pollers.push(Poller::new(kind, interval, load)),
+            Err(error) => return self.with_error(error.into()),
+        }
+        self
+    }
+
+    /// Changes the settings of the children of `kind` that this builder declares, such as their mode, placement or grace period.
+    ///
+    /// It applies to [`singleton`](Self::singleton), [`tasks`](Self::tasks), [`tasks_from`](Self::tasks_from), `cron` and both forms of
+    /// [`declare`](Self::declare), before or after that call. [`start`](Self::start) fails if none of them names `kind`.
+    ///
+    /// `settings` must return the same spec on every member, and must not change the id or kind. `start` fails if the result is invalid, or
+    /// needs a mode that the backend lacks.
+    ///
+    /// For a polled list, the settings of the poller's member apply. `start` checks them with the placeholder `<kind>/0`, whose
+    /// arguments are `null`. If `settings` decodes the arguments, let it return the spec unchanged when that fails.
+    ///
+    /// # Examples
+    /// ```
+    /// # use pogo_core::{runtime::{Builder, MemoryOnly}, spec::Exclusivity};
+    /// # fn example(builder: Builder<MemoryOnly>) -> Builder<MemoryOnly> {
+    /// builder.configure("feed", |spec| spec.exclusivity(Exclusivity::Singleton).spread("feeds"))
+    /// # }
+    /// ```
+    pub fn configure(
+        mut self,
+        kind: &str,
+        settings: impl Fn(ChildSpec) -> ChildSpec + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.push((kind.to_owned(), Arc::new(settings)));
+        self
+    }
+
+    /// Makes `start` fail with `error`, unless an earlier call was invalid too.
+    pub(super) fn with_error(mut self, error: StartError) -> Self {
+        self.invalid_task.get_or_insert(error);
+        self
+    }
+
+    /// Declares the pollers and applies the settings. This happens last, so that the order of the calls does not matter.
+    pub(super) fn complete_jobs(mut self) -> Result<Self, StartError> {
+        self.invalid_task.take().map_or(Ok(()), Err)?;
+
+        for poller in &self.pollers {
+            if self.sets.contains_key(poller.kind.as_str()) {
+                return Err(StartError::TwoLists { kind: poller.kind.clone() });
+            }
+            let name = poller_name(poller);
+            let spec = sole_child(&name)?;
+            self.sets.entry(name).or_default().push(spec);
+        }
+
+        for (kind, configure) in mem::take(&mut self.settings) {
+            // An empty list of `tasks` has only its set.
+            let mut is_declared = self.sets.get(&kind).is_some_and(Vec::is_empty);
+            for spec in self.sets.values_mut().flatten().filter(|it| it.kind.as_str() == kind) {
+                *spec = configure(spec.clone());
+                is_declared = true;
+            }
+            for poller in self.pollers.iter_mut().filter(|it| it.kind.as_str() == kind) {
+                poller.settings.push(Arc::clone(&configure));
+                is_declared = true;
+            }
+            if !is_declared {
+                return Err(StartError::NothingToConfigure { kind });
+            }
+        }
+
+        for poller in mem::take(&mut self.pollers).into_iter().map(Arc::new) {
+            if let Some(spec) = poller.placeholder() {
+                spec.validate().and_then(|()| spec.fits(self.config.exclusivity)).map_err(
+                    |source| StartError::ListSettings { kind: poller.kind.clone(), source },
+                )?;
+                self.polled_modes.extend(spec.exclusivity);
+            }
+
+            self =
+                self.kind_fn(poller_name(&poller), move |(): (), cx| Arc::clone(&poller).run(cx));
+        }
+        Ok(self)
+    }
+}
+
+fn poller_name(poller: &Poller) -> String {
+    format!("{}.list", poller.kind)
+}
+
+/// Returns the spec of a child without arguments, whose id is its kind.
+fn sole_child(name: &str) -> Result<ChildSpec, IdError> {
+    let kind = Kind::new(name)?;
+    Ok(ChildSpec::of_kind(name.parse()?, kind, Args::from_value(&Value::Null)))
+}

@@ -1,0 +1,114 @@
+//! The sharded kinds that a member knows, and the shard of each of their entities (R45).
+//!
+//! A member learns a kind's home from the specs of its shards, so it needs neither the kind's code nor a store request.
+
+use std::{
+    collections::BTreeMap,
+    num::NonZeroU16,
+    sync::{
+        Arc, OnceLock, PoisonError, RwLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use tokio::sync::{mpsc::UnboundedSender, oneshot};
+
+use crate::{
+    host::{Cause, HostConfig, Wake},
+    id::{ChildId, Kind},
+    runtime::messages::{
+        notice::{HostNotice, Notice},
+        response::Unread,
+    },
+    shard::{self, ShardArgs},
+    spec::ChildSpec,
+};
+
+/// The destination of the calls to the entities of one shard.
+#[derive(Debug)]
+pub(in crate::runtime) struct ShardRoute {
+    /// The kind of the entities.
+    pub(in crate::runtime) kind: Kind,
+    /// The id of the shard's child.
+    pub(in crate::runtime) id: ChildId,
+    index: u16,
+    is_local: AtomicBool,
+}
+
+/// The kinds whose entities are rows. The entities of all other kinds are children.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct Homes {
+    /// Unset until a kind is known, so that other clusters take no lock.
+    kinds: OnceLock<RwLock<BTreeMap<Kind, Vec<Arc<ShardRoute>>>>>,
+    /// Set if the backend has rows.
+    host: OnceLock<(UnboundedSender<Notice>, HostConfig)>,
+}
+
+impl Homes {
+    pub(in crate::runtime) fn connect(&self, host: UnboundedSender<Notice>, config: HostConfig) {
+        self.host.get_or_init(|| (host, config));
+    }
+
+    /// Returns whether the backend has rows.
+    pub(in crate::runtime) fn has_rows(&self) -> bool {
+        self.host.get().is_some()
+    }
+
+    /// Records the kind of the shard `spec`, and returns that shard. Returns `None` for any other spec.
+    pub(in crate::runtime) fn learn(&self, spec: &ChildSpec) -> Option<Arc<ShardRoute>> {
+        let (kind, args) = ShardArgs::parse(spec).filter(|_| self.has_rows())?;
+        let route = |index| {
+            let id = shard::shard_id(kind.as_str(), index).ok()?;
+            let is_local = AtomicBool::new(false);
+            Some(Arc::new(ShardRoute { kind: kind.clone(), id, index, is_local }))
+        };
+
+        let kinds = self.kinds.get_or_init(RwLock::default);
+        let mut kinds = kinds.write().unwrap_or_else(PoisonError::into_inner);
+        let all = || (0..args.of.get()).filter_map(route).collect();
+        kinds.entry(kind.clone()).or_insert_with(all).get(usize::from(args.shard)).cloned()
+    }
+
+    pub(in crate::runtime) fn set_local(&self, spec: &ChildSpec, is_local: bool) {
+        if let Some(shard) = self.learn(spec) {
+            shard.is_local.store(is_local, Ordering::Release);
+        }
+    }
+
+    pub(in crate::runtime) fn is_local(&self, shard: &ShardRoute) -> bool {
+        shard.is_local.load(Ordering::Acquire)
+            || self.host.get().is_some_and(|(_, config)| config.duplicates_shards)
+    }
+
+    /// Returns the shard of `id`, if that is a sharded entity.
+    pub(in crate::runtime) fn shard_of(&self, id: &ChildId) -> Option<Arc<ShardRoute>> {
+        let kinds = self.kinds.get()?.read().unwrap_or_else(PoisonError::into_inner);
+        let (kind, name) = id.as_str().split_once('/')?;
+        let shards = kinds.get(kind)?;
+
+        let count = NonZeroU16::new(u16::try_from(shards.len()).ok()?)?;
+        shards.get(usize::from(shard::index_of(name, count))).cloned()
+    }
+
+    pub(in crate::runtime) fn sharded_kinds(&self) -> Vec<Kind> {
+        let kinds = self.kinds.get().map(|it| it.read().unwrap_or_else(PoisonError::into_inner));
+        kinds.iter().flat_map(|it| it.keys()).cloned().collect()
+    }
+
+    /// Asks the host to run an entity, for a request that expects this `kind`. Only relays and operators name none.
+    pub(super) async fn wake(
+        &self,
+        id: &ChildId,
+        shard: &ShardRoute,
+        kind: Option<&str>,
+    ) -> Result<(), Unread> {
+        let cause = if kind.is_some() { Cause::Call } else { Cause::Message };
+        let wake = Wake { id: id.clone(), kind: shard.kind.clone(), shard: shard.index, cause };
+        let (reply, woken) = oneshot::channel();
+
+        let (host, _) = self.host.get().ok_or(Unread::NotHere)?;
+        // If the driver is gone, this drops the reply.
+        drop(host.send(HostNotice::Wake(wake, reply).into()));
+        woken.await.unwrap_or(Err(Unread::NotHere))
+    }
+}

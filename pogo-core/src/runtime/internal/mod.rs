@@ -1,0 +1,175 @@
+//! Support for the other crates of this workspace. Any release may change or remove these items.
+
+pub mod sharding;
+
+use std::{
+    fmt::Display,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::{
+    builder::Builder,
+    child::{
+        context::ChildContext,
+        definition::{Callable, ChildError, Exit},
+        entity_support::{EntitySettings, MetricLabels},
+    },
+    driver::startup::launch_in_virtual_time,
+    error::{StartError, Stopped},
+    handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
+    operations::{polled_list::Poller, reachability},
+};
+pub use crate::node::{
+    rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
+    sets::amendment::ListConflict,
+};
+use crate::{
+    backend::Backends,
+    id::{BootId, Kind, MemberName},
+    time::Clock,
+};
+
+/// Starts a voter without a driver thread, for a deterministic test. `clock` must follow tokio's clock.
+///
+/// The caller polls the returned driver, or drops it to crash the member.
+///
+/// # Errors
+/// Fails if a setting is invalid or the join fails.
+pub async fn start_in_virtual_time<B: Backends>(
+    builder: Builder<B>,
+    clock: Arc<dyn Clock>,
+    seed: u64,
+) -> Result<(Supervisor<B>, BoxFuture<'static, ()>), StartError> {
+    let (inner, driver) = launch_in_virtual_time(builder.plan()?, clock, seed).await?;
+    Ok((Supervisor::new(Arc::new(inner)), driver))
+}
+
+/// Returns the same context with another state type.
+pub fn with_state<S, T>(cx: ChildContext<S>) -> ChildContext<T> {
+    cx.with_state()
+}
+
+/// Runs the poller of `Builder::declare_from` in a simulated cluster, which has no builder.
+///
+/// # Errors
+/// Fails if `kind` is invalid.
+pub async fn poll_list<T: Display + Serialize, Rows>(
+    cx: ChildContext,
+    kind: &str,
+    interval: Duration,
+    load: impl Fn() -> Rows + Send + Sync + 'static,
+) -> Exit
+where
+    Rows: Future<Output = Result<Vec<T>, ChildError>> + Send + 'static,
+{
+    Arc::new(Poller::new(Kind::new(kind)?, interval, load)).run(cx).await
+}
+
+/// Returns a reference whose calls have the types of `P`, and still need a child of the kind `C`. All entities thus share
+/// the router's code.
+pub fn with_protocol<C: Callable, P: Callable>(child: ChildRef<C>) -> ChildRef<P> {
+    child.with_protocol()
+}
+
+/// Makes a member export the metrics of a kind before any of its entities has run.
+pub const fn with_metric_labels(
+    mut settings: EntitySettings,
+    labels: MetricLabels,
+) -> EntitySettings {
+    settings.metric_labels = Some(labels);
+    settings
+}
+
+/// Makes a call set `lost_on` to the process that fails or becomes unreachable while it has the request, or to `None` if
+/// that process has not named itself.
+pub const fn noting_loss<'a, C: Callable>(
+    call: Calling<'a, C>,
+    lost_on: &'a OnceLock<Option<BootId>>,
+) -> Calling<'a, C> {
+    call.noting_loss(lost_on)
+}
+
+/// Returns whether `member` lists `process` among the members that can run children.
+pub fn is_live<B>(member: &Supervisor<B>, process: BootId) -> bool {
+    member.inner.router.processes().contains(process)
+}
+
+/// Returns when `member` last saw a member fail that could run children.
+pub fn last_member_failure<B>(member: &Supervisor<B>) -> Option<Instant> {
+    member.inner.router.processes().last_failure()
+}
+
+/// Returns the members that some member cannot call, each with a caller and the cause.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn unreachable_members(
+    member: &Supervisor<()>,
+) -> Result<Vec<(MemberName, String)>, Stopped> {
+    member.read(reachability::unreachable_members).await
+}
+
+/// Returns the sets whose callers have different lists under one revision.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn list_conflicts(member: &Supervisor<()>) -> Result<Vec<ListConflict>, Stopped> {
+    member.read(move |node| node.list_conflicts()).await
+}
+
+/// Returns a notice for operators if `member` cannot remove the records of ended children.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn collection_notice(member: &Supervisor<()>) -> Result<Option<String>, Stopped> {
+    member.read(move |node| node.collection_notice()).await
+}
+
+/// Returns the names that an operator has forgotten.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn forgotten_names(member: &Supervisor<()>) -> Result<Vec<MemberName>, Stopped> {
+    member.read(move |node| node.forgotten_names()).await
+}
+
+/// Returns the signs of a broken release on all members.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn rollout_problems(member: &Supervisor<()>) -> Result<Vec<RolloutProblem>, Stopped> {
+    member.read(move |node| node.rollout_problems()).await
+}
+
+/// Returns the stage of this process's trial.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "a path is not generic over the lifetime"
+)]
+pub async fn trial_stage(member: &Supervisor<()>) -> Result<TrialStage, Stopped> {
+    member.read(move |node| node.trial_stage()).await
+}

@@ -1,0 +1,128 @@
+//! What `pogo-entity` and the simulator need for sharded entities.
+
+#![expect(clippy::disallowed_types, reason = "entities take times from the public API")]
+
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use serde_json::value::RawValue;
+
+pub use crate::host::Workload;
+use crate::{
+    host::{self, HostInput},
+    id::{ChildId, Kind, MemberName},
+    membership::rows::RowRequest,
+    node::{Consistency, StartChildError},
+    runtime::{
+        calls::error::CallError,
+        child::{context::ChildContext, entity_support::EntitySettings, sharding::check_entity},
+        error::Stopped,
+        handle::{child_ref::ChildRef, supervisor::Supervisor},
+        operations::{shards, snapshot::SnapshotError},
+        simulation::child_runner::{ChildKinds, ChildRunner},
+    },
+    spec::ChildSpec,
+};
+
+/// Sets whether a kind is sharded.
+pub const fn with_sharding(mut settings: EntitySettings, is_sharded: bool) -> EntitySettings {
+    settings.is_sharded = is_sharded;
+    settings
+}
+
+/// Sets whether the calls of a reference wait for the shards of its kind, instead of creating a child.
+pub const fn expecting_shards<C>(mut entity: ChildRef<C>, is_sharded: bool) -> ChildRef<C> {
+    entity.is_sharded = is_sharded;
+    entity
+}
+
+/// Checks the spec of one entity of a sharded kind.
+///
+/// # Errors
+/// Fails if the spec has a setting that its shard would ignore.
+pub fn check_spec(settings: EntitySettings, spec: &ChildSpec) -> Result<(), StartChildError> {
+    let checked = settings.shard_template(&spec.kind).and_then(|it| check_entity(spec, &it));
+    checked.map_err(|it| StartChildError::Args { kind: spec.kind.clone(), reason: it.to_owned() })
+}
+
+/// Sends a relay's request to the entity `spec`, in either home.
+///
+/// # Errors
+/// Returns [`CallError`] if there is no reply.
+pub async fn call_receiver(
+    member: &Supervisor<()>,
+    spec: &Arc<ChildSpec>,
+    consistency: Consistency,
+    is_sharded: bool,
+    request: &RawValue,
+    within: Duration,
+) -> Result<Box<RawValue>, CallError> {
+    Ok(member.call_entity(spec, consistency, is_sharded, request, within).await?.reply)
+}
+
+/// Returns whether the entity is a row, and not a child.
+pub fn is_hosted<S>(entity: &ChildContext<S>) -> bool {
+    host::is_hosted(entity.run())
+}
+
+/// Returns the stored alarm of an entity that is starting.
+///
+/// # Errors
+/// Returns [`Stopped`] if the supervisor has stopped.
+pub async fn first_alarm<S>(entity: &ChildContext<S>) -> Result<Option<SystemTime>, Stopped> {
+    if is_hosted(entity) { Ok(entity.inherited_alarm()) } else { entity.alarm_time().await }
+}
+
+/// Describes the entity's next checkpoint to its host, if it has one.
+pub fn report_workload<S>(entity: &ChildContext<S>, workload: Workload) {
+    entity.notify_host(|id| HostInput::Workload(id, workload));
+}
+
+/// Notifies the entity's host, if it has one, that a member has begun or renewed a watch.
+pub fn report_watch<S>(entity: &ChildContext<S>) {
+    entity.notify_host(HostInput::Watched);
+}
+
+/// Returns the child that decides where `id` runs: its shard, or else `id` itself.
+pub fn placed_child<B>(member: &Supervisor<B>, id: &ChildId) -> ChildId {
+    member.homes().shard_of(id).map_or_else(|| id.clone(), |it| it.id.clone())
+}
+
+/// Returns whether `member` has a run of the entity.
+pub fn is_running<B>(member: &Supervisor<B>, id: &ChildId) -> bool {
+    member.inner.router.local_runs.run(id).is_some()
+}
+
+/// Returns the kinds that `member` knows to have rows.
+pub fn sharded_kinds<B>(member: &Supervisor<B>) -> Vec<Kind> {
+    member.homes().sharded_kinds()
+}
+
+/// Purges the tombstones of deleted rows ahead of the store's schedule.
+///
+/// # Errors
+/// Fails if the store has no rows or does not respond.
+pub async fn purge_tombstones(member: &Supervisor<()>) -> Result<(), SnapshotError> {
+    member.ask_rows(RowRequest::Purge).await.map(drop)
+}
+
+/// Gives a manually driven member a backend with rows. Call this after `with_supervisor`, with a seed that no other process has.
+pub fn use_rows(runner: &mut ChildRunner, member: MemberName, seed: u64) {
+    runner.runs.use_rows(member, shards::count_on("memory"), seed);
+}
+
+/// Shards the kinds of entities that are registered so far, so that one test can cover both homes.
+pub fn shard_all(mut kinds: ChildKinds) -> ChildKinds {
+    for kind in kinds.entities().keys() {
+        kinds.0.add_shards(kind);
+    }
+    kinds
+}
+
+/// Makes a simulated member run every sharded entity that it calls, as if it had a duplicate of each shard.
+pub const fn duplicate_shards(mut kinds: ChildKinds) -> ChildKinds {
+    kinds.0.host.duplicates_shards = true;
+    kinds
+}

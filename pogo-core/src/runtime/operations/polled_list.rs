@@ -1,0 +1,265 @@
+//! Keeps a set equal to the result of an application's query (R33).
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use super::apply::{self, ApplyError, ApplyOptions, Caller};
+use crate::{
+    LOG,
+    id::{ChildId, Kind, SetName},
+    invisible::Escaped,
+    node::{
+        Declaration, Inspect,
+        sets::{Action, Manifest},
+    },
+    runtime::{
+        child::{
+            context::ChildContext,
+            definition::{ChildError, Exit},
+            function::cancel_at_stop,
+            reason::error_text,
+        },
+        error::Stopped,
+        handle::supervisor::Supervisor,
+    },
+    spec::{Args, ChildSpec, SpecError, limits},
+};
+
+/// A query may take this long, or one interval if that is longer.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay after a failed poll. It doubles up to the interval.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+
+/// Changes the settings of a spec.
+pub(in crate::runtime) type Configure = Arc<dyn Fn(ChildSpec) -> ChildSpec + Send + Sync>;
+
+type Query = Box<dyn Fn() -> BoxFuture<'static, Result<Vec<Row>, ChildError>> + Send + Sync>;
+
+struct Row {
+    key: String,
+    args: Result<Args, SpecError>,
+}
+
+/// The children that a query asks for.
+#[derive(Default)]
+struct List {
+    specs: Vec<ChildSpec>,
+    /// The children whose row is invalid. They stay as they are.
+    keep: Vec<ChildId>,
+    /// The first invalid row.
+    invalid: Option<PollError>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum PollError {
+    #[error("the query has failed, so the last list stays in effect: {0}")]
+    Query(String),
+    #[error("the row {key:?} is ignored: {reason}")]
+    Row { key: String, reason: String },
+    #[error("cannot apply the list: {0}")]
+    Apply(#[from] ApplyError),
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+}
+
+/// The code of the child that polls one list.
+pub(in crate::runtime) struct Poller {
+    /// The kind of the listed children, which also names their set.
+    pub(in crate::runtime) kind: Kind,
+    pub(in crate::runtime) settings: Vec<Configure>,
+    interval: Duration,
+    query: Query,
+}
+
+impl Poller {
+    pub(in crate::runtime) fn new<T, E, Fut>(
+        kind: Kind,
+        interval: Duration,
+        load: impl Fn() -> Fut + Send + Sync + 'static,
+    ) -> Self
+    where
+        Fut: Future<Output = Result<Vec<T>, E>> + Send + 'static,
+        T: Display + Serialize,
+        E: Into<ChildError>,
+    {
+        let query: Query = Box::new(move || {
+            let loading = load();
+            Box::pin(async move {
+                let elements = loading.await.map_err(Into::into)?;
+                Ok(elements
+                    .iter()
+                    .map(|it| Row { key: it.to_string(), args: Args::new(it) })
+                    .collect())
+            })
+        });
+        Self { kind, settings: Vec::new(), interval, query }
+    }
+
+    /// Polls until the child is asked to stop. Its successor completes an interrupted change.
+    pub(in crate::runtime) async fn run(self: Arc<Self>, cx: ChildContext) -> Exit {
+        cancel_at_stop(cx.clone(), Box::pin(self.keep_polling(cx))).await
+    }
+
+    async fn keep_polling(&self, cx: ChildContext) -> Exit {
+        let member = cx.supervisor()?;
+        let set: SetName = self.kind.as_str().parse()?;
+        let mut applied = None;
+        let mut reported = None;
+        let mut retry = FIRST_RETRY;
+
+        loop {
+            let problem =
+                self.poll(&member, &set, &mut applied).await.err().map(|it| it.to_string());
+            if problem != reported {
+                report(&cx, &set, problem.as_deref());
+                reported = problem;
+            }
+
+            if reported.is_none() && applied.is_some() {
+                retry = FIRST_RETRY;
+                sleep(self.interval).await;
+            } else {
+                sleep(retry.min(self.interval)).await;
+                retry = retry.saturating_mul(2);
+            }
+        }
+    }
+
+    /// Loads the list and applies it. `applied` is the list that this run has last applied in full, unless an attempt has failed since.
+    async fn poll(
+        &self,
+        member: &Supervisor<()>,
+        set: &SetName,
+        applied: &mut Option<Manifest>,
+    ) -> Result<(), PollError> {
+        // The revision is read before the query. A poller that is frozen in between thus cannot supersede its successor's list.
+        let name = set.clone();
+        let stored = member.read(move |node| node.manifest(&name)).await?;
+        let List { specs, keep, invalid } = self.list_of(self.load().await?, member);
+        let specs = member.read(move |node| node.with_default_mode(specs)).await?;
+
+        let mut ours = Manifest::new(stored.as_ref().map_or(0, |it| it.revision), &specs, &keep);
+        if !stored.is_some_and(|it| it.is_same_list(&ours)) {
+            ours.revision = ours.revision.saturating_add(1);
+        }
+        let options = ApplyOptions {
+            set: Some(set.clone()),
+            revision: Some(ours.revision),
+            prune: true,
+            dry_run: false,
+            keep,
+        };
+
+        // Applying a list reads all of its records from a store, which is too costly for every poll.
+        if applied.as_ref() == Some(&ours) {
+            let specs = specs.clone();
+            let options = options.clone();
+            if member.read(move |node| is_in_effect(node, specs, options)).await? {
+                return invalid.map_or(Ok(()), Err);
+            }
+        }
+
+        *applied = None;
+        match apply::run(member.clone(), Caller::Declaration, specs, &options).await {
+            Ok(report) if report.superseded_by.is_none() => *applied = Some(ours),
+            // Another poller has stored a list. The next poll continues from its revision.
+            Ok(_) | Err(ApplyError::RevisionConflict { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        invalid.map_or(Ok(()), Err)
+    }
+
+    async fn load(&self) -> Result<Vec<Row>, PollError> {
+        let limit = self.interval.max(QUERY_TIMEOUT);
+        let rows = timeout(limit, (self.query)())
+            .await
+            .map_err(|_elapsed| PollError::Query(format!("no result within {limit:?}")))?
+            .map_err(|error| PollError::Query(error_text(&*error)))?;
+
+        if rows.len() > limits::SET_CHILDREN {
+            return Err(ApplyError::TooManyChildren { count: rows.len() }.into());
+        }
+        Ok(rows)
+    }
+
+    /// Converts rows to specs. An invalid row affects no other row.
+    fn list_of(&self, rows: Vec<Row>, member: &Supervisor<()>) -> List {
+        let mut by_key = BTreeMap::new();
+        for Row { key, args } in rows {
+            let args = args.map_err(|it| it.to_string());
+            let first = by_key.entry(key).or_insert_with(|| args.clone());
+            if *first != args {
+                *first = Err("a different row has the same key".to_owned());
+            }
+        }
+
+        let mut list = List::default();
+        for (key, args) in by_key {
+            let id = ChildId::new(format!("{}/{key}", self.kind)).map_err(|it| it.to_string());
+            match id.clone().and_then(|id| self.spec_of(id, args?, member)) {
+                Ok(spec) => list.specs.push(spec),
+                Err(reason) => {
+                    list.keep.extend(id);
+                    // A long key would displace the reason from the report.
+                    let key = format!("{key:.64}");
+                    list.invalid.get_or_insert(PollError::Row { key, reason });
+                }
+            }
+        }
+        list
+    }
+
+    fn spec_of(
+        &self,
+        id: ChildId,
+        args: Args,
+        member: &Supervisor<()>,
+    ) -> Result<ChildSpec, String> {
+        let spec = self.configured(id, args);
+        member.check(&spec).map_err(|it| it.to_string())?;
+        Ok(spec)
+    }
+
+    fn configured(&self, id: ChildId, args: Args) -> ChildSpec {
+        let spec = ChildSpec::of_kind(id, self.kind.clone(), args);
+        self.settings.iter().fold(spec, |spec, configure| configure(spec))
+    }
+
+    /// Returns the spec of a placeholder row, so that the settings can be checked before the first query.
+    ///
+    /// Returns `None` if the settings panic, as those that decode the row may do.
+    pub(in crate::runtime) fn placeholder(&self) -> Option<ChildSpec> {
+        let id = ChildId::new(format!("{}/0", self.kind)).ok()?;
+        catch_unwind(AssertUnwindSafe(|| self.configured(id, Args::from_value(&Value::Null)))).ok()
+    }
+}
+
+/// Returns whether the local copy of the set equals the list.
+fn is_in_effect(node: Inspect<'_>, specs: Vec<ChildSpec>, options: ApplyOptions) -> bool {
+    let ApplyOptions { set, revision, keep, .. } = options;
+    let list = Declaration { set, revision, is_copy: false };
+    let listed = specs.iter().map(|it| it.id.clone()).chain(keep).collect();
+
+    node.plan_removals(&listed, &list).is_empty()
+        && node.plan_list(specs, &list).iter().all(|it| matches!(it.action, Ok(Action::Keep)))
+}
+
+fn report(cx: &ChildContext, set: &SetName, problem: Option<&str>) {
+    if let Some(reason) = problem {
+        tracing::warn!(target: LOG, set = %Escaped(set), reason, "the children may differ from their list; retrying");
+        cx.set_unhealthy(reason);
+    } else {
+        tracing::info!(target: LOG, set = %Escaped(set), "the children follow their list again");
+        cx.set_healthy();
+    }
+}

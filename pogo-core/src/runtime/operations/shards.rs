@@ -1,0 +1,163 @@
+//! Records the home of a member's sharded kinds in the store, and creates their shards (R45).
+
+use std::{num::NonZeroU16, time::Duration};
+
+use crate::{
+    LOG,
+    id::{Kind, MemberId},
+    membership::rows::{Home, RowRequest, RowResponse},
+    node::{Inspect, Reply, Request, StartMode},
+    runtime::{
+        child::sharding::shard_spec,
+        error::{StartError, Stopped},
+        handle::{directory::unsharded_member, supervisor::Supervisor},
+        messages::command::Command,
+    },
+    shard::ShardArgs,
+    spec::ChildSpec,
+};
+
+/// How often a member checks that the shards exist, for example after its store has lost data.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Returns the number of shards that a new kind gets on this backend.
+pub(in crate::runtime) fn count_on(backend: &str) -> NonZeroU16 {
+    NonZeroU16::new(if backend == "memory" { 8 } else { 256 }).unwrap_or(NonZeroU16::MIN)
+}
+
+/// Checks that the entity kinds of a member that has just joined agree with their homes.
+pub(in crate::runtime) async fn admit(
+    member: &Supervisor<()>,
+    backend: &'static str,
+) -> Result<(), StartError> {
+    let kinds = &member.inner.kinds;
+    if !member.homes().has_rows() {
+        for (kind, _) in kinds.sharded() {
+            tracing::warn!(target: LOG, %kind, backend, "this backend has no rows, so the entities of a sharded kind run as children");
+        }
+        return Ok(());
+    }
+
+    let homes = if kinds.sharded().next().is_some() {
+        record_homes(member, count_on(backend)).await?
+    } else if kinds.names().any(|it| kinds.is_unsharded_entity(it))
+        // After an error, the member starts anyway. Its calls follow the shards.
+        && let Ok(RowResponse::Homes(homes)) = member.ask_rows(RowRequest::Homes(Vec::new())).await
+    {
+        homes
+    } else {
+        return Ok(());
+    };
+
+    check_unsharded_kinds(member, &homes)
+}
+
+fn check_unsharded_kinds(member: &Supervisor<()>, homes: &[Home]) -> Result<(), StartError> {
+    let reason = "the store has its entities as rows: add `sharded` to its attribute";
+    let unsharded = homes.iter().find(|it| member.inner.kinds.is_unsharded_entity(&it.kind));
+    unsharded.map_or(Ok(()), |it| Err(refusal(&it.kind, &reason)))
+}
+
+fn refusal(kind: &Kind, reason: &impl ToString) -> StartError {
+    StartError::Sharding { kind: kind.clone(), reason: reason.to_string() }
+}
+
+/// Makes rows the home of this member's sharded kinds, and returns all homes. This is idempotent.
+async fn record_homes(
+    member: &Supervisor<()>,
+    shards: NonZeroU16,
+) -> Result<Vec<Home>, StartError> {
+    let kinds = member.inner.kinds.sharded();
+    let wishes: Vec<_> = kinds.map(|(kind, _)| Home { kind: kind.clone(), shards }).collect();
+    let Some(first) = wishes.first().map(|it| &it.kind) else { return Ok(Vec::new()) };
+
+    let known = member.sharded_kinds().await.map_err(|it| refusal(first, &it))?;
+    for kind in wishes.iter().map(|it| &it.kind).filter(|it| !known.contains(it)) {
+        let name = kind.clone();
+        // That member could create a child before it has seen the shards.
+        if let Ok(Some(other)) = member.read(move |it| unsharded_member(it, name.as_str())).await {
+            let reason = format!(
+                "the member {other} runs it without `sharded`: stop all such members first"
+            );
+            return Err(refusal(kind, &reason));
+        }
+    }
+
+    // A home is permanent, so a member that will be refused must not record one.
+    let stored = member.put_homes(&[]).await.map_err(|it| refusal(first, &it))?;
+    check_unsharded_kinds(member, &stored)?;
+
+    let homes = member.put_homes(&wishes).await.map_err(|it| refusal(first, &it))?;
+    let reason = "it is `sharded`, but has entities that are children: remove `sharded`, or use a new name for the kind";
+    let skipped = wishes.iter().find(|wish| homes.iter().all(|it| it.kind != wish.kind));
+    skipped.map_or(Ok(homes), |it| Err(refusal(&it.kind, &reason)))
+}
+
+/// Keeps the homes and the shards of this member's kinds in place until it stops. This calls `Entity::configure`.
+pub(in crate::runtime) async fn maintain(
+    member: Supervisor<()>,
+    shards: NonZeroU16,
+) -> Result<(), Stopped> {
+    let mut session: Option<MemberId> = None;
+    let mut specs = Vec::new();
+    // This release's placement replaces another only once, so that two releases do not take turns.
+    let mut mode = StartMode::StartOrReplace;
+
+    loop {
+        let current = member.read(move |node| node.me().cloned()).await?;
+        if session != current || session.is_none() {
+            match record_homes(&member, shards).await {
+                Ok(homes) => {
+                    specs = specs_of(&member, &homes);
+                    session.clone_from(&current);
+                }
+                Err(error) => {
+                    tracing::debug!(target: LOG, %error, "the shards cannot be created yet");
+                }
+            }
+        }
+
+        let is_complete = !specs.is_empty() && start_missing(&member, specs.clone(), mode).await?;
+        if is_complete {
+            mode = StartMode::Start;
+        }
+
+        let delay = if is_complete { CHECK_INTERVAL } else { RETRY_DELAY };
+        member.inner.ask(|reply| Command::Sleep(delay, reply)).await?;
+    }
+}
+
+fn specs_of(member: &Supervisor<()>, homes: &[Home]) -> Vec<ChildSpec> {
+    let mut specs = Vec::new();
+    for (kind, settings) in member.inner.kinds.sharded() {
+        if let Some(home) = homes.iter().find(|it| it.kind == *kind)
+            && let Ok(template) = settings.shard_template(kind)
+        {
+            let all = (0..home.shards.get()).map(|shard| ShardArgs { shard, of: home.shards });
+            specs.extend(all.filter_map(|args| shard_spec(&template, args).ok()));
+        }
+    }
+    specs
+}
+
+/// Submits the specs that the cluster lacks. Returns whether all of them were accepted.
+async fn start_missing(
+    member: &Supervisor<()>,
+    mut specs: Vec<ChildSpec>,
+    mode: StartMode,
+) -> Result<bool, Stopped> {
+    let select = move |node: Inspect<'_>| {
+        specs.retain(|spec| {
+            node.spec(&spec.id).is_none_or(|it| mode == StartMode::StartOrReplace && it != spec)
+        });
+        specs
+    };
+    let specs = member.read(select).await?;
+    if specs.is_empty() {
+        return Ok(true);
+    }
+
+    let reply = member.inner.request(Request::Start { specs, mode, all_or_nothing: false }).await;
+    Ok(matches!(reply, Ok(Reply::Started(results)) if results.iter().all(Result::is_ok)))
+}

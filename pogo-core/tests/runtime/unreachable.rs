@@ -1,0 +1,263 @@
+//! Calls to a member whose port is blocked, in virtual time.
+
+use std::{
+    future::pending,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{FutureExt, future::BoxFuture};
+use pogo_core::{
+    id::MemberId,
+    membership::{
+        Capabilities, Incoming, Join, MemberStatus, Membership, MembershipError, OwnedUpdate,
+        Presence, Session, Stream,
+    },
+    memory::MemoryBackend,
+    record::Key,
+    runtime::{CallError, Callable, Child, ChildContext, Exit, MemoryOnly, Supervisor, internal},
+    spec::ChildSpec,
+    time::{Clock, Now, Timestamp, WallTime},
+};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout},
+};
+
+/// The rule for all connections between members.
+#[derive(Debug)]
+struct Firewall {
+    is_closed: AtomicBool,
+    /// How many seconds a blocked attempt takes.
+    fails_after: u64,
+    attempts: AtomicUsize,
+}
+
+/// A backend or a session whose streams pass the firewall.
+#[derive(Debug)]
+struct Filtered<T>(T, Arc<Firewall>);
+
+#[async_trait]
+impl Membership for Filtered<MemoryBackend> {
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    async fn join(&self, join: Join) -> Result<Session, MembershipError> {
+        let session = self.0.join(join).await?;
+        let presence = Arc::new(Filtered(session.presence, Arc::clone(&self.1)));
+        Ok(Session { presence, ..session })
+    }
+}
+
+#[async_trait]
+impl Presence for Filtered<Arc<dyn Presence>> {
+    async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
+        self.0.set_status(status).await
+    }
+
+    async fn publish(&self, batch: Vec<OwnedUpdate>) -> Result<(), MembershipError> {
+        self.0.publish(batch).await
+    }
+
+    async fn owned(
+        &self,
+        member: &MemberId,
+        keys: &[Key],
+    ) -> Result<Vec<Option<Bytes>>, MembershipError> {
+        self.0.owned(member, keys).await
+    }
+
+    fn lease_deadline(&self) -> Option<Timestamp> {
+        self.0.lease_deadline()
+    }
+
+    fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
+        self.1.attempts.fetch_add(1, SeqCst);
+        if !self.1.is_closed.load(SeqCst) {
+            return self.0.open_stream(to);
+        }
+
+        // A signal can carry neither the line break nor the whole text.
+        let reason = format!("port 7947 is blocked\n{}", "ü".repeat(200));
+        let error = MembershipError::Unavailable { backend: "the network", reason };
+        advance(self.1.fails_after).map(|()| Err(error)).boxed()
+    }
+
+    fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
+        self.0.incoming_streams()
+    }
+
+    async fn leave(&self) -> Result<(), MembershipError> {
+        self.0.leave().await
+    }
+}
+
+#[derive(Debug)]
+struct VirtualClock(Instant);
+
+impl Clock for VirtualClock {
+    fn now(&self) -> Now {
+        let elapsed = self.0.elapsed();
+        let wall = WallTime::from_millis(1_000_000 + u64::try_from(elapsed.as_millis()).unwrap());
+        Now { mono: Timestamp::ZERO + elapsed, wall }
+    }
+}
+
+async fn advance(seconds: u64) {
+    timeout(Duration::from_secs(seconds), pending::<()>()).await.unwrap_err();
+}
+
+struct Echo;
+
+impl Child for Echo {
+    const KIND: &'static str = "echo";
+    type Args = ();
+    type State = ();
+
+    async fn run(&self, (): (), cx: ChildContext) -> Exit {
+        cx.ready();
+        while let Some(((), reply)) = cx.next_request::<Self>().await {
+            reply.send(());
+        }
+        Ok(())
+    }
+}
+
+impl Callable for Echo {
+    type Request = ();
+    type Reply = ();
+}
+
+/// The member `a` calls a child on the member `b`.
+struct Pair {
+    a: Supervisor<MemoryOnly>,
+    b: Supervisor<MemoryOnly>,
+    firewall: Arc<Firewall>,
+}
+
+impl Pair {
+    async fn start(fails_after: u64) -> Self {
+        let firewall =
+            Arc::new(Firewall { is_closed: true.into(), fails_after, attempts: 0.into() });
+        let backend: Arc<dyn Membership> =
+            Arc::new(Filtered(MemoryBackend::isolated(), Arc::clone(&firewall)));
+        let clock: Arc<dyn Clock> = Arc::new(VirtualClock(Instant::now()));
+
+        let builder = |name| Supervisor::builder("s").name(name).membership(Arc::clone(&backend));
+        let start = async |builder, seed| {
+            let (member, driver) =
+                internal::start_in_virtual_time(builder, Arc::clone(&clock), seed).await.unwrap();
+            tokio::spawn(driver);
+            member
+        };
+        let a: Supervisor<MemoryOnly> = start(builder("a"), 1).await;
+        let b = start(builder("b").kind(Echo).children([spec()]), 2).await;
+
+        a.wait_running(&spec().id, Duration::from_secs(60)).await.unwrap();
+        Self { a, b, firewall }
+    }
+
+    async fn failed_call(&self, seconds: u64) -> String {
+        let child = self.a.child_ref::<Echo>(spec().id);
+        match child.call(&()).within(Duration::from_secs(seconds)).await {
+            Err(CallError::NoWay { member, reason, .. }) if member.as_str() == "b" => reason,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn attempts(&self) -> usize {
+        self.firewall.attempts.load(SeqCst)
+    }
+}
+
+fn spec() -> ChildSpec {
+    ChildSpec::new::<Echo>("x", &()).unwrap()
+}
+
+async fn problems(member: &Supervisor<MemoryOnly>) -> Vec<String> {
+    let found = internal::unreachable_members(&member.over()).await.unwrap();
+    found.iter().map(|(name, reason)| format!("{name}: {reason}")).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn call_that_times_out_while_connecting_names_the_member_and_the_cause() {
+    let pair = Pair::start(3).await;
+
+    assert!(pair.failed_call(1).await.contains("no response yet"));
+    for seconds in [4, 1, 5] {
+        assert!(pair.failed_call(seconds).await.contains("port 7947 is blocked"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_members_report_one_failed_call_until_the_port_opens() {
+    for fails_after in [0, 3] {
+        let pair = Pair::start(fails_after).await;
+        pair.failed_call(1).await;
+
+        advance(3).await;
+        for member in [&pair.a, &pair.b] {
+            let [problem] = problems(member).await.try_into().unwrap();
+            assert!(
+                problem.starts_with("b: calls from a fail") && problem.contains("7947"),
+                "{problem}"
+            );
+        }
+
+        pair.firewall.is_closed.store(false, SeqCst);
+        advance(6).await;
+        assert!(problems(&pair.b).await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn brief_failure_is_not_reported() {
+    let pair = Pair::start(0).await;
+    pair.failed_call(1).await;
+    pair.firewall.is_closed.store(false, SeqCst);
+
+    for _ in 0..5 {
+        assert!(problems(&pair.a).await.is_empty());
+        advance(1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_is_dialled_and_reported_only_while_calls_need_it() {
+    let pair = Pair::start(0).await;
+    advance(60).await;
+    assert_eq!(pair.attempts(), 0);
+
+    for _ in 0..2 {
+        pair.failed_call(1).await;
+        advance(290).await;
+        assert_eq!(problems(&pair.b).await.len(), 1);
+    }
+
+    advance(20).await;
+    assert!(problems(&pair.b).await.is_empty());
+
+    let attempts = pair.attempts();
+    advance(60).await;
+    assert_eq!(pair.attempts(), attempts);
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_ends_when_the_member_leaves() {
+    let pair = Pair::start(3).await;
+    pair.failed_call(5).await;
+
+    pair.b.shutdown().await;
+    advance(5).await;
+    assert!(pair.a.signals().await.unwrap().borrow().is_empty());
+}

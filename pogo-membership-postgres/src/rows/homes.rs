@@ -1,0 +1,77 @@
+//! Decides which kinds are sharded.
+
+use std::num::NonZeroU16;
+
+use pogo_core::{
+    membership::{
+        MembershipError,
+        rows::{Home, RowResponse},
+    },
+    store::log_store::{Intent, StoreError},
+};
+
+use super::SCHEMA_VERSION;
+use crate::{
+    NAME,
+    error::broken,
+    requests::{Shared, request},
+    values::{Reply, column},
+};
+
+/// Uses the lanes of records, so that a member without sharded kinds opens no further connection.
+pub(super) async fn decide(
+    shared: &Shared,
+    wishes: &[Home],
+) -> Result<RowResponse, MembershipError> {
+    let config = &shared.store.config;
+    let has_tables = has_tables(shared).await?;
+
+    if let Some(Home { kind, .. }) = wishes.first() {
+        let needs = |what: &str| MembershipError::Misconfigured {
+            backend: NAME,
+            reason: format!("the sharded kind {kind:?} needs {what}"),
+        };
+        if !has_tables {
+            let remedy = config.schema.remedy(&shared.store.cluster);
+            return Err(needs(&format!("version {SCHEMA_VERSION} of the schema: {remedy}")));
+        }
+        if !config.is_lossless && !config.accepts_lost_rows {
+            return Err(needs(
+                "a server whose failovers lose no commit, because members cannot detect lost rows: declare that with \
+                 `lossless=yes` in the URL, or accept unreported losses with `accept_lost_rows=yes`",
+            ));
+        }
+    }
+    if !has_tables {
+        return Ok(RowResponse::Homes(Vec::new()));
+    }
+
+    let kinds = column(wishes, |it| it.kind.as_str());
+    let shards = column(wishes, |it| i64::from(it.shards.get()));
+    let intent = if wishes.is_empty() { Intent::Read } else { Intent::Write };
+    request(shared, intent, "homes_v2", &[&kinds, &shards], parse).await.map(RowResponse::Homes)
+}
+
+async fn has_tables(shared: &Shared) -> Result<bool, MembershipError> {
+    let (connection, link) = shared.link.connection()?;
+    if connection.schema_version >= SCHEMA_VERSION {
+        return Ok(true);
+    }
+
+    // The schema may have been upgraded since the connection was opened.
+    let installed = shared.store.config.schema.installed_version();
+    let query = format!("SELECT {installed} >= {SCHEMA_VERSION} AS has_tables");
+    let reply = connection.reads.query(&query).await;
+    reply.and_then(|it| it.get("has_tables")).map_err(|it| shared.failed(link, it, Intent::Read))
+}
+
+fn parse(reply: &Reply) -> Result<Vec<Home>, StoreError> {
+    let kinds: Vec<&str> = reply.get("out_kinds")?;
+    let shards: Vec<i32> = reply.get("out_shards")?;
+
+    let home = |(kind, shards): (&str, i32)| {
+        Some(Home { kind: kind.parse().ok()?, shards: NonZeroU16::new(shards.try_into().ok()?)? })
+    };
+    let homes: Option<_> = kinds.into_iter().zip(shards).map(home).collect();
+    homes.ok_or_else(|| broken("the table `homes` has an invalid row: restore it"))
+}

@@ -1,0 +1,102 @@
+//! The rows of sharded entities.
+//!
+//! Their requests have lanes of their own, so that a burst cannot delay records or lease renewals. A lane logs in when it is
+//! first used.
+
+mod commit;
+mod homes;
+mod purge;
+mod reads;
+
+use pogo_core::{
+    membership::{
+        MembershipError,
+        rows::{RowRequest, RowResponse},
+    },
+    store::log_store::{Caller, ErrorKind, Intent, StoreError},
+};
+use tokio::sync::{Mutex, MutexGuard};
+
+pub(crate) use self::purge::purge_periodically;
+use crate::{
+    connection::Connection,
+    lane::Lane,
+    requests::Shared,
+    values::{Argument, Reply},
+};
+
+/// The first version of the schema with rows.
+const SCHEMA_VERSION: u32 = 2;
+
+#[derive(Debug)]
+pub(crate) struct RowLanes {
+    loads: RowLane,
+    commits: RowLane,
+    /// For due rows, pages and purges, which no call waits for.
+    scans: RowLane,
+}
+
+impl RowLanes {
+    pub(crate) fn beside(lane: &Lane) -> Self {
+        let another = || RowLane(Mutex::new(lane.another()));
+        Self { loads: another(), commits: another(), scans: another() }
+    }
+}
+
+/// A lane that stays open after a failure. It needs no fence, because tags reject a late commit.
+#[derive(Debug)]
+struct RowLane(Mutex<Lane>);
+
+impl RowLane {
+    /// Waits for the earlier requests, and returns the open lane.
+    async fn turn(&self) -> MutexGuard<'_, Lane> {
+        let mut lane = self.0.lock().await;
+        if lane.has_failed().await {
+            *lane = lane.reopened();
+        }
+        lane
+    }
+}
+
+/// A session on its current connection.
+struct Session<'a> {
+    connection: &'a Connection,
+    caller: Caller<'a>,
+}
+
+impl Session<'_> {
+    async fn call(
+        &self,
+        lane: &RowLane,
+        procedure: &str,
+        arguments: &[&dyn Argument],
+    ) -> Result<Reply, StoreError> {
+        let lane = lane.turn().await;
+        self.connection.call_as(&lane, &self.caller, procedure, arguments).await
+    }
+}
+
+pub(crate) async fn execute(
+    shared: &Shared,
+    request: RowRequest,
+) -> Result<RowResponse, MembershipError> {
+    let (connection, link) = shared.link.connection()?;
+    let session = Session { connection: &connection, caller: shared.caller(link) };
+
+    let (intent, response) = match &request {
+        RowRequest::Homes(wishes) => return homes::decide(shared, wishes).await,
+        RowRequest::Load { ids, confirm } => (Intent::Read, session.load(ids, *confirm).await),
+        RowRequest::Commit(batch) => (Intent::Write, session.commit(batch).await),
+        RowRequest::Due(queries) => (Intent::Read, session.due(queries).await),
+        RowRequest::Page(query) => (Intent::Read, session.page(query).await),
+        RowRequest::Purge => (Intent::Write, purge::purge_all(&connection).await),
+    };
+
+    response.map_err(|failure| {
+        // A slow request must not end the other lanes. The feed detects the failure of a server.
+        if matches!(failure.kind, ErrorKind::Gone | ErrorKind::Full) {
+            shared.note_failure(link, &failure);
+        }
+        failure.into_error(intent)
+    })
+}

@@ -1,0 +1,141 @@
+//! Reads rows by id, by due time and in pages.
+
+use std::time::Duration;
+
+use pogo_core::{
+    id::ChildId,
+    membership::rows::{
+        Contents, DueQuery, Expected, LoadedRow, PageQuery, RESPONSE_BYTES, RowEpoch, RowHead,
+        RowResponse, RowStatus, Tag,
+    },
+    store::log_store::StoreError,
+    time::WallTime,
+};
+
+use super::Session;
+use crate::{
+    error::broken,
+    values::{Argument, Reply, bigint, column},
+};
+
+impl Session<'_> {
+    pub(super) async fn load(
+        &self,
+        ids: &[ChildId],
+        confirm: bool,
+    ) -> Result<RowResponse, StoreError> {
+        let arguments: &[&dyn Argument] =
+            &[&column(ids, ChildId::as_str), &confirm, &bigint(RESPONSE_BYTES)];
+        let reply = self.call(&self.connection.rows.loads, "load_rows_v2", arguments).await?;
+
+        let missing = Expected::Missing(RowEpoch(reply.get::<i64>("out_epoch")?.unsigned_abs()));
+        let tags: Vec<Option<i64>> = reply.get("out_tags")?;
+        let holds: Vec<Option<i64>> = reply.get("held_ms")?;
+
+        let fields = tags.into_iter().zip(holds).zip(statuses(&reply)?.zip(contents(&reply)?));
+        let rows = fields.map(|((tag, held_ms), (status, contents))| LoadedRow {
+            expected: tag.map_or(missing, |it| Expected::Tag(Tag(it.cast_unsigned()))),
+            status,
+            contents,
+            held_for: held_ms.map(|it| Duration::from_millis(it.unsigned_abs())),
+        });
+        Ok(RowResponse::Loaded { rows: rows.collect(), now: wall_time(reply.get("time_ms")?) })
+    }
+
+    pub(super) async fn due(&self, queries: &[DueQuery]) -> Result<RowResponse, StoreError> {
+        let shards = column(queries, |it| bitmap(&it.shards));
+        let arguments: &[&dyn Argument] = &[
+            &column(queries, |it| it.kind.as_str()),
+            &column(&shards, Vec::as_slice),
+            &column(queries, |it| bigint(it.until.as_millis())),
+            &column(queries, |it| it.after.as_ref().map_or(0, |(due, _)| bigint(due.as_millis()))),
+            &column(queries, |it| it.after.as_ref().map_or("", |(_, id)| id.as_str())),
+            &column(queries, |it| i64::from(it.limit)),
+        ];
+        let reply = self.call(&self.connection.rows.scans, "due_rows_v2", arguments).await?;
+
+        let positions: Vec<i32> = reply.get("out_queries")?;
+        let mut results = vec![Vec::new(); queries.len()];
+        for (position, head) in positions.into_iter().zip(heads(&reply)?) {
+            if let Some(result) = results.get_mut(position.unsigned_abs() as usize) {
+                result.push(head);
+            }
+        }
+        Ok(RowResponse::Due(results))
+    }
+
+    pub(super) async fn page(&self, query: &PageQuery) -> Result<RowResponse, StoreError> {
+        // No id has a control character, and the server refuses this one.
+        if query.prefix.contains('\0') {
+            return Ok(RowResponse::Page(Vec::new()));
+        }
+        let successor = query.after.as_ref().map(|it| format!("{it}\u{1}")).unwrap_or_default();
+        let first = successor.as_str().max(query.prefix.as_str());
+        let padding = char::MAX.to_string().repeat(ChildId::MAX_BYTES / char::MAX.len_utf8());
+        let last = format!("{}{padding}", query.prefix);
+
+        let shards = query.shards.as_deref().map(bitmap);
+        let arguments: &[&dyn Argument] = &[
+            &query.kind.as_str(),
+            &first,
+            &last,
+            &shards.as_deref(),
+            &i64::from(query.flags),
+            &query.with_values,
+            &i64::from(query.limit),
+            &bigint(RESPONSE_BYTES),
+        ];
+        let reply = self.call(&self.connection.rows.scans, "page_rows_v2", arguments).await?;
+
+        let contents = contents(&reply)?.map(Option::unwrap_or_default);
+        Ok(RowResponse::Page(heads(&reply)?.into_iter().zip(contents).collect()))
+    }
+}
+
+/// Encodes shards for `has_shard_v2`.
+fn bitmap(shards: &[u16]) -> Vec<u8> {
+    let mut bytes = vec![0; shards.iter().max().map_or(0, |last| usize::from(last / 8) + 1)];
+    for shard in shards {
+        if let Some(byte) = bytes.get_mut(usize::from(shard / 8)) {
+            *byte |= 1 << (shard % 8);
+        }
+    }
+    bytes
+}
+
+fn wall_time(millis: i64) -> WallTime {
+    WallTime::from_millis(millis.try_into().unwrap_or_default())
+}
+
+fn heads(reply: &Reply) -> Result<Vec<RowHead>, StoreError> {
+    let ids: Vec<&str> = reply.get("out_ids")?;
+    let tags: Vec<i64> = reply.get("out_tags")?;
+
+    let heads = ids.into_iter().zip(tags).zip(statuses(reply)?).map(|((id, tag), status)| {
+        let id = id.parse().map_err(|why| {
+            broken(format!("the table `entity_rows` has an invalid row ({why}): delete it"))
+        })?;
+        Ok(RowHead { id, tag: Tag(tag.cast_unsigned()), status })
+    });
+    heads.collect()
+}
+
+fn statuses(reply: &Reply) -> Result<impl Iterator<Item = RowStatus>, StoreError> {
+    let dues: Vec<Option<i64>> = reply.get("out_dues")?;
+    let flags: Vec<Option<i32>> = reply.get("out_flags")?;
+    let strikes: Vec<Option<i16>> = reply.get("out_strikes")?;
+
+    Ok(dues.into_iter().zip(flags).zip(strikes).map(|((due, flags), strikes)| RowStatus {
+        due: due.map(wall_time),
+        flags: flags.and_then(|it| it.try_into().ok()).unwrap_or_default(),
+        strikes: strikes.and_then(|it| it.try_into().ok()).unwrap_or_default(),
+    }))
+}
+
+fn contents(reply: &Reply) -> Result<impl Iterator<Item = Option<Contents>>, StoreError> {
+    let values: Vec<Option<Vec<u8>>> = reply.get("out_values")?;
+    let notes: Vec<Option<Vec<u8>>> = reply.get("out_notes")?;
+
+    let pairs = values.into_iter().zip(notes);
+    Ok(pairs.map(|(value, notes)| Some(Contents { value: value?.into(), notes: notes?.into() })))
+}

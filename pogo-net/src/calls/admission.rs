@@ -1,0 +1,247 @@
+//! The request for a member, which follows the handshake of a call connection.
+//!
+//! ```text
+//! anonymous request   1   callee's boot id
+//! named request       2   callee's boot id   caller's boot id
+//! watch request       3   callee's boot id   caller's boot id
+//! response            one byte
+//! ```
+//!
+//! A key does not show that two processes use the same store, because a copy of a database lists
+//! the members of the original. The caller therefore names itself, and the callee looks it up in
+//! its own [`Roster`].
+//!
+//! Releases up to 0.6.0 know only the anonymous request. They answer a named one with `UNKNOWN`,
+//! which later releases never do. The caller then repeats the request anonymously.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex},
+};
+
+use pogo_core::{
+    id::BootId,
+    membership::{Incoming, Stream, ask_for},
+    store::lock,
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    sync::mpsc,
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{credentials::Credentials, revocable::Grant, roster::Roster, watch};
+use crate::{stream::SecureStream, wire::noise::key_pair::PublicKey};
+
+const ANONYMOUS: u8 = 1;
+pub(super) const NAMED: u8 = 2;
+/// Sent only to a member that has announced the feature.
+const WATCH: u8 = 3;
+
+const ACCEPTED: u8 = 0;
+/// The response to an unknown type of request, and the only refusal of an anonymous one.
+const UNKNOWN: u8 = 1;
+/// The callee does not run in this process, or cannot accept a stream now.
+const NOT_HERE: u8 = 2;
+/// The callee's store does not list the caller.
+const UNLISTED: u8 = 3;
+
+/// Maximum number of streams that wait to be accepted by one member.
+const BACKLOG: usize = 64;
+
+/// A member that opens streams.
+#[derive(Debug, Clone)]
+pub(super) struct Caller {
+    pub(super) boot: BootId,
+    pub(super) credentials: Arc<Credentials>,
+    pub(super) roster: Arc<Roster>,
+}
+
+impl Caller {
+    /// Opens a stream to `callee`, which listens on `address`.
+    pub(super) async fn open(&self, address: &str, callee: BootId) -> io::Result<Stream> {
+        let (key, grant) = self.roster.key_of(callee).unzip();
+        let uses_key_pair = key.is_some() && self.credentials.public_key().is_some();
+        let grant = grant.filter(|_| uses_key_pair).unwrap_or(Grant::Permanent);
+
+        let mut stream = self.credentials.dial(address, key).await?;
+        match self.request(&mut stream, NAMED, callee).await? {
+            ACCEPTED => Ok(grant.apply(Box::new(stream))),
+            UNKNOWN if !uses_key_pair => {
+                ask_for(callee, Box::new(self.credentials.dial(address, key).await?)).await
+            }
+            response => Err(describe_refusal(response)),
+        }
+    }
+
+    /// Opens a stream that carries no calls, and closes with the session of `callee`.
+    pub(super) async fn watch(&self, address: &str, callee: BootId) -> io::Result<SecureStream> {
+        let key = self.roster.key_of(callee).map(|(key, _)| key);
+
+        let mut stream = self.credentials.dial(address, key).await?;
+        match self.request(&mut stream, WATCH, callee).await? {
+            ACCEPTED => Ok(stream),
+            response => Err(describe_refusal(response)),
+        }
+    }
+
+    async fn request(
+        &self,
+        stream: &mut SecureStream,
+        request_type: u8,
+        callee: BootId,
+    ) -> io::Result<u8> {
+        let mut request = vec![request_type];
+        request.extend(callee.bits().to_le_bytes());
+        request.extend(self.boot.bits().to_le_bytes());
+
+        send(stream, &request).await?;
+        stream.read_u8().await
+    }
+}
+
+fn describe_refusal(response: u8) -> io::Error {
+    if response == UNLISTED {
+        let reason = "the member's store does not list the caller: if this persists, check that both \
+            use the same store, and not a copy";
+        return io::Error::new(io::ErrorKind::PermissionDenied, reason);
+    }
+    io::Error::new(io::ErrorKind::NotFound, "the member is no longer at this address")
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Purpose {
+    Calls,
+    Watch,
+}
+
+/// An authenticated connection whose request has been read.
+pub(super) struct Request {
+    stream: SecureStream,
+    to: BootId,
+    purpose: Purpose,
+    /// `None` in an anonymous request.
+    caller: Option<BootId>,
+    /// The key that the caller has proved, if it has used a key pair.
+    key: Option<PublicKey>,
+}
+
+impl Request {
+    pub(super) async fn read(mut stream: SecureStream, key: Option<PublicKey>) -> io::Result<Self> {
+        let request_type = stream.read_u8().await?;
+        let to = BootId::from_random(stream.read_u128_le().await?);
+
+        let caller = match request_type {
+            NAMED | WATCH => Some(BootId::from_random(stream.read_u128_le().await?)),
+            // Any process can create a key pair, so its owner must be a listed member.
+            ANONYMOUS if key.is_none() => None,
+            _ => return Err(refuse(stream, UNKNOWN, "the request is invalid").await),
+        };
+
+        let purpose = if request_type == WATCH { Purpose::Watch } else { Purpose::Calls };
+        Ok(Self { stream, to, purpose, caller, key })
+    }
+}
+
+/// The members that accept streams from one listener.
+#[derive(Debug, Default)]
+pub(super) struct Callees(Mutex<BTreeMap<(BootId, Purpose), Callee>>);
+
+#[derive(Debug, Clone)]
+struct Callee {
+    roster: Arc<Roster>,
+    destination: Destination,
+}
+
+#[derive(Debug, Clone)]
+enum Destination {
+    Member(mpsc::Sender<Incoming>),
+    /// The listener keeps the stream open until the token is cancelled, however busy the member is.
+    Listener(CancellationToken),
+}
+
+impl Callee {
+    fn is_open(&self) -> bool {
+        match &self.destination {
+            Destination::Member(streams) => !streams.is_closed(),
+            Destination::Listener(closing) => !closing.is_cancelled(),
+        }
+    }
+}
+
+impl Callees {
+    /// Returns the incoming streams of `member`. Replaces its earlier registration.
+    pub(super) fn register(&self, member: BootId, roster: Arc<Roster>) -> mpsc::Receiver<Incoming> {
+        let (streams, receiver) = mpsc::channel(BACKLOG);
+        let destination = Destination::Member(streams);
+
+        self.insert(member, Purpose::Calls, Callee { roster, destination });
+        receiver
+    }
+
+    /// Accepts watch streams for `member`. Dropping the guard closes them.
+    pub(super) fn accept_watchers(&self, member: BootId, roster: Arc<Roster>) -> DropGuard {
+        let closing = CancellationToken::new();
+        let destination = Destination::Listener(closing.clone());
+
+        self.insert(member, Purpose::Watch, Callee { roster, destination });
+        closing.drop_guard()
+    }
+
+    fn insert(&self, member: BootId, purpose: Purpose, callee: Callee) {
+        let mut callees = lock(&self.0);
+        callees.retain(|_, it| it.is_open());
+        callees.insert((member, purpose), callee);
+    }
+
+    /// Passes the stream to the requested member, if that member admits the caller.
+    pub(super) async fn deliver(&self, request: Request) -> io::Result<()> {
+        let Request { mut stream, to, purpose, caller, key } = request;
+        let not_here = if caller.is_some() { NOT_HERE } else { UNKNOWN };
+
+        let member = lock(&self.0).get(&(to, purpose)).filter(|it| it.is_open()).cloned();
+        let Some(member) = member else {
+            return Err(refuse(stream, not_here, "the requested member is not here").await);
+        };
+
+        let grant = match caller {
+            Some(caller) => member.roster.admit(caller, key).await,
+            None => Some(Grant::Permanent),
+        };
+        let Some(grant) = grant else {
+            return Err(refuse(stream, UNLISTED, "the store does not list the caller").await);
+        };
+
+        let streams = match member.destination {
+            Destination::Member(streams) => streams,
+            Destination::Listener(closing) => {
+                send(&mut stream, &[ACCEPTED]).await?;
+                let serving = watch::stream::serve(grant.apply(Box::new(stream)));
+                tokio::spawn(async move { closing.run_until_cancelled(serving).await });
+                return Ok(());
+            }
+        };
+
+        let Ok(slot) = streams.try_reserve() else {
+            return Err(refuse(stream, not_here, "the requested member accepts no streams").await);
+        };
+        send(&mut stream, &[ACCEPTED]).await?;
+
+        let incoming = stream.pass()?;
+        slot.send(Box::new(move || incoming().map(|stream| grant.apply(stream))));
+        Ok(())
+    }
+}
+
+/// Sends `response`, and returns `reason` for the log.
+async fn refuse(mut stream: SecureStream, response: u8, reason: &'static str) -> io::Error {
+    // The caller may already have disconnected.
+    drop(send(&mut stream, &[response]).await);
+    io::Error::other(reason)
+}
+
+async fn send(stream: &mut SecureStream, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}

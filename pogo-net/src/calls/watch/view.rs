@@ -1,0 +1,177 @@
+//! What a member's feed shows about the ring, and about the conditions for an expulsion.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use pogo_core::{
+    id::{BootId, MemberId},
+    membership::{CALLS_ADDRESS, Event, Health, MemberInfo, MemberMetadata, OwnedUpdate},
+};
+use tokio::{sync::watch, time::Instant};
+
+/// The number of members that watch each member.
+const WATCHERS: usize = 2;
+/// A process that has lost a session is not expelled for this long.
+pub(super) const IMMUNITY: Duration = Duration::from_secs(60);
+
+/// The suffixes of the application version with which a member announces that it knows challenge records.
+const ON_RING: &str = " expel:yes";
+const OFF_RING: &str = " expel:no";
+
+pub(in crate::calls) type SharedView = watch::Sender<View>;
+
+/// Announces the feature in the same way as a [public key](crate::calls::published_key), and after it.
+pub(in crate::calls) fn advertise(metadata: &mut MemberMetadata, is_on_ring: bool) {
+    metadata.version.push_str(if is_on_ring { ON_RING } else { OFF_RING });
+}
+
+/// Removes the announcement, if there is one, and returns whether the member is on the ring.
+fn take_advertisement(metadata: &mut Arc<MemberMetadata>) -> Option<bool> {
+    let suffix = [ON_RING, OFF_RING].into_iter().find(|it| metadata.version.ends_with(it))?;
+
+    let length = metadata.version.len() - suffix.len();
+    Arc::make_mut(metadata).version.truncate(length);
+    Some(suffix == ON_RING)
+}
+
+/// A session to watch.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    pub(super) id: MemberId,
+    pub(super) address: String,
+}
+
+/// The view of one member. It outlives that member's sessions.
+#[derive(Debug, Default)]
+pub(in crate::calls) struct View {
+    pub(super) ttl: Duration,
+    pub(in crate::calls) uses_quorum: bool,
+    members: BTreeMap<BootId, Peer>,
+    /// When each process has last lost a session.
+    lost_at: BTreeMap<BootId, Instant>,
+    is_synced: bool,
+    is_degraded: bool,
+    last_store_error: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    id: MemberId,
+    /// `None` if the member's release does not know challenge records.
+    is_on_ring: Option<bool>,
+    address: Option<String>,
+}
+
+impl View {
+    pub(in crate::calls) fn shared(ttl: Duration) -> SharedView {
+        watch::Sender::new(Self { ttl, ..Self::default() })
+    }
+
+    /// A new session begins as healthy, without an event.
+    pub(in crate::calls) fn begin_session(&mut self) {
+        self.is_synced = false;
+        if std::mem::take(&mut self.is_degraded) {
+            self.note_store_error();
+        }
+    }
+
+    /// Applies an event, and removes the announcement from it. Returns whether the view may have changed.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "shared records do not affect the view")]
+    pub(in crate::calls) fn observe(&mut self, event: &mut Event) -> bool {
+        match event {
+            Event::MemberUp(info) => self.member_up(info),
+            Event::MemberDown(id, _) => self.member_down(id),
+            Event::Owned(id, updates) => return self.read_address(id, updates),
+            Event::Reset { .. } => {
+                self.is_synced = false;
+                self.members.clear();
+            }
+            Event::Synced => self.is_synced = true,
+            Event::Evicted => {
+                self.is_degraded = true;
+                self.members.clear();
+            }
+            // `Healthy` marks the end of an outage.
+            Event::Health(health) => {
+                self.is_degraded = *health != Health::Healthy;
+                self.note_store_error();
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    pub(super) fn note_store_error(&mut self) {
+        self.last_store_error = Some(Instant::now());
+    }
+
+    fn member_up(&mut self, info: &mut MemberInfo) {
+        let is_on_ring = take_advertisement(&mut info.metadata);
+
+        if !self.lists(&info.id) {
+            let peer = Peer { id: info.id.clone(), is_on_ring, address: None };
+            self.members.insert(info.id.boot, peer);
+        }
+    }
+
+    fn member_down(&mut self, id: &MemberId) {
+        if self.lists(id) {
+            self.members.remove(&id.boot);
+        }
+
+        self.lost_at.retain(|_, at| at.elapsed() < IMMUNITY);
+        self.lost_at.insert(id.boot, Instant::now());
+    }
+
+    fn read_address(&mut self, id: &MemberId, updates: &[OwnedUpdate]) -> bool {
+        let Some(update) = updates.iter().rfind(|it| it.key.as_str() == CALLS_ADDRESS) else {
+            return false;
+        };
+
+        if let Some(peer) = self.members.get_mut(&id.boot).filter(|it| it.id == *id) {
+            peer.address = update.value.as_ref().and_then(|it| String::from_utf8(it.to_vec()).ok());
+        }
+        true
+    }
+
+    pub(super) fn lists(&self, id: &MemberId) -> bool {
+        self.members.get(&id.boot).is_some_and(|it| it.id == *id)
+    }
+
+    /// Iterates over the other members of the ring, beginning after `boot`. The feed does not have the address of `me`.
+    fn ring_after(&self, boot: BootId, me: BootId) -> impl DoubleEndedIterator<Item = &Peer> {
+        let all = self.members.range(boot..).chain(self.members.range(..boot));
+        all.map(|(_, peer)| peer).filter(move |peer| {
+            let is_listening = peer.address.is_some() || peer.id.boot == me;
+            peer.id.boot != boot && peer.is_on_ring == Some(true) && is_listening
+        })
+    }
+
+    /// Returns the members that `me` watches.
+    pub(super) fn targets(&self, me: BootId) -> Vec<Target> {
+        let next = self.ring_after(me, me).take(if self.is_synced { WATCHERS } else { 0 });
+        next.filter_map(|it| Some(Target { id: it.id.clone(), address: it.address.clone()? }))
+            .collect()
+    }
+
+    /// Returns the member that watches `target` together with `me`, if any.
+    pub(super) fn other_watcher(&self, target: &MemberId, me: BootId) -> Option<MemberId> {
+        self.ring_after(target.boot, me).rfind(|it| it.id.boot != me).map(|it| it.id.clone())
+    }
+
+    /// Returns the reason why this member must not expel `target` now, if any.
+    pub(super) fn obstacle(&self, target: &MemberId) -> Option<&'static str> {
+        let had_store_error = self.last_store_error.is_some_and(|at| at.elapsed() < self.ttl);
+
+        if !self.is_synced || self.is_degraded || had_store_error {
+            Some("this member has recently had an error from the store")
+        } else if self.uses_quorum {
+            Some("the scope has children in quorum mode")
+        } else if self.members.values().any(|it| it.is_on_ring.is_none()) {
+            Some("a member runs Pogo 0.6.0 or earlier; upgrade all members for fast failover")
+        } else if self.lost_at.get(&target.boot).is_some_and(|at| at.elapsed() < IMMUNITY) {
+            Some("it has already lost a session in the last minute")
+        } else {
+            None
+        }
+    }
+}

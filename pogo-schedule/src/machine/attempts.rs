@@ -1,0 +1,67 @@
+//! Repeats a run that has not succeeded, with a growing delay and a bounded number of attempts.
+
+use std::time::{Duration, SystemTime};
+
+use super::Machine;
+use crate::{
+    RunRecord, Schedule,
+    record::{from_millis, to_millis},
+    schedule::LONGEST_DELAY,
+    state::{Origin, Pending, Repeat},
+};
+
+/// Limits the size of the checkpoint if a frequent job keeps failing.
+const MAX_REPEATS: usize = 20;
+
+impl Machine<'_> {
+    /// Returns the number of the active run's attempt.
+    pub(crate) fn attempt(&self) -> u32 {
+        self.progress.active.as_ref().map_or(1, |it| it.failures.saturating_add(1))
+    }
+
+    /// Plans another attempt of `run`, unless its `failures` have used up all of them.
+    pub(super) fn plan_repeat(&mut self, run: RunRecord, failures: u32) {
+        let attempts = self.schedule.attempts;
+        if failures >= attempts {
+            return;
+        }
+
+        let reason = Some(format!("attempt {failures} of {attempts} did not succeed"));
+        let run = RunRecord { delayed: reason.clone(), reason, ..run };
+        let pending = Pending { run, origin: Origin::Retry, failures };
+        let at = to_millis(self.now.wall + delay(self.schedule, failures));
+
+        if self.progress.repeats.len() >= MAX_REPEATS {
+            self.progress.repeats.pop_front();
+        }
+        self.progress.repeats.push_back(Repeat { pending, at });
+    }
+
+    /// Queues one run whose delay has ended. All other runs take precedence.
+    pub(super) fn queue_repeat(&mut self) {
+        let now = self.now.wall;
+        for Repeat { pending, at } in &mut self.progress.repeats {
+            // The clock may have been set back.
+            *at = to_millis(now + delay(self.schedule, pending.failures)).min(*at);
+        }
+
+        if self.next_repeat().is_some_and(|at| at <= now) {
+            let repeats = &mut self.progress.repeats;
+            let index = repeats.iter().position(|it| from_millis(it.at) <= now);
+            self.progress
+                .queue
+                .extend(index.and_then(|it| repeats.remove(it)).map(|it| it.pending));
+        }
+    }
+
+    /// Returns when the next run is repeated, unless another run is in its way.
+    pub(super) fn next_repeat(&self) -> Option<SystemTime> {
+        let is_idle = !self.is_stopping && !self.is_active() && self.progress.queue.is_empty();
+        self.progress.repeats.iter().map(|it| from_millis(it.at)).min().filter(|_| is_idle)
+    }
+}
+
+fn delay(schedule: &Schedule, failures: u32) -> Duration {
+    let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
+    schedule.backoff.saturating_mul(factor).min(LONGEST_DELAY)
+}

@@ -1,0 +1,219 @@
+//! Rolling updates of real workers: good releases complete despite outages, and broken ones stop (R31).
+//!
+//! `POGO_SEEDS=FROM..TO` selects the seeds of the two families. The soak tier runs 1,000 of each.
+
+mod service;
+mod worker;
+
+use std::{panic::catch_unwind, time::Duration};
+
+use pogo_core::node::Listing;
+use pogo_test_support::{by_tier, seeds_or};
+
+use self::{
+    service::Service,
+    worker::{Outage, Release},
+};
+
+/// The seconds within which a good member must pass. Repeated outages can use up four rounds of retries.
+const LONGEST_STEP: u64 = 3_600;
+
+/// Runs a family, and prints the most extra moves of a child.
+fn for_each_seed(run: fn(u64) -> Service) {
+    let seeds = seeds_or(0..by_tier(10, 1_000));
+    let count = seeds.len();
+    let mut failed = Vec::new();
+    let mut most_moves = 0;
+    let mut longest = Duration::ZERO;
+
+    for seed in seeds {
+        if let Ok(service) = catch_unwind(|| run(seed)) {
+            most_moves = most_moves.max(service.most_extra_moves());
+            longest = longest.max(service.sim.now());
+        } else {
+            failed.push(seed);
+        }
+    }
+
+    println!(
+        "{count} seeds: at most {most_moves} extra moves of a child; the longest run lasted {longest:.0?}"
+    );
+    assert!(failed.is_empty(), "these seeds failed: {failed:?}");
+}
+
+/// Waits until both Kubernetes and `pogo wait` would continue.
+fn await_gate(service: &mut Service, member: &str) {
+    let has_passed = service.becomes_available(member, LONGEST_STEP)
+        && service.within(LONGEST_STEP, |it| it.problems(member).is_empty());
+
+    assert!(has_passed, "a good release stops at {member}: {:?}", service.problems(member));
+}
+
+/// Starts the successor of `old`: beside it as in a Deployment, or under its name.
+fn start_successor(service: &mut Service, old: &str, release: Release, surges: bool) -> String {
+    if surges {
+        return service.add(release);
+    }
+
+    service.restart(old, release);
+    old.to_owned()
+}
+
+fn replace(service: &mut Service, old: &str, surges: bool) {
+    let new = start_successor(service, old, Release::Good, surges);
+    await_gate(service, &new);
+
+    if surges {
+        service.remove(old);
+    }
+}
+
+fn scale(service: &mut Service) {
+    if service.members.len() > 3 {
+        let member = service.any_member();
+        service.remove(&member);
+    } else {
+        service.add(Release::Good);
+    }
+
+    let seconds = service.draw(1..30);
+    service.pass(seconds);
+}
+
+#[test]
+fn good_releases_complete_despite_outages() {
+    for_each_seed(|seed| {
+        let mut service = Service::start(seed);
+        service.outages_until = Duration::from_secs(300);
+
+        for _ in 0..2 {
+            scale(&mut service);
+            let surges = service.draw(0..2) == 0;
+            for old in service.members.clone() {
+                replace(&mut service, &old, surges);
+            }
+        }
+
+        assert!(
+            service.within(LONGEST_STEP, |it| it.all_work() && it.ready.len() == it.members.len())
+        );
+        service
+    });
+}
+
+#[test]
+fn broken_releases_stop_and_are_rolled_back() {
+    for_each_seed(|seed| {
+        let releases = [
+            Release::Refused,
+            Release::Hangs,
+            Release::Unhealthy,
+            Release::Returns,
+            Release::Aborts,
+        ];
+        let release = releases[usize::try_from(seed % 5).unwrap()];
+        let mut service = Service::start(seed);
+        let surges = service.draw(0..2) == 0;
+
+        // A member without a share passes, so the rollout can reach a second one.
+        let mut broken = Vec::new();
+        for old in ["m0", "m1"] {
+            let new = start_successor(&mut service, old, release, surges);
+            broken.push(new.clone());
+            if !service.becomes_available(&new, 100) {
+                break;
+            }
+
+            assert!(old == "m0" && !service.has_share(&new), "{release:?} passes {new}");
+            if surges {
+                service.remove(old);
+            }
+        }
+
+        let halted = broken.last().unwrap();
+        if service.draw(0..2) == 0 {
+            service.restart(halted, release);
+        } else {
+            for old in service.members.clone().iter().filter(|it| !broken.contains(it)) {
+                service.restart(old, Release::Good);
+                assert!(service.becomes_available(old, LONGEST_STEP));
+            }
+        }
+        assert!(!service.becomes_available(halted, 100), "the rollout of {release:?} resumes");
+
+        for member in broken.iter().rev() {
+            replace(&mut service, member, false);
+        }
+        assert!(service.within(LONGEST_STEP, Service::all_work));
+        service
+    });
+}
+
+#[test]
+fn workers_leave_a_member_without_a_route_and_return_afterwards() {
+    let mut service = Service::start(1);
+    service.environment().outage = Some(Outage::Member("m2".to_owned()));
+    service.pass(5);
+    assert!(!service.all_work());
+    assert!(service.within(70, Service::all_work));
+    assert_eq!(service.problems("m0"), []);
+
+    service.environment().outage = None;
+    service.pass(240);
+    let supervisor = service.sim.supervisor("m2").unwrap();
+    let local = async move { supervisor.which_children(Listing::Local).await };
+    assert!(service.sim.block_on(local).unwrap().unwrap().len() > 1);
+    assert!(service.all_work());
+}
+
+#[test]
+fn common_outage_and_bad_tenant_move_no_worker() {
+    for outage in [Outage::AllConnections, Outage::Tenant(0)] {
+        let mut service = Service::start(0);
+        service.environment().outage = Some(outage);
+        service.pass(200);
+
+        assert!(!service.all_work());
+        assert_eq!(service.most_extra_moves(), 0);
+    }
+}
+
+#[test]
+fn failing_member_leaves_a_new_revision_to_another_caller_for_a_minute() {
+    for has_other_call in [true, false] {
+        let mut service = Service::start(0);
+        let broken = service.add(Release::Refused);
+        service.pass(20);
+
+        service.apply(&broken, 2, false);
+        service.pass(20);
+        assert!(service.all_work());
+
+        if has_other_call {
+            service.apply("m0", 2, true);
+        }
+        service.pass(60);
+        assert_eq!(service.all_work(), has_other_call);
+    }
+}
+
+#[test]
+fn agreed_list_with_wrong_arguments_fails_the_wait_but_no_probe_or_rollback() {
+    let mut service = Service::start(0);
+    replace(&mut service, "m1", false);
+    service.apply("m1", 1, false);
+    service.restart("m0", Release::Good);
+    service.apply("m0", 1, false);
+    service.pass(5);
+    assert_eq!(service.problems("m2")[0].status, "failing-list");
+    assert_eq!(service.ready.len(), 3);
+
+    service.restart("m2", Release::Good);
+    service.apply("m2", 1, true);
+    service.pass(5);
+    assert_eq!(service.problems("m2"), []);
+    assert_ne!(service.problems("m0"), []);
+
+    service.pass(600);
+    assert_eq!(service.problems("m0"), []);
+}

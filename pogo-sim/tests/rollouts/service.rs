@@ -1,0 +1,282 @@
+//! A simulated service, and the orchestrator that probes and replaces its members.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use pogo_core::{
+    id::{BootId, MemberName},
+    node::{Listing, Status},
+    placement::{Candidate, ChildKey, owner},
+    runtime::{
+        ChildKinds,
+        internal::{self, RolloutProblem, TrialStage},
+    },
+    spec::ChildSpec,
+};
+use pogo_sim::{fact::Fact, kit::SimCluster};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::worker::{Environment, Outage, Release, Worker};
+
+const TENANTS: u64 = 24;
+/// The `minReadySeconds` of the Kubernetes manifests.
+const MIN_READY: u64 = 20;
+const SECOND: Duration = Duration::from_secs(1);
+
+pub(super) struct Service {
+    pub(super) sim: SimCluster,
+    /// The members that should run, oldest first.
+    pub(super) members: Vec<String>,
+    /// The members whose latest probe has succeeded.
+    pub(super) ready: BTreeSet<String>,
+    /// Random outages begin until this time.
+    pub(super) outages_until: Duration,
+    outage_ends: Option<Duration>,
+    environment: Arc<Mutex<Environment>>,
+    proven: BTreeSet<BootId>,
+    /// The successive owners that the placement hash gives each child.
+    owners: BTreeMap<String, Vec<MemberName>>,
+    seed: u64,
+    draws: u64,
+}
+
+impl Service {
+    /// Starts three members with the default restart policy. The seed selects the backend and the placement.
+    pub(super) fn start(seed: u64) -> Self {
+        let backend = match seed % 8 {
+            7 => "gossip",
+            1 | 3 | 5 => "store\nset mode=strict",
+            _ => "hub",
+        };
+        let mut plan = vec![format!(
+            "seed {seed}\nset backend={backend}\nset default-restarts=true\nset start-timeout=30000ms"
+        )];
+        // A boot in the distant future only reserves a name.
+        plan.extend((0..20).map(|n| format!("{} boot m{n}", if n < 3 { 0 } else { u32::MAX })));
+
+        let members = ["m0", "m1", "m2"].map(str::to_owned).to_vec();
+        let releases = members.iter().map(|it| (it.clone(), Release::Good)).collect();
+        let environment = Arc::new(Mutex::new(Environment { releases, ..Environment::default() }));
+        let shared = Arc::clone(&environment);
+        let kinds = move || ChildKinds::default().kind(Worker(Arc::clone(&shared)));
+
+        let mut service = Self {
+            sim: SimCluster::of_plan(&plan.join("\n").parse().unwrap(), kinds).unwrap(),
+            members,
+            ready: BTreeSet::new(),
+            outages_until: Duration::ZERO,
+            outage_ends: None,
+            environment,
+            proven: BTreeSet::new(),
+            owners: BTreeMap::new(),
+            seed,
+            draws: 0,
+        };
+        service.apply("m0", 1, true);
+        service.note_owners();
+        service.pass(3);
+        service
+    }
+
+    pub(super) fn draw(&mut self, range: Range<u64>) -> u64 {
+        self.draws += 1;
+        range.start
+            + xxh3_64_with_seed(&self.draws.to_le_bytes(), self.seed) % (range.end - range.start)
+    }
+
+    pub(super) fn any_member(&mut self) -> String {
+        let index = self.draw(0..self.members.len() as u64);
+        self.members[usize::try_from(index).unwrap()].clone()
+    }
+
+    pub(super) fn environment(&self) -> MutexGuard<'_, Environment> {
+        self.environment.lock().unwrap()
+    }
+
+    fn specs(&self, is_valid: bool) -> Vec<ChildSpec> {
+        let spec = |tenant| {
+            ChildSpec::new::<Worker>(format!("{}-{tenant}", self.seed), &(tenant, is_valid))
+        };
+        (0..TENANTS).map(|it| spec(it).unwrap()).collect()
+    }
+
+    /// Begins to apply the list of workers.
+    pub(super) fn apply(&self, member: &str, revision: u64, is_valid: bool) {
+        let supervisor = self.sim.supervisor(member).unwrap();
+        let specs = self.specs(is_valid);
+        self.sim.spawn(async move { supervisor.apply_set("workers", revision, specs).await });
+    }
+
+    /// Advances time, and probes every member once per second.
+    pub(super) fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.change_outage();
+            self.sim.run_for(SECOND).unwrap();
+            self.probe();
+        }
+    }
+
+    fn change_outage(&mut self) {
+        let now = self.sim.now();
+        if self.outage_ends.take_if(|it| *it <= now).is_some() {
+            self.environment().outage = None;
+        }
+        if self.outage_ends.is_some() || now >= self.outages_until || self.draw(0..15) > 0 {
+            return;
+        }
+
+        let tenant = self.draw(0..TENANTS);
+        let (outage, longest) = match self.draw(0..6) {
+            0 | 1 => (Outage::NewConnections, 30),
+            2 => (Outage::AllConnections, 60),
+            3 => (Outage::Member(self.any_member()), 90),
+            4 => (Outage::Tenant(tenant), 60),
+            _ => {
+                self.environment().flaky.insert(tenant, 3);
+                return;
+            }
+        };
+
+        self.outage_ends = Some(now + Duration::from_secs(self.draw(1..longest)));
+        self.environment().outage = Some(outage);
+    }
+
+    fn probe(&mut self) {
+        self.ready.clear();
+
+        for member in &self.members {
+            let Ok(supervisor) = self.sim.supervisor(member) else { continue };
+            let boot = supervisor.boot();
+            let stage = self.sim.block_on(async move { internal::trial_stage(&supervisor).await });
+            let Some((boot, stage)) = boot.zip(stage.unwrap().ok()) else { continue };
+
+            if stage == TrialStage::Proven {
+                self.proven.insert(boot);
+            }
+            if matches!(stage, TrialStage::Waiting | TrialStage::Failing) {
+                assert!(!self.proven.contains(&boot), "the proven member {member} is unready");
+            } else {
+                self.ready.insert(member.clone());
+            }
+        }
+
+        assert!(!self.ready.is_empty(), "no member is ready at {:?}", self.sim.now());
+    }
+
+    /// Returns the problems that fail `pogo wait` against a member.
+    pub(super) fn problems(&mut self, member: &str) -> Vec<RolloutProblem> {
+        let supervisor = self.sim.supervisor(member).unwrap();
+        let found = self.sim.block_on(async move { internal::rollout_problems(&supervisor).await });
+
+        found.unwrap().unwrap().into_iter().filter(|it| it.halts).collect()
+    }
+
+    pub(super) fn all_work(&mut self) -> bool {
+        let supervisor = self.sim.supervisor(&self.members[0]).unwrap();
+        let children =
+            self.sim.block_on(async move { supervisor.which_children(Listing::Global).await });
+        let children = children.unwrap().unwrap();
+
+        let working =
+            children.iter().filter(|it| it.status == Status::Running && it.unhealthy.is_none());
+        working.count() as u64 == TENANTS
+    }
+
+    /// Returns whether the condition comes true within this many seconds.
+    pub(super) fn within(
+        &mut self,
+        seconds: u64,
+        mut condition: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
+        (0..seconds).any(|_| {
+            self.pass(1);
+            condition(self)
+        })
+    }
+
+    /// Returns whether Kubernetes would continue a rollout after this member, within this many seconds.
+    pub(super) fn becomes_available(&mut self, member: &str, seconds: u64) -> bool {
+        let mut ready_for = 0;
+
+        self.within(seconds, |service| {
+            ready_for = if service.ready.contains(member) { ready_for + 1 } else { 0 };
+            ready_for >= MIN_READY
+        })
+    }
+
+    /// Starts a member under a new name.
+    pub(super) fn add(&mut self, release: Release) -> String {
+        let member = format!("m{}", self.environment().releases.len());
+        self.boot(&member, release);
+        member
+    }
+
+    pub(super) fn restart(&mut self, member: &str, release: Release) {
+        self.remove(member);
+        self.boot(member, release);
+    }
+
+    fn boot(&mut self, member: &str, release: Release) {
+        self.environment().releases.insert(member.to_owned(), release);
+        self.members.push(member.to_owned());
+        self.note_owners();
+        self.sim.boot(member).unwrap();
+    }
+
+    pub(super) fn remove(&mut self, member: &str) {
+        self.members.retain(|it| it != member);
+        self.note_owners();
+        self.sim.drain(member, SECOND * 20).unwrap();
+
+        // The simulator restarts a member that a child has crashed, within two seconds.
+        let mut down_for = 0;
+        let has_left = self.within(60, |service| {
+            down_for += 1;
+            if service.sim.members().iter().any(|it| it.as_str() == member) {
+                service.sim.drain(member, SECOND * 20).unwrap();
+                down_for = 0;
+            }
+            down_for >= 3
+        });
+        assert!(has_left, "{member} does not leave");
+    }
+
+    fn note_owners(&mut self) {
+        let names: Vec<MemberName> = self.members.iter().map(|it| it.parse().unwrap()).collect();
+        let candidates: Vec<_> = names.iter().map(|it| Candidate::new(it, 1)).collect();
+
+        for spec in self.specs(true) {
+            let owner = owner(ChildKey::new(spec.id.as_str()), &candidates).unwrap();
+            let owners = self.owners.entry(spec.id.to_string()).or_default();
+            owners.push(owner.name().clone());
+            owners.dedup();
+        }
+    }
+
+    /// Returns whether the placement hash gives the member any child.
+    pub(super) fn has_share(&self, member: &str) -> bool {
+        self.owners.values().any(|it| it.last().unwrap().as_str() == member)
+    }
+
+    /// Returns the most moves that one child has made beyond those that joins and leaves require.
+    pub(super) fn most_extra_moves(&self) -> usize {
+        let mut holders = BTreeMap::<&str, Vec<&MemberName>>::new();
+        for (_, fact) in self.sim.trace() {
+            if let Fact::Started(started) = fact {
+                let holders = holders.entry(started.child.as_str()).or_default();
+                holders.push(&started.host);
+                holders.dedup();
+            }
+        }
+
+        holders
+            .iter()
+            .map(|(id, it)| it.len().saturating_sub(self.owners[*id].len()))
+            .max()
+            .unwrap()
+    }
+}

@@ -1,0 +1,156 @@
+//! The schema's creation and upgrade.
+
+use std::{cell::Cell, future::ready, process::Command};
+
+use pogo_core::{
+    id::ClusterName,
+    membership::{ExpelOutcome, MembershipError},
+    record::Key,
+    store::first_epoch,
+    time::WallTime,
+};
+use pogo_membership_postgres::Schema;
+
+use super::{CLUSTER, PostgresServer, access::pogo, backend, create, quiet_member};
+use crate::{
+    members::{Member, WITHIN},
+    redis::claim,
+    strict::Process,
+    support::program,
+    wait::eventually,
+};
+
+const VERSION: &str = "SELECT pogo.schema_version()";
+
+/// Starts a server with the schema of 0.6.0. The user `shop` has only the privileges that it needs for that.
+pub(super) async fn start_with_first_version() -> std::sync::Arc<PostgresServer> {
+    let server = PostgresServer::start().await;
+    server.sql("ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON ROUTINES FROM PUBLIC").await;
+
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../pogo-membership-postgres/src/sql/v1");
+    for file in ["tables", "common", "generations", "members", "records", "feed", "maintenance"] {
+        let sql = std::fs::read_to_string(format!("{directory}/{file}.sql"));
+        server.sql(&sql.expect("failed to read file")).await;
+    }
+
+    for privilege in [
+        "USAGE ON",
+        "SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN",
+        "EXECUTE ON ALL ROUTINES IN",
+    ] {
+        server.sql(&format!("GRANT {privilege} SCHEMA pogo TO shop")).await;
+    }
+    server
+}
+
+/// Reads and writes without a retry until `work` has ended, and returns its output.
+pub(super) async fn under_load<T>(member: &Member, work: impl Future<Output = T>) -> T {
+    let is_done = Cell::new(false);
+    let load = async {
+        for number in (0..u32::MAX).take_while(|_| !is_done.get()) {
+            let key = format!("{}/{number}", member.me.name);
+            create(member, &key).await.expect("no write should fail");
+            let stored = member.records.get(&[Key::new(key)]).await.expect("no read should fail");
+            assert!(stored[0].is_some());
+        }
+    };
+    let work = async {
+        let output = work.await;
+        is_done.set(true);
+        output
+    };
+
+    tokio::join!(load, work).1
+}
+
+#[tokio::test]
+async fn migration_initializes_each_epoch_once() {
+    const NOW: &str = "SELECT (extract(epoch FROM now()) * 1000)::bigint";
+    const ODD_NAME: &str = r"pogo.zoë's\$migrate${version}";
+    let server = PostgresServer::start().await;
+    let url = format!("postgres://postgres@{}/shop", server.endpoint());
+    let epoch_now =
+        async || first_epoch(WallTime::from_millis(server.sql(NOW).await.parse().unwrap()));
+
+    let default = pogo(&["schema"]).await;
+    let named = pogo(&["schema", "--cluster", ODD_NAME]).await;
+    assert_eq!(default, Schema::default().sql().trim_end());
+    assert_eq!(named, Schema::default().sql_for(&[ClusterName::new(ODD_NAME).unwrap()]).trim_end());
+
+    let earliest = epoch_now().await;
+    tokio::join!(server.sql(&default), server.sql(&named));
+    let expected = earliest..=epoch_now().await;
+    assert_eq!(server.sql(VERSION).await, Schema::VERSION.to_string());
+
+    for (cluster, migration) in [(CLUSTER, default), (ODD_NAME, named)] {
+        let member = Member::join(&backend(&url), cluster, "one").await;
+        server.sql(&migration).await;
+        assert!(expected.contains(&(claim(&member, "one").await >> 48)));
+    }
+}
+
+#[tokio::test]
+async fn upgrade_disturbs_no_member_and_drops_the_samples_of_values() {
+    const HAS_SAMPLES: &str = "SELECT count(*) > 0 FROM pg_stats \
+        WHERE schemaname = 'pogo' AND pg_stats::text LIKE '%' || encode('secret', 'hex') || '%'";
+    let server = start_with_first_version().await;
+    let member = quiet_member(&server.endpoint(), "before").await;
+    for key in ["secret/1", "secret/2"] {
+        member.writes(key, "secret").await;
+        member.publishes(key, b"secret").await;
+        claim(&member, key).await;
+    }
+    server.sql("ANALYZE").await;
+    assert_eq!(server.sql(HAS_SAMPLES).await, "t");
+    let expulsion = member.presence.expel(&member.me).await;
+    assert!(matches!(expulsion, Err(MembershipError::Unsupported { .. })), "{expulsion:?}");
+
+    under_load(&member, server.sql(&Schema::default().sql())).await;
+    server.sql("ANALYZE").await;
+    assert_eq!(server.sql(HAS_SAMPLES).await, "f");
+
+    let later = quiet_member(&server.endpoint(), "after").await;
+    claim(&later, "is not paused").await;
+    assert_eq!(later.presence.expel(&member.me).await.unwrap(), ExpelOutcome::HoldsClaim);
+    create(&member, "last").await.unwrap();
+    assert_eq!(member.observed().reasons, [""; 0]);
+}
+
+#[tokio::test]
+async fn upgrade_behind_a_dump_gives_up_without_blocking_members() {
+    let server = start_with_first_version().await;
+    let member = quiet_member(&server.endpoint(), "one").await;
+    let dump = server.admin().await;
+    dump.batch_execute("BEGIN; LOCK pogo.records IN ACCESS SHARE MODE").await.unwrap();
+
+    let error = under_load(&member, server.try_sql(&Schema::default().sql())).await.unwrap_err();
+
+    assert!(error.contains("nothing was changed"), "{error}");
+    server.try_sql(VERSION).await.expect_err("the schema should still have version 1");
+}
+
+#[tokio::test]
+async fn member_names_what_an_upgrade_adds_and_leaves_it_to_the_owner() {
+    let server = start_with_first_version().await;
+    let mut command = Command::new("sh");
+    command.args(["-c", "exec \"$0\" agent --http 127.0.0.1:0 --backend \"$1\" 2>&1"]);
+    let agent = Process::spawn(command.arg(program("pogo")).arg(server.url("user=postgres")));
+
+    eventually("the agent warns", WITHIN, || {
+        ready(agent.last("adds protection against").ok_or_else(|| agent.since(None)))
+    })
+    .await;
+    server.try_sql(VERSION).await.expect_err("the schema should still have version 1");
+}
+
+#[tokio::test]
+async fn newer_schema_is_used_and_not_downgraded() {
+    const NEWER: &str = "CREATE OR REPLACE FUNCTION pogo.schema_version() RETURNS integer LANGUAGE sql AS 'SELECT 99'";
+    let server = PostgresServer::start().await;
+    let migration = Schema::default().sql();
+
+    server.sql(&format!("SET ROLE shop; {migration} {NEWER}; {migration}")).await;
+    quiet_member(&server.endpoint(), "one").await;
+
+    assert_eq!(server.sql(VERSION).await, "99");
+}
