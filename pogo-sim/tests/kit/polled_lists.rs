@@ -11,7 +11,10 @@ use std::{
 use pogo_core::{
     node::{ChildInfo, Listing},
     random::Rng,
-    runtime::{ChildContext, ChildError, ChildKinds, Exit, internal::poll_list},
+    runtime::{
+        ChildContext, ChildError, ChildKinds, Exit,
+        internal::{poll_list, rollout_problems},
+    },
     spec::{Args, ChildSpec},
 };
 use pogo_sim::{
@@ -29,6 +32,8 @@ const MEMBERS: [&str; 3] = ["m0", "m1", "m2"];
 const BACKENDS: [BackendKind; 3] = [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip];
 /// The worker of a row that never changes.
 const BYSTANDER: &str = "feed/0";
+/// The version of a row that makes its worker unhealthy.
+const BROKEN: usize = usize::MAX;
 
 #[derive(Serialize, Deserialize)]
 struct Row {
@@ -69,6 +74,9 @@ async fn query(database: Database) -> Result<Vec<Row>, ChildError> {
 
 async fn worker(row: Row, cx: ChildContext) -> Exit {
     cx.set_status(&row.version)?;
+    if row.version == BROKEN {
+        cx.set_unhealthy("the row is broken");
+    }
     cx.stopping().await;
     Ok(())
 }
@@ -267,5 +275,29 @@ fn unchanged_list_sends_no_request_but_undoes_a_manual_stop() {
         assert!(requests(&service) > before + 1, "the trace has the poller's requests too");
         assert_eq!(service.stops_of(BYSTANDER), ["terminated"]);
         service.assert_follows_the_list();
+    }
+}
+
+#[test]
+fn broken_row_halts_a_rollout_only_in_the_first_list_of_a_poller() {
+    for (is_new_poller, expected) in [(false, vec![]), (true, vec!["failing-list"])] {
+        let mut service = Service::start(BackendKind::Store, 0);
+        let member = service.cluster.supervisor("m0").unwrap();
+        if is_new_poller {
+            service.set_queries(Queries::Fail);
+            let member = member.clone();
+            let restart = async move { member.restart_child(&POLLER.parse().unwrap()).await };
+            assert!(service.cluster.block_on(restart).unwrap().unwrap());
+            service.cluster.run_for(5 * SECOND).unwrap();
+        }
+
+        service.database.lock().unwrap().versions.insert(1, BROKEN);
+        service.set_queries(Queries::Succeed);
+        service.cluster.run_for(20 * SECOND).unwrap();
+        assert!(service.children().1[1].unhealthy.is_some());
+
+        let problems = async move { rollout_problems(&member).await.unwrap() };
+        let problems = service.cluster.block_on(problems).unwrap();
+        assert_eq!(problems.iter().map(|it| it.status).collect::<Vec<_>>(), expected);
     }
 }

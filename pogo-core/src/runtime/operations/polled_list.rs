@@ -113,13 +113,18 @@ impl Poller {
     async fn keep_polling(&self, cx: ChildContext) -> Exit {
         let member = cx.supervisor()?;
         let set: SetName = self.kind.as_str().parse()?;
+        let mut caller = Caller::Declaration;
         let mut applied = None;
         let mut reported = None;
         let mut retry = FIRST_RETRY;
 
         loop {
-            let problem =
-                self.poll(&member, &set, &mut applied).await.err().map(|it| it.to_string());
+            let outcome = self.poll(&member, &set, caller, &mut applied).await;
+            if applied.is_some() {
+                caller = Caller::Poller;
+            }
+
+            let problem = outcome.err().map(|it| it.to_string());
             if problem != reported {
                 report(&cx, &set, problem.as_deref());
                 reported = problem;
@@ -140,6 +145,7 @@ impl Poller {
         &self,
         member: &Supervisor<()>,
         set: &SetName,
+        caller: Caller,
         applied: &mut Option<Manifest>,
     ) -> Result<(), PollError> {
         // The revision is read before the query. A poller that is frozen in between thus cannot supersede its successor's list.
@@ -170,7 +176,7 @@ impl Poller {
         }
 
         *applied = None;
-        match apply::run(member.clone(), Caller::Declaration, specs, &options).await {
+        match apply::run(member.clone(), caller, specs, &options).await {
             Ok(report) if report.superseded_by.is_none() => *applied = Some(ours),
             // Another poller has stored a list. The next poll continues from its revision.
             Ok(_) | Err(ApplyError::RevisionConflict { .. }) => {}

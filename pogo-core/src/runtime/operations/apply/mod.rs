@@ -216,8 +216,10 @@ pub(super) enum Caller {
     Application,
     /// `apply`, which gets a conflict.
     Operator,
-    /// `Builder::declare`, which has its own agreement (R36), or the poller of a list, which needs none.
+    /// `Builder::declare`, which has its own agreement (R36), or a poller's first list. Both can come from a new release.
     Declaration,
+    /// A poller's later lists, which differ only because the data has changed.
+    Poller,
 }
 
 /// Applies a list whose options are valid.

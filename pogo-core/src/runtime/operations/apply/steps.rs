@@ -194,7 +194,7 @@ impl Apply<'_> {
     /// Publishes that this process applies the set, so that no other list replaces this one without its agreement.
     async fn register(&self) {
         if let Some((set, manifest)) = self.options.set.as_ref().zip(self.manifest.as_ref())
-            && self.caller != Caller::Declaration
+            && matches!(self.caller, Caller::Application | Caller::Operator)
             && !self.options.dry_run
         {
             // Only a leaving member refuses this, and it refuses the specs too.
