@@ -1,6 +1,10 @@
 //! Settings of a node.
 
-use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    time::Duration,
+};
 
 use super::AllowList;
 use crate::{
@@ -65,6 +69,8 @@ pub struct Config {
     /// The kinds of entities that this member runs (R38).
     #[doc(hidden)]
     pub entities: BTreeMap<Kind, EntityMode>,
+    /// The kinds that this member runs in shards. Their ids are reserved even before the shards exist (R45).
+    pub(crate) sharded_kinds: BTreeSet<Kind>,
     /// Whether `exclusivity` was `Singleton` until the first join resolved it.
     pub(crate) has_resolved_default: bool,
     /// The version of Pogo that this member publishes. A simulated node has none, so a release changes no seed's run.
@@ -136,6 +142,7 @@ impl Default for Config {
             missing_state: BTreeMap::new(),
             declared_lists: BTreeMap::new(),
             entities: BTreeMap::new(),
+            sharded_kinds: BTreeSet::new(),
             has_resolved_default: false,
             pogo_version: None,
         }

@@ -17,11 +17,16 @@ impl Node {
         self.children.get(id).and_then(Child::live_spec).is_some_and(|(it, _)| shard::is_shard(it))
     }
 
+    fn is_sharded(&self, kind: &str) -> bool {
+        let has_shards = || shard::shard_id(kind, 0).is_ok_and(|first| self.is_shard(&first));
+
+        self.config.sharded_kinds.contains(kind)
+            || (self.session.has_compare_and_set() && has_shards())
+    }
+
     /// Fails if `id` belongs to a sharded kind. A child with that id would be a second copy of the entity.
     pub(super) fn check_unsharded(&self, id: &ChildId) -> Result<(), RequestError> {
-        let prefix = id.as_str().split_once('/').filter(|_| self.session.has_compare_and_set());
-        let first_shard = prefix.and_then(|(kind, _)| shard::shard_id(kind, 0).ok());
-        if !first_shard.is_some_and(|it| self.is_shard(&it)) {
+        if !id.as_str().split_once('/').is_some_and(|(kind, _)| self.is_sharded(kind)) {
             return Ok(());
         }
 

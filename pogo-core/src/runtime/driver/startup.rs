@@ -134,7 +134,11 @@ async fn serve(mut plan: Plan, mut report: Report) -> Option<fifo_watch::Sender<
     Some(ended)
 }
 
-fn assemble(plan: Plan, session: Session, virtual_clock: Option<MemberClock>) -> (Driver, Inner) {
+fn assemble(
+    mut plan: Plan,
+    session: Session,
+    virtual_clock: Option<MemberClock>,
+) -> (Driver, Inner) {
     let me = session.me.clone();
     let boot = plan.joiner.join.boot;
     let seed = plan.joiner.seed;
@@ -171,6 +175,7 @@ fn assemble(plan: Plan, session: Session, virtual_clock: Option<MemberClock>) ->
     spawn_operations(&supervisor, &me.name, has_modes, seed);
     let mut runs = runs.with_supervisor(supervisor);
     if session.records.rows().is_some() {
+        plan.config.sharded_kinds = inner.kinds.sharded().map(|(kind, _)| kind.clone()).collect();
         runs.use_rows(me.name.clone(), shards::count_on(plan.joiner.membership.name()), seed);
     }
     let driver = Driver {

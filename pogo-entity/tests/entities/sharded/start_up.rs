@@ -150,6 +150,16 @@ async fn requests_that_cannot_handle_rows_name_the_reason() {
     assert_eq!(add(&member, 1).await, 2);
 }
 
+#[tokio::test]
+async fn no_child_of_a_sharded_kind_is_created_before_its_shards() {
+    let spec = |name| ChildSpec::new::<EntityKind<Timer>>(name, &()).unwrap();
+    let member = sharded("early", "a").children([spec(1)]).start().await.unwrap();
+    assert_refused(member.start_child(spec(2)).await, "sharded entity");
+
+    add(&member, 1).await;
+    assert_eq!(member.specs().await.unwrap(), []);
+}
+
 #[derive(Default, Serialize, Deserialize)]
 struct Configured<const CASE: u8>;
 
