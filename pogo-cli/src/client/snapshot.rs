@@ -35,6 +35,8 @@ const CHUNK_BYTES: u64 = 64 * 1024;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The parameters of a restore that 0.2.0 lacks, newest first.
 const NEWER_OPTIONS: [&str; 4] = ["other_scope", "paused", "overwrite", "dry_run"];
+const PARTIAL_FILE: &str = "this snapshot was saved during an unfinished restore, so it may lack children; \
+    also restore the backup that `pogo snapshot save` has kept as FILE.previous";
 
 /// Saves or restores children and their state, for a backup or a change of backend
 #[derive(Debug, Subcommand)]
@@ -72,7 +74,8 @@ pub(crate) enum SnapshotCommand {
     /// cluster cannot run one of its children. With `quorum=N`, the member must reach a quorum of voters.
     ///
     /// Until a restore of a whole file has finished, `pogo status` and `pogo wait` fail, and no save is exact. If it was
-    /// interrupted, run the command again, or give up with --abandon.
+    /// interrupted, run the command again, or give up with --abandon. A file that was saved meanwhile may lack
+    /// children, so its restore exits with code 1.
     ///
     /// A restore that changes no child says why, and exits with code 0. With --id, it omits the revisions of sets,
     /// and an id that is not in the file is an error. A revived scheduled job begins at its next due time, without
@@ -164,7 +167,8 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
             target,
         } => {
             let client = Client::of(&target)?.wait_for_startup();
-            let upload = prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
+            let (upload, summary) =
+                prepare_upload(&file, &ids).map_err(|error| file_error(&file, &error))?;
             let mut path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
             // An older agent refuses these parameters, whatever their value.
             let newer = NEWER_OPTIONS.iter().zip([other_scope, paused, overwrite, dry_run]);
@@ -179,7 +183,10 @@ pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientErro
                 ));
             }
             client.show(&report, |report| describe_restore(report, dry_run, overwrite))?;
-            let errors = failures(&report, overwrite);
+            let mut errors = failures(&report, overwrite);
+            if summary.during_restore && ids.is_empty() {
+                errors.push(PARTIAL_FILE.to_owned());
+            }
             if !errors.is_empty() {
                 drop(writeln!(io::stderr(), "pogo: {}", errors.join("\npogo: ")));
                 return Ok(Answered::Refused);
@@ -213,16 +220,21 @@ fn unsupported(flag: &str, code: String) -> ClientError {
 }
 
 /// Verifies a snapshot file, and reduces it to the children called `names` if there are any.
-fn prepare_upload(file: &Path, names: &[String]) -> io::Result<Upload> {
+///
+/// The summary describes the whole file.
+fn prepare_upload(file: &Path, names: &[String]) -> io::Result<(Upload, SnapshotSummary)> {
     let mut source = read(file)?;
     let snapshot = SnapshotFile::open(&mut source)?;
+    let summary = snapshot.summary();
+
     if !names.is_empty() {
         let mut selected = Spool::new(&env::temp_dir());
         select(snapshot, names).map_err(io::Error::other)?.write_to(&mut selected)?;
-        return upload(selected);
+        return Ok((upload(selected)?, summary));
     }
+
     drop(snapshot);
-    upload(source)
+    Ok((upload(source)?, summary))
 }
 
 fn upload(mut source: Spool) -> io::Result<Upload> {

@@ -111,8 +111,8 @@ fn interrupted_restore_is_reported_until_it_is_repeated_or_abandoned() {
         assert!(target.expect(0, &["snapshot", "save", &file]).contains("is not exact"));
     }
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 2);
-    let partial = target.run(&["snapshot", "restore", &file]);
-    assert!(is_reported(), "{partial:?}");
+    let partial = target.expect(1, &["snapshot", "restore", &file]);
+    assert!(partial.contains("FILE.previous") && is_reported(), "{partial}");
     target.expect(0, &["snapshot", "restore", &format!("{file}.previous")]);
     assert_eq!((is_reported(), target.deposit("bob", 0)), (false, 100));
 
