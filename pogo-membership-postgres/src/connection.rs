@@ -153,7 +153,8 @@ async fn create_schema(lane: &Lane, store: &Store) -> Result<(), StoreError> {
     // A restore may be about to begin, and would conflict with new tables.
     if store.has_attached.load(Ordering::Relaxed) {
         return Err(unusable(format!(
-            "Pogo's schema `{schema}` has disappeared: restore it. To continue without its data, {remedy}"
+            "Pogo's schema `{schema}` has disappeared: restore it. To continue without its data, run the SQL that \
+             `pogo schema --schema {schema} --no-epoch` prints, and then set the epoch with `pogo epoch`"
         )));
     }
     if !config.is_new_store {

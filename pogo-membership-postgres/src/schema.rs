@@ -76,8 +76,8 @@ impl Schema {
     /// The statement also initializes the fencing token epoch of each of `clusters` that no member has joined yet, so
     /// that members need no `new=yes`.
     ///
-    /// Members can keep running, but an upgrade blocks them until its transaction ends. It fails and changes nothing if
-    /// another transaction uses the tables for about ten seconds.
+    /// Members can keep running, but an upgrade blocks their requests until its transaction ends. A blocked request fails
+    /// after two seconds. The upgrade fails and changes nothing if another transaction uses the tables for about ten seconds.
     pub fn sql_for(&self, clusters: &[ClusterName]) -> String {
         self.script(&clusters.iter().map(ClusterName::as_str).collect::<Vec<_>>())
     }
