@@ -44,7 +44,7 @@ pub(super) struct BoundedMovement {
     changed: BTreeMap<ChildId, Timestamp>,
     /// When a leave last reduced the cluster to each number of members.
     shrunk: BTreeMap<usize, Timestamp>,
-    /// When each member last stopped a child because it had lost its quorum or lease.
+    /// When each member last lost its quorum just after another one had joined.
     fenced: BTreeMap<MemberName, Timestamp>,
     /// The members that a client has asked to forget.
     forgotten: BTreeSet<MemberName>,
@@ -127,7 +127,6 @@ impl BoundedMovement {
     /// that its member has seen before the starter (R21).
     fn may_be_dropped(&self, child: &ChildId, last: &Instance, picture: &Picture) -> bool {
         let was_below = |size| self.shrunk.range(..size as usize).any(|(_, at)| *at >= last.held);
-        // A voter that has just joined does not count until it has answered a probe.
         let was_fenced = self.fenced.get(&last.host).is_some_and(|at| *at >= last.held);
 
         !self.knowledge.is_stable_since(last.held, picture)
@@ -195,7 +194,10 @@ impl Law for BoundedMovement {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.changed.extend(picture.changes_by(fact).iter().map(|(child, _)| (child.clone(), now)));
-        if let Fact::StopAsked { host, reason: "ownership lost", .. } = fact {
+        // A voter that has just joined does not count until it has answered a probe (R17).
+        if let Fact::StopAsked { host, reason: "ownership lost", .. } = fact
+            && picture.hosts.get(host).is_some_and(|it| it.gained + self.window >= now)
+        {
             self.fenced.insert(host.clone(), now);
         }
         if let Fact::Stopped { host } = fact {
