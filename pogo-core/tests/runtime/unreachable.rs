@@ -13,10 +13,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::{
-    id::MemberId,
+    id::{BootId, MemberId},
     membership::{
-        Capabilities, Incoming, Join, MemberStatus, Membership, MembershipError, OwnedUpdate,
-        Presence, Session, Stream,
+        Capabilities, ChallengeRecords, ExpelOutcome, Incoming, Join, MemberStatus, Membership,
+        MembershipError, MissingSetting, OwnedUpdate, Presence, Session, Storage, Stream,
     },
     memory::MemoryBackend,
     record::Key,
@@ -43,6 +43,7 @@ struct Firewall {
 struct Filtered<T>(T, Arc<Firewall>);
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods, reason = "a wrapper must forward every method")]
 impl Membership for Filtered<MemoryBackend> {
     fn name(&self) -> &'static str {
         self.0.name()
@@ -50,6 +51,30 @@ impl Membership for Filtered<MemoryBackend> {
 
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
+    }
+
+    fn accepts_best_effort_claims(&self) -> bool {
+        self.0.accepts_best_effort_claims()
+    }
+
+    fn votes(&self) -> bool {
+        self.0.votes()
+    }
+
+    fn waits_for_others(&self) -> bool {
+        self.0.waits_for_others()
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        self.0.is_join_progressing()
+    }
+
+    async fn missing_settings(&self, join: &Join) -> Vec<MissingSetting> {
+        self.0.missing_settings(join).await
+    }
+
+    async fn flush(&self) {
+        self.0.flush().await;
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
@@ -60,6 +85,7 @@ impl Membership for Filtered<MemoryBackend> {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods, reason = "a wrapper must forward every method")]
 impl Presence for Filtered<Arc<dyn Presence>> {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.0.set_status(status).await
@@ -79,6 +105,30 @@ impl Presence for Filtered<Arc<dyn Presence>> {
 
     fn lease_deadline(&self) -> Option<Timestamp> {
         self.0.lease_deadline()
+    }
+
+    fn contacts(&self) -> Vec<(BootId, Timestamp)> {
+        self.0.contacts()
+    }
+
+    fn probe_all(&self, on: bool) {
+        self.0.probe_all(on);
+    }
+
+    fn storage(&self) -> Option<Storage> {
+        self.0.storage()
+    }
+
+    async fn addresses(&self) -> Vec<(BootId, String)> {
+        self.0.addresses().await
+    }
+
+    async fn expel(&self, member: &MemberId) -> Result<ExpelOutcome, MembershipError> {
+        self.0.expel(member).await
+    }
+
+    fn challenge_records(&self) -> Option<ChallengeRecords> {
+        self.0.challenge_records()
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
