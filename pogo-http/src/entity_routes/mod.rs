@@ -39,7 +39,7 @@ const DEFAULT_BODY_LIMIT: usize = 64 * 1024;
 /// | 422 | `rejected` | The method returned the error in the field `rejected`. Nothing has changed |
 /// | 503 | `not_applied` | Nothing has changed. The fields `cause` and `retryable` tell whether to try again |
 /// | 504 | `unknown_outcome` | The write may have been applied. Repeat it only with its key |
-/// | 400, 405, 408, 413, 415 | Various | The request is invalid, or names a handler that is not offered. Nothing has changed |
+/// | 400, 405, 408, 413, 415 | Various | The request is invalid, names a handler that is not offered, or leads to a state or reply that JSON cannot represent. Nothing has changed |
 ///
 /// The routes do not keep the member alive.
 #[must_use]
