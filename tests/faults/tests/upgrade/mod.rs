@@ -2,6 +2,7 @@
 //!
 //! `scripts/test.sh upgrade` builds the older member, and passes its path in `POGO_RELEASED_MEMBER`.
 
+mod migration;
 #[path = "../../programs/upgrade_member/requests.rs"]
 mod requests;
 mod wallets;
