@@ -13,8 +13,8 @@ use crate::{
     id::{BootId, MemberName, SetName},
     membership::TokenEpoch,
     node::{
+        features::snapshot::{ClusterSnapshot, Coverage, SavedChild},
         record_fuzz,
-        snapshot::{ClusterSnapshot, Coverage, SavedChild},
     },
     record::{Record, Stage, Stamp, Version},
     runtime::SnapshotFile,

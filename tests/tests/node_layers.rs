@@ -14,8 +14,8 @@ const LAYERS: &[&[&str]] = &[
     &["disruption"],
     &["child"],
     &["table"],
-    &["balance"],
-    &["sets"],
+    &["features::balance"],
+    &["features::sets"],
 ];
 
 /// Returns the data types of the public interface, such as `Output`. Every layer may use them.
@@ -32,8 +32,9 @@ fn modules_below_the_node_import_no_higher_layer() {
     for layer in LAYERS {
         allowed.extend(layer.iter().map(ToString::to_string));
         for (module, path) in layer.iter().flat_map(|it| imports("node", it)) {
-            let target = path.split("::").next().unwrap().to_owned();
-            assert!(allowed.contains(&target), "{module} imports {path}");
+            let is_within =
+                |allowed: &String| format!("{path}::").starts_with(&format!("{allowed}::"));
+            assert!(allowed.iter().any(is_within), "{module} imports {path}");
         }
     }
     assert!(!allowed.contains(&"Node".to_owned()));

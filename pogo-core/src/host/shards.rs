@@ -15,7 +15,7 @@ use crate::{
     id::{ChildId, Kind, RunId},
     node::{
         ExitReason, Input, Output, RunEnd, StartChild, StopReason,
-        rollout::condition::LARGE_STATE_REASON,
+        features::rollout::condition::LARGE_STATE_REASON,
     },
     shard::ShardArgs,
     spec::{ChildSpec, Shutdown},

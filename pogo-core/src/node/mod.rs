@@ -15,86 +15,53 @@
 //!
 //! `design/architecture.md` lists the private modules by layer.
 
-pub mod config;
-pub mod event;
-pub mod input;
-pub mod inspect;
-pub mod output;
-pub mod request;
+mod interface;
 
-mod balance;
-mod balancing;
+// The plain supervisor.
 mod child;
 mod cluster;
 mod decision;
 mod dispatch;
 mod disruption;
-mod entities;
-mod feature;
 mod garbage_collection;
-mod holds;
-mod idle_state;
 mod invariants;
-#[cfg(feature = "runtime")]
-pub(crate) mod mode_changes;
 mod register;
 mod requests;
-mod rollbacks;
-pub(crate) mod rollout;
-mod saved_child;
 mod send_queue;
 mod session;
-pub(crate) mod sets;
-mod signals;
-mod singletons;
-#[cfg(feature = "runtime")]
-pub(crate) mod snapshot;
-mod status_json;
 mod table;
-mod takeover;
 mod timers;
 mod updates;
 mod wire;
+
+// What builds on it.
+pub(crate) mod features;
+mod takeover;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
-use self::{
-    balance::Balancer,
-    child::{Effect, Evidence, Generators, run, state, stop},
-    cluster::{Members, Session},
-    decision::{Gates, Moves},
-    disruption::Disruptions,
-    garbage_collection::Collector,
-    requests::{Departure, Requests},
-    send_queue::SendQueue,
-    session::Publisher,
-    table::{Children, ForkTable},
-    takeover::Takeover,
-    timers::{Timer, Timers},
-    updates::MemberFailures,
-};
 pub use self::{
     child::AlarmChange,
     cluster::{AllowList, AllowListError},
     config::{Config, Consistency, MissingState, RestartPolicy},
     disruption::StopDelay,
     event::{Event, StopReason},
-    feature::Feature,
+    features::signals::Signal,
     input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
         ChildInfo, Ending, Exclusion, Explanation, FailedChild, KindCounts, LeavePlan, Listing,
         MemberView, PendingReason, Status, StuckWrites, View,
     },
+    interface::{config, event, feature::Feature, input, inspect, output, request},
     output::{Output, StartChild},
     request::{
         DrainReport, Drained, Reply, Request, RequestError, StartChildError, StartMode, Started,
         Terminated,
     },
     requests::Inspect,
-    signals::Signal,
     takeover::{is_long_enough_a_lease, lease_margin},
     updates::CrashSuspects,
 };
@@ -105,12 +72,27 @@ pub(crate) use self::{
     takeover::grace,
     wire::{alarm_key, fuzz as record_fuzz},
 };
+use self::{
+    child::{Effect, Evidence, Generators, run, state, stop},
+    cluster::{Members, Session},
+    decision::{Gates, Moves},
+    disruption::Disruptions,
+    features::{balance::Balancer, idle_state, rollout, sets},
+    garbage_collection::Collector,
+    requests::{Departure, Requests},
+    send_queue::SendQueue,
+    session::Publisher,
+    table::{Children, ForkTable},
+    takeover::Takeover,
+    timers::{Timer, Timers},
+    updates::MemberFailures,
+};
 #[doc(hidden)]
 pub use self::{
     cluster::AllowList as Only,
     config::EntityMode,
+    features::saved_child::{RestorePlan, SavedChild, Stored, state_json},
     requests::ListRequest,
-    saved_child::{RestorePlan, SavedChild, Stored, state_json},
     wire::{Declaration, ListId, is_forgotten},
 };
 #[doc(hidden)]

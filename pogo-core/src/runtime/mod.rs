@@ -39,7 +39,7 @@ pub mod entity_metrics {
         totals::LARGE_STATE_BYTES,
         turn::{HandlerIndex, TurnOutcome, TurnTime},
     };
-    pub use crate::node::rollout::condition::LARGE_STATE_REASON;
+    pub use crate::node::features::rollout::condition::LARGE_STATE_REASON;
 }
 
 #[doc(hidden)]
@@ -108,8 +108,8 @@ pub use self::{
         manual_driver::{HandleEffect, ManualDriver},
     },
 };
-pub use crate::node::mode_changes::ModeChange;
-pub use crate::node::snapshot::{
+pub use crate::node::features::mode_changes::ModeChange;
+pub use crate::node::features::snapshot::{
     ChildState, ClusterSnapshot, SnapshotFormatError, SnapshotSummary, StateChoice, StateVersion,
 };
 

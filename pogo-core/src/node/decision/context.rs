@@ -7,9 +7,9 @@ use crate::{
     mutant::is_mutated,
     node::{
         Config, Node,
-        balance::Balancer,
         child::{Child, Local, Needs, Phase},
         cluster::{Leaving, Members, Session},
+        features::balance::Balancer,
         takeover::{Facts, Requirement, Takeover, requirement},
     },
     spec::{ChildSpec, Exclusivity},

@@ -8,9 +8,9 @@ use crate::{
     membership::{DownReason, MemberStatus},
     node::{
         Config, PendingReason,
-        balance::Balancer,
         child::{Child, StartHold},
         cluster::{Leaving, Session, SessionState},
+        features::balance::Balancer,
         register::Desired,
         takeover::{
             Event, Obstacle,

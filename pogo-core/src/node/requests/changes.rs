@@ -11,10 +11,9 @@ use crate::{
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         child::Child,
-        entities,
+        features::{entities, singletons},
         register::{self, Desired, Intent, Transition, Writer},
         send_queue::{ChangeId, Lookup, Purpose},
-        singletons,
         wire::{SpecRecord, spec_key},
     },
     record::{Record, Stage, Stamp, Version},

@@ -11,8 +11,8 @@ use crate::{
     id::{ChildId, RequestId, SetName},
     node::{
         Node, Output, Reply, Started, Terminated,
+        features::sets::{Action, Stored},
         send_queue::ChangeId,
-        sets::{Action, Stored},
         wire::{Declaration, ListId},
     },
     record::{Key, Record, Stamp},

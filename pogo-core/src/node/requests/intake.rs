@@ -9,8 +9,11 @@ use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
     node::{
-        Node, Output, Reply, Request, RequestError, StartChildError, StartMode, entities,
-        is_long_enough_a_lease, register::Transition, send_queue::ChangeId, singletons,
+        Node, Output, Reply, Request, RequestError, StartChildError, StartMode,
+        features::{entities, singletons},
+        is_long_enough_a_lease,
+        register::Transition,
+        send_queue::ChangeId,
     },
     spec::{ChildSpec, Exclusivity},
 };

@@ -6,7 +6,7 @@ use crate::{
     id::{ChildId, MemberName, SetName},
     node::{
         Declaration, Feature, Inspect, ListId, StartMode,
-        sets::{
+        features::sets::{
             Manifest,
             agreement::Agreement,
             amendment::{ListConflict, Verdict},

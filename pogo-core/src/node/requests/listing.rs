@@ -13,7 +13,7 @@ use crate::{
         ChildInfo, Ending, Event, Exclusion, FailedChild, KindCounts, Listing, MemberView, Node,
         PendingReason, Status, StuckWrites, View,
         child::{Child, Local, StopCause},
-        holds::STATE_IS_BEING_REPLACED,
+        features::holds::STATE_IS_BEING_REPLACED,
         register::Desired,
         table::Class,
         wire::{Report, ReportPhase},

@@ -11,7 +11,7 @@ use crate::{
     node::{
         Feature, Node, Output, Reply, RequestError, StartMode,
         child::{Child, Local},
-        entities,
+        features::entities,
         register::Transition,
     },
     spec::{ChildSpec, Restart},

@@ -7,7 +7,8 @@ use crate::{
         Node, Output,
         child::{Child, Phase, run},
         cluster::SessionState,
-        rollout, singletons, takeover,
+        features::{rollout, singletons},
+        takeover,
     },
     spec::{ChildSpec, Exclusivity},
 };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     id::SetName,
-    node::sets::{self, Manifest, agreement::Agreement},
+    node::features::sets::{self, Manifest, agreement::Agreement},
 };
 
 const OURS: u64 = 1;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     id::SetName,
-    node::sets::{Manifest, amendment::Verdict},
+    node::features::sets::{Manifest, amendment::Verdict},
 };
 
 const OURS: ListId = ListId { revision: 1, digest: 7 };

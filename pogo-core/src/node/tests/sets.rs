@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     id::SetName,
     node::{
-        sets::Manifest,
+        features::sets::Manifest,
         wire::{spec_key, state_key},
     },
     spec::Restart,

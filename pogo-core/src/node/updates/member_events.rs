@@ -8,7 +8,8 @@ use crate::{
         Event, Feature, Node,
         child::{Child, run},
         cluster::{Member, ViewChange},
-        rollout, takeover,
+        features::rollout,
+        takeover,
         wire::ViewRecord,
     },
 };

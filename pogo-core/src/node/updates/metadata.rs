@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use crate::{
     id::{BootId, Kind},
-    node::{AllowList, Feature, Node, cluster::ViewChange, entities, wire::MetadataRecord},
+    node::{
+        AllowList, Feature, Node, cluster::ViewChange, features::entities, wire::MetadataRecord,
+    },
 };
 
 impl Node {

@@ -7,7 +7,7 @@ use crate::{
     node::{
         Node,
         child::Child,
-        entities,
+        features::entities,
         register::Desired,
         takeover::{Event, GraceChange, grace},
         wire::{SpecRecord, Suspension},

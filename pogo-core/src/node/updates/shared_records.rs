@@ -10,8 +10,9 @@ use crate::{
     node::{
         Event, Node,
         child::{Child, FormerSpec, run, state},
+        features::sets,
         register::{self, Desired},
-        sets, takeover,
+        takeover,
         wire::{
             CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, Suspension,
             crashes_key, from_json, member_key, set_key, spec_key, state_key, to_json,

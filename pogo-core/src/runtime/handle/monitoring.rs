@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::{declared::Disagreement, events::Events, supervisor::Supervisor};
 use crate::{
     membership::Health,
-    node::{CrashSuspects, StuckWrites, mode_changes::ModeChange},
+    node::{CrashSuspects, StuckWrites, features::mode_changes::ModeChange},
     runtime::{
         error::Stopped,
         messages::command::Command,

@@ -24,7 +24,7 @@ use super::{
     handle::{calls::Calling, child_ref::ChildRef, supervisor::Supervisor},
     operations::{polled_list::Poller, reachability},
 };
-pub use crate::node::{
+pub use crate::node::features::{
     rollout::{TrialStage, checks::RolloutProblem, condition::is_able_to_work},
     sets::amendment::ListConflict,
 };

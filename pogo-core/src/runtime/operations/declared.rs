@@ -9,7 +9,7 @@ use crate::{
     LOG,
     invisible::Escaped,
     membership::Backoff,
-    node::sets::agreement::{Agreement, Progress},
+    node::features::sets::agreement::{Agreement, Progress},
     runtime::handle::{declared::DeclaredSet, supervisor::Supervisor},
 };
 

@@ -19,7 +19,7 @@ use crate::{
     membership::{Answer, Expect, MembershipRequest, Put, PutOutcome},
     node::{
         Reply, Request, SavedChild, StartChildError, StartMode,
-        mode_changes::{ModeChange, Subject, VARIES, signal},
+        features::mode_changes::{ModeChange, Subject, VARIES, signal},
     },
     runtime::{
         error::Stopped,

@@ -20,7 +20,7 @@ use crate::{
     invisible::Escaped,
     node::{
         Declaration, Inspect,
-        sets::{Action, Manifest},
+        features::sets::{Action, Manifest},
     },
     runtime::{
         child::{

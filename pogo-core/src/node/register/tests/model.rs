@@ -11,7 +11,7 @@ use super::super::*;
 use crate::{
     id::{BootId, ChildId, Kind, SetName},
     node::{
-        sets::Manifest,
+        features::sets::Manifest,
         wire::{Declaration, SpecRecord, Suspension},
     },
     record::{Record, Stamp},

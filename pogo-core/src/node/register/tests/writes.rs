@@ -6,7 +6,7 @@ use super::super::*;
 use crate::{
     id::{BootId, ChildId, SetName},
     node::{
-        sets::Manifest,
+        features::sets::Manifest,
         wire::{Declaration, SpecRecord, Suspension},
     },
     record::{Record, Stage},

@@ -9,7 +9,7 @@ use crate::{
     id::{ChildId, MemberName, SetName},
     node::{
         Config, Declaration, Inspect, StartChildError,
-        sets::{Manifest, agreement::Agreement},
+        features::sets::{Manifest, agreement::Agreement},
     },
     runtime::{child::kinds::Kinds, error::StartError},
     spec::{ChildSpec, limits},

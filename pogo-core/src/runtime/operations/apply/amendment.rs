@@ -8,7 +8,7 @@ use crate::{
     id::SetName,
     invisible::Escaped,
     membership::Backoff,
-    node::{
+    node::features::{
         rollout::TrialStage,
         sets::{Manifest, amendment::Verdict},
     },

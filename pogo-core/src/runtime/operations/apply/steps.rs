@@ -10,7 +10,7 @@ use crate::{
     node::{
         Declaration, Feature, ListId, ListRequest, Reply, Request, RequestError, Started,
         Terminated,
-        sets::{
+        features::sets::{
             Action, Manifest,
             amendment::Verdict,
             plan::{Removal, Step, set_key, spec_key},

@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::{
-    node::snapshot::{
+    node::features::snapshot::{
         ClusterSnapshot, MAGIC,
         SnapshotFormatError::{self, Damaged, NotASnapshot, UnknownVersion},
         VERSION,

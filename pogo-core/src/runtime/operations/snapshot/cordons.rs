@@ -6,7 +6,7 @@ use super::{SnapshotError, target::Target, unavailable};
 use crate::{
     id::MemberName,
     membership::{Expect, Put},
-    node::{is_forgotten, snapshot::cordon_key},
+    node::{features::snapshot::cordon_key, is_forgotten},
     record::Record,
 };
 

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     id::{ChildId, MemberName, SetName},
     membership::{Answer, DumpPage, MembershipError, MembershipRequest},
-    node::snapshot::{
+    node::features::snapshot::{
         ClusterSnapshot, Coverage, DumpPlan, SavedChild, SavedKey, Stored, is_cordon,
         is_entity_state,
     },

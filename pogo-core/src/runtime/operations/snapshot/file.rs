@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::codec::{Decoder, Encoder, Extent, invalid};
-use crate::node::snapshot::{
+use crate::node::features::snapshot::{
     ClusterSnapshot, Coverage, SavedChild, SavedEntity, SnapshotFormatError, SnapshotSummary,
     is_readable, is_runnable,
 };

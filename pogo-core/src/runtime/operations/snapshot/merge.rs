@@ -24,9 +24,12 @@ use crate::{
     mutant::is_mutated,
     node::{
         alarm_key,
-        sets::plan::spec_key,
-        snapshot::{
-            ClusterSnapshot, RestorePlan, SavedChild, Stored, held_spec, is_runnable, released_spec,
+        features::{
+            sets::plan::spec_key,
+            snapshot::{
+                ClusterSnapshot, RestorePlan, SavedChild, Stored, held_spec, is_runnable,
+                released_spec,
+            },
         },
     },
     record::Record,

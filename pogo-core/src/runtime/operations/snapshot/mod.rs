@@ -32,7 +32,7 @@ use crate::{
     membership::{
         Answer, Capabilities, MembershipError, MembershipRequest, Put, PutOutcome, TokenEpoch,
     },
-    node::snapshot::{SavedChild, Stored},
+    node::features::snapshot::{SavedChild, Stored},
     record::{Key, Record},
     runtime::{error::Stopped, handle::supervisor::Supervisor, messages::command::Command},
 };

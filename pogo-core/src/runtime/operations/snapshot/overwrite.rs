@@ -7,7 +7,7 @@ use super::{
 use crate::{
     node::{
         StartChildError, StartMode,
-        snapshot::{NewState, SavedChild, Source},
+        features::snapshot::{NewState, SavedChild, Source},
     },
     runtime::handle::{
         batch,

@@ -5,7 +5,7 @@ use crate::{
     id::ChildId,
     membership::{MembershipRequest, Put},
     mutant::is_mutated,
-    node::snapshot::{SavedChild, Stored},
+    node::features::snapshot::{SavedChild, Stored},
     record::Key,
 };
 

@@ -18,7 +18,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Reply, Request, RequestError,
-        snapshot::{FoundStates, HOLD_TIME, NewState, Obstacle, Source, Subject},
+        features::snapshot::{FoundStates, HOLD_TIME, NewState, Obstacle, Source, Subject},
     },
     runtime::{handle::supervisor::Supervisor, messages::command::Command},
     spec::limits::STATE_BYTES,

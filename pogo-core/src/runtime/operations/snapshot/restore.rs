@@ -21,7 +21,7 @@ use crate::{
     id::{ChildId, MemberName},
     membership::{Expect, Guarantee, MembershipError, Put, TokenEpoch},
     mutant::is_mutated,
-    node::{
+    node::features::{
         sets::plan::set_key,
         snapshot::{ClusterSnapshot, Coverage, epoch_write},
     },

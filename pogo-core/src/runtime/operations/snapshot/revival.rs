@@ -5,7 +5,7 @@
 
 use serde::Deserialize;
 
-use crate::node::snapshot::{SavedChild, Stored, state_json};
+use crate::node::features::snapshot::{SavedChild, Stored, state_json};
 
 /// The fields that every release writes in the checkpoint of a schedule.
 #[derive(Deserialize)]

@@ -9,7 +9,7 @@ use crate::{
         MembershipError, MembershipRequest,
         rows::{Expected, Home, PageQuery, RowRequest, RowResponse},
     },
-    node::snapshot::{ChildState, StateVersion},
+    node::features::snapshot::{ChildState, StateVersion},
     runtime::{calls::homes::Homes, handle::supervisor::Supervisor},
 };
 

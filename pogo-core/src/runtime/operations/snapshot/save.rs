@@ -4,7 +4,7 @@ use super::{SnapshotError, batches, dump::Dump};
 use crate::{
     id::ChildId,
     membership::{Guarantee, TokenEpoch},
-    node::snapshot::{
+    node::features::snapshot::{
         ClusterSnapshot, Coverage, Origin, SavedChild, cordon_key, epoch_key, state_json,
     },
     runtime::handle::supervisor::Supervisor,

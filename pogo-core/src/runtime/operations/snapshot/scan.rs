@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use super::{STATEFUL_BATCH, SnapshotError};
 use crate::{
     id::{ChildId, Kind},
-    node::snapshot::{FoundStates, is_runnable},
+    node::features::snapshot::{FoundStates, is_runnable},
     runtime::handle::supervisor::Supervisor,
 };
 

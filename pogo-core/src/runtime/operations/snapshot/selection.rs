@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::file::SnapshotFile;
 use crate::{
     id::ChildId,
-    node::snapshot::{ClusterSnapshot, Coverage, Origin},
+    node::features::snapshot::{ClusterSnapshot, Coverage, Origin},
     spec::ChildSpec,
 };
 

@@ -8,7 +8,7 @@ use crate::{
     membership::{Expect, MembershipError, MembershipRequest, Put},
     node::{
         Feature,
-        snapshot::{ChildState, FoundStates, Source, StateChoice},
+        features::snapshot::{ChildState, FoundStates, Source, StateChoice},
     },
     runtime::{error::Stopped, handle::supervisor::Supervisor},
 };

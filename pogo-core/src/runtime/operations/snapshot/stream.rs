@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{BATCH, SnapshotError, batches, codec::Encoder, dump::Dump, unavailable};
 use crate::{
     id::ChildId,
-    node::snapshot::{ClusterSnapshot, SavedChild, Stored, is_runnable},
+    node::features::snapshot::{ClusterSnapshot, SavedChild, Stored, is_runnable},
     record::Record,
     runtime::handle::supervisor::Supervisor,
 };

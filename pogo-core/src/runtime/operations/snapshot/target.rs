@@ -11,7 +11,7 @@ use crate::{
     membership::{Capabilities, MembershipError},
     node::{
         Inspect,
-        snapshot::{ClusterSnapshot, Stored, adapted_spec, live_spec, on_demand_spec},
+        features::snapshot::{ClusterSnapshot, Stored, adapted_spec, live_spec, on_demand_spec},
     },
     record::Record,
     runtime::handle::supervisor::Supervisor,

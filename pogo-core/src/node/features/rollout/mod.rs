@@ -30,22 +30,22 @@ use self::{
     retries::Retries,
     trial::{Observation, Trial},
 };
-pub(super) use self::{predecessors::before_departure, relocation::on_failure};
+pub(in crate::node) use self::{predecessors::before_departure, relocation::on_failure};
 #[cfg_attr(
     not(feature = "runtime"),
     expect(unreachable_pub, reason = "the runtime exports it")
 )]
-pub use super::wire::TrialStage;
-use super::{
-    Inspect, Node,
-    child::{Child, Evidence},
-    cluster::Member,
-    timers::Timer,
-    wire::{Suspension, TrialRecord},
-};
+pub use crate::node::wire::TrialStage;
 use crate::{
     id::{ChildId, MemberName},
     membership::Role,
+    node::{
+        Inspect, Node,
+        child::{Child, Evidence},
+        cluster::Member,
+        timers::Timer,
+        wire::{Suspension, TrialRecord},
+    },
     time::Timestamp,
 };
 
@@ -57,12 +57,12 @@ const RETRY_POLL: Duration = Duration::from_secs(1);
 
 /// This process's trial and retries, and what it knows about earlier processes.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Rollout {
+pub(in crate::node) struct Rollout {
     /// A hybrid clock time that is later than the children and members in the first snapshot.
-    pub(super) joined_at: Option<u64>,
+    pub(in crate::node) joined_at: Option<u64>,
     /// Hashes of the reasons that each departed member gave, oldest member first.
-    pub(super) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
-    pub(super) lists: WatchedLists,
+    pub(in crate::node) former_rejections: Vec<(MemberName, BTreeSet<u64>)>,
+    pub(in crate::node) lists: WatchedLists,
     /// The children of the first snapshot that are not part of the baseline.
     unwell_at_join: BTreeSet<ChildId>,
     trial: Trial,
@@ -73,7 +73,7 @@ pub(super) struct Rollout {
 }
 
 impl Rollout {
-    pub(super) fn verdict(&self) -> TrialRecord {
+    pub(in crate::node) fn verdict(&self) -> TrialRecord {
         TrialRecord {
             stage: self.trial.stage(),
             fault: self.trial.fault().cloned(),
@@ -83,7 +83,7 @@ impl Rollout {
 }
 
 /// Begins the trial, if this is the first snapshot of the process.
-pub(super) fn on_snapshot(node: &mut Node) {
+pub(in crate::node) fn on_snapshot(node: &mut Node) {
     if node.rollout.joined_at.is_some() {
         return;
     }
@@ -115,7 +115,7 @@ pub(super) fn on_snapshot(node: &mut Node) {
 }
 
 /// Schedules a review if the last input may have changed its result.
-pub(super) fn request_review(node: &mut Node) {
+pub(in crate::node) fn request_review(node: &mut Node) {
     let rollout = &node.rollout;
     let is_settled = rollout.trial.is_proven()
         && node.rejections.is_empty()
@@ -130,7 +130,7 @@ pub(super) fn request_review(node: &mut Node) {
     node.timers.arm_by(Timer::Review, node.now.mono + review_interval(node));
 }
 
-pub(super) fn review(node: &mut Node) {
+pub(in crate::node) fn review(node: &mut Node) {
     node.rollout.is_review_requested = false;
 
     // The verdict of a leaving member must outlast its children, because its successor depends on it.

@@ -5,7 +5,7 @@ macro_rules! features {
     ($($(#[$doc:meta])* $variant:ident => $name:literal,)*) => {
         /// A capability that members of older releases lack.
         ///
-        /// See [`MemberView::supports`](super::MemberView::supports).
+        /// See [`MemberView::supports`](crate::node::MemberView::supports).
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[derive(serde::Serialize, serde::Deserialize)]
         #[non_exhaustive]

@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{AlarmChange, AllowList, request::Request};
+use super::request::Request;
 use crate::{
     id::{BootId, ChildId, Kind, MemberId, RequestId, RunId},
     membership::{Answer, Capabilities, Event},
+    node::{AlarmChange, AllowList},
     spec::{AppStatus, ChildSpec},
     time::Timestamp,
 };
@@ -19,7 +20,7 @@ use crate::{
 pub enum Input {
     /// The deadline returned by `poll_timeout` has passed.
     Timeout,
-    /// A session began: the first one, or the next after [`super::Output::Rejoin`].
+    /// A session began: the first one, or the next after [`Output::Rejoin`](crate::node::Output::Rejoin).
     Joined {
         /// This member's identity in the new session.
         me: MemberId,
@@ -64,7 +65,7 @@ pub enum Input {
         /// The reason why the run is unhealthy, or `None` if it is healthy.
         unhealthy: Option<String>,
     },
-    /// A run wrote a checkpoint. The node responds with [`super::Output::Kept`].
+    /// A run wrote a checkpoint. The node responds with [`Output::Kept`](crate::node::Output::Kept).
     ChildKeeps {
         /// The child's id.
         child: ChildId,
@@ -91,12 +92,12 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
-    /// The response to [`super::Output::ReadContact`].
+    /// The response to [`Output::ReadContact`](crate::node::Output::ReadContact).
     Contact(Contact),
     /// Raises or lowers a signal of this member.
     Signal {
         /// The signal.
-        signal: super::Signal,
+        signal: crate::node::Signal,
         /// Whether the signal is raised from now on.
         is_raised: bool,
     },
@@ -112,7 +113,7 @@ pub enum Input {
         usage: StateUsage,
     },
     /// A run that holds no busy guard requests one. The node responds with
-    /// [`super::Output::BusyGranted`], or eventually stops the run.
+    /// [`Output::BusyGranted`](crate::node::Output::BusyGranted), or eventually stops the run.
     ChildBusy {
         /// The child's id.
         child: ChildId,
@@ -147,14 +148,14 @@ pub enum Input {
     /// Replaces the allow-lists of these kinds, and repeats the checks of children that this
     /// member rejects.
     AllowLists(BTreeMap<Kind, AllowList>),
-    /// The response to [`super::Output::CheckChild`].
+    /// The response to [`Output::CheckChild`](crate::node::Output::CheckChild).
     ChildChecked {
         /// The spec that was checked.
         spec: Arc<ChildSpec>,
         /// A short reason if this member cannot run the child. It is sent to every member.
         result: Result<(), String>,
     },
-    /// A response to [`super::Output::AwaitRequests`].
+    /// A response to [`Output::AwaitRequests`](crate::node::Output::AwaitRequests).
     ChildRequests {
         /// The child's id.
         child: ChildId,
@@ -170,7 +171,7 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
-    /// A run sets or cancels its alarm. The node responds with [`super::Output::AlarmStored`].
+    /// A run sets or cancels its alarm. The node responds with [`Output::AlarmStored`](crate::node::Output::AlarmStored).
     ChildSetsAlarm {
         /// The child's id.
         child: ChildId,
@@ -181,7 +182,7 @@ pub enum Input {
         /// The change, which replaces the previous alarm.
         change: AlarmChange,
     },
-    /// A run has handled [`super::Output::AlarmDue`].
+    /// A run has handled [`Output::AlarmDue`](crate::node::Output::AlarmDue).
     ChildHandledAlarm {
         /// The child's id.
         child: ChildId,
@@ -255,7 +256,7 @@ pub enum StateUsage {
     /// The run is about to fail after it could not decode state that it received. Any state in its
     /// [`RunEnd`] is that state, unchanged.
     Undecodable,
-    /// The run has read the oldest state that it received through [`super::Output::Absorb`].
+    /// The run has read the oldest state that it received through [`Output::Absorb`](crate::node::Output::Absorb).
     Merged,
     /// The run could not decode that state.
     MergeFailed,

@@ -22,17 +22,17 @@ use crate::{
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Output {
-    /// Send a request to the backend, and respond with [`super::Input::Answer`].
+    /// Send a request to the backend, and respond with [`Input::Answer`](crate::node::Input::Answer).
     Membership(RequestId, MembershipRequest),
-    /// Read the lease deadline and probe results, and respond with [`super::Input::Contact`] before
+    /// Read the lease deadline and probe results, and respond with [`Input::Contact`](crate::node::Input::Contact) before
     /// any other input. Do not respond if there is no session.
     ReadContact,
     /// Enable or disable probing of every member, which quorum mode needs (R17).
     ProbeAll(bool),
     /// Rejoin with the same boot id because the session has ended, then send
-    /// [`super::Input::Joined`].
+    /// [`Input::Joined`](crate::node::Input::Joined).
     Rejoin,
-    /// A member has raised or lowered one of the [signals](super::Inspect::signals).
+    /// A member has raised or lowered one of the [signals](crate::node::Inspect::signals).
     SignalsChanged,
     /// Run a child; exactly one `ChildExited` follows for this run.
     StartChild(StartChild),
@@ -67,7 +67,7 @@ pub enum Output {
         /// The error, if the checkpoint was not stored.
         refusal: Option<String>,
     },
-    /// Confirm that no planned move will stop a run until it sends [`super::Input::ChildIdle`].
+    /// Confirm that no planned move will stop a run until it sends [`Input::ChildIdle`](crate::node::Input::ChildIdle).
     BusyGranted {
         /// The child's id.
         child: ChildId,
@@ -77,7 +77,7 @@ pub enum Output {
         number: u64,
     },
     /// Check whether this member can run a child, without starting it. Respond with
-    /// [`super::Input::ChildChecked`].
+    /// [`Input::ChildChecked`](crate::node::Input::ChildChecked).
     CheckChild(Arc<ChildSpec>),
     /// Reply to a client request.
     Reply(RequestId, Reply),
@@ -104,7 +104,7 @@ pub enum Output {
         run: RunId,
     },
     /// Let a run finish the requests that it has read, and then keep it from reading more until it is stopped or
-    /// resumed. Respond with [`super::Input::ChildRequests`] immediately, and again when no caller is waiting.
+    /// resumed. Respond with [`Input::ChildRequests`](crate::node::Input::ChildRequests) immediately, and again when no caller is waiting.
     AwaitRequests {
         /// The child's id.
         child: ChildId,
@@ -126,12 +126,12 @@ pub enum Output {
         child: ChildId,
         /// The id of the run.
         run: RunId,
-        /// The sequence number of the latest [`super::Input::ChildSetsAlarm`], or 0 after any other change.
+        /// The sequence number of the latest [`Input::ChildSetsAlarm`](crate::node::Input::ChildSetsAlarm), or 0 after any other change.
         number: u64,
         /// The error, if the change was not stored.
         refusal: Option<String>,
     },
-    /// Notify a run that its alarm is due. Respond with [`super::Input::ChildHandledAlarm`] once it has handled that.
+    /// Notify a run that its alarm is due. Respond with [`Input::ChildHandledAlarm`](crate::node::Input::ChildHandledAlarm) once it has handled that.
     AlarmDue {
         /// The child's id.
         child: ChildId,

@@ -1,23 +1,23 @@
 //! One child in a snapshot, and the writes that restore it. The runtime and the simulator perform the I/O.
 
 #[cfg(feature = "runtime")]
-pub(super) mod dump_plan;
+pub(in crate::node) mod dump_plan;
 #[cfg(feature = "runtime")]
-pub(super) mod entities;
+pub(in crate::node) mod entities;
 mod restore_plan;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::restore_plan::{RestorePlan, Stored};
-use super::{
-    Inspect,
-    child::Child,
-    wire::{SpecRecord, spec_key, state_key},
-};
 use crate::{
     history::{Content, Entry, Life, SpecPosition},
     id::ChildId,
     membership::{Capabilities, Health},
+    node::{
+        Inspect,
+        child::Child,
+        wire::{SpecRecord, spec_key, state_key},
+    },
     record::{Key, Record, Stage},
     spec::ChildSpec,
 };

@@ -23,21 +23,21 @@ mod rebalance;
 mod schedule;
 
 use self::{loads::Loads, planner::Planner, policy::Policy, schedule::Schedule};
-pub(super) use self::{ownership::OfferChange, schedule::Readiness};
-use super::{cluster::Members, table::Children};
+pub(in crate::node) use self::{ownership::OfferChange, schedule::Readiness};
 use crate::{
     id::{BootId, ChildId},
+    node::{cluster::Members, table::Children},
     spec::Exclusivity,
 };
 
 /// The part of a node's state that balancing reads.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Cluster<'a> {
-    pub(super) me: BootId,
+pub(in crate::node) struct Cluster<'a> {
+    pub(in crate::node) me: BootId,
     /// The exclusivity of the specs that set none.
-    pub(super) exclusivity: Exclusivity,
-    pub(super) children: &'a Children,
-    pub(super) members: &'a Members,
+    pub(in crate::node) exclusivity: Exclusivity,
+    pub(in crate::node) children: &'a Children,
+    pub(in crate::node) members: &'a Members,
 }
 
 impl<'a> Cluster<'a> {
@@ -48,7 +48,7 @@ impl<'a> Cluster<'a> {
 
 /// Answers questions about balanced children.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Balance<'a> {
+pub(in crate::node) struct Balance<'a> {
     cluster: Cluster<'a>,
     planner: Planner<'a>,
     loads: &'a Loads,
@@ -56,7 +56,7 @@ pub(super) struct Balance<'a> {
 
 /// A node's balancing state. It holds nothing for children that are not balanced.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Balancer {
+pub(in crate::node) struct Balancer {
     policy: Policy,
     /// Whether a member has changed since `policy` was computed.
     is_policy_stale: bool,
@@ -65,11 +65,11 @@ pub(super) struct Balancer {
     arrivals: Vec<ChildId>,
     schedule: Schedule,
     /// Whether the start of a quorum orphan is waiting for views to agree.
-    pub(super) awaits_views: bool,
+    pub(in crate::node) awaits_views: bool,
 }
 
 impl Balancer {
-    pub(super) const fn over<'a>(&'a self, cluster: Cluster<'a>) -> Balance<'a> {
+    pub(in crate::node) const fn over<'a>(&'a self, cluster: Cluster<'a>) -> Balance<'a> {
         Balance { cluster, planner: cluster.planner(&self.policy), loads: &self.loads }
     }
 }

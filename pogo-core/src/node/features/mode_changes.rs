@@ -8,14 +8,14 @@ use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Feature, Inspect, Node, Signal,
-    child::Child,
-    table::modes::{follows_kind, follows_quorum},
-};
 use crate::{
     id::{ChildId, Kind},
     membership::{MemberStatus, Role},
+    node::{
+        Feature, Inspect, Node, Signal,
+        child::Child,
+        table::modes::{follows_kind, follows_quorum},
+    },
     spec::{ChildSpec, Exclusivity},
 };
 

@@ -3,15 +3,15 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::super::{
-    Inspect,
-    child::state::STATE_IS_MISSING,
-    wire::{fork_key, state_key},
-};
 use crate::{
     history::{self, Branch, Content, Decision, Delivery, Entry, Life, Target},
     id::{BootId, ChildId, Kind},
     membership::{Expect, Put},
+    node::{
+        Inspect,
+        child::state::STATE_IS_MISSING,
+        wire::{fork_key, state_key},
+    },
     record::{Key, Record, Stamp},
     time::WallTime,
 };

@@ -4,18 +4,15 @@ use std::{num::NonZeroU32, time::Duration};
 
 use bytes::Bytes;
 
-use super::{
-    super::{
-        Inspect, Node,
-        child::{Child, Local},
-        saved_child::entities::CHECKPOINT_PREFIX,
-    },
-    state_choice::FoundStates,
-};
+use super::{super::saved_child::entities::CHECKPOINT_PREFIX, state_choice::FoundStates};
 use crate::{
     history::{Alarm, Content, Decision, Entry},
     id::{ChildId, Kind, MemberName},
     membership::{Put, Role},
+    node::{
+        Inspect, Node,
+        child::{Child, Local},
+    },
     record::Record,
     spec::ChildSpec,
     time::WallTime,
@@ -24,7 +21,7 @@ use crate::{
 /// The highest rank that a clock can give a decision. It leaves room for further decisions after a wrong clock.
 const MAX_CLOCK_RANK: u32 = u32::MAX - (1 << 20);
 /// How long a replacement can keep its child paused.
-pub(crate) const HOLD_TIME: Duration = crate::node::holds::HOLD_TIME;
+pub(crate) const HOLD_TIME: Duration = crate::node::features::holds::HOLD_TIME;
 
 /// Where the new state of a child comes from.
 #[derive(Debug, Clone)]

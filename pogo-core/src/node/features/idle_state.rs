@@ -4,15 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{Inspect, Node, child::Child};
-use crate::id::ChildId;
+use crate::{
+    id::ChildId,
+    node::{Inspect, Node, child::Child},
+};
 
 /// Smaller copies are always kept, because tracking one would take as much memory.
 const MIN_TRACKED_BYTES: usize = 256;
 
 /// The copies that count towards the budget.
 #[derive(Debug, Clone, Default)]
-pub(super) struct IdleCopies {
+pub(in crate::node) struct IdleCopies {
     /// The key in `by_age` and the size of each copy.
     by_child: BTreeMap<ChildId, (u64, usize)>,
     /// The children in the order in which they became idle.
@@ -49,7 +51,7 @@ impl IdleCopies {
 
 impl Node {
     /// Counts the copy of a child that has changed, and discards the oldest copies beyond the budget.
-    pub(super) fn limit_idle_state(&mut self, id: &ChildId) {
+    pub(in crate::node) fn limit_idle_state(&mut self, id: &ChildId) {
         let bytes = self.children.get(id).and_then(Child::spare_copy_bytes);
         let bytes = bytes.filter(|it| *it >= MIN_TRACKED_BYTES && self.session.has_central_store());
         self.idle_copies.set(id, bytes);

@@ -2,13 +2,11 @@
 
 mod orphans;
 
-use super::{
-    Inspect, Node,
-    balance::{Balance, Balancer, Cluster, OfferChange, Readiness},
-    child::run,
-    timers::Timer,
+use super::balance::{Balance, Balancer, Cluster, OfferChange, Readiness};
+use crate::{
+    id::{BootId, ChildId},
+    node::{Inspect, Node, child::run, timers::Timer},
 };
-use crate::id::{BootId, ChildId};
 
 impl Inspect<'_> {
     /// Returns whether this member has yet to check that the groups and the load bound hold.
@@ -24,7 +22,7 @@ impl Inspect<'_> {
 }
 
 impl Node {
-    pub(super) const fn balance(&self) -> Balance<'_> {
+    pub(in crate::node) const fn balance(&self) -> Balance<'_> {
         let Self { boot, config, children, members, balancer, .. } = self;
         balancer.over(Cluster { me: *boot, exclusivity: config.exclusivity, children, members })
     }
@@ -35,7 +33,7 @@ impl Node {
     }
 
     /// Recomputes the policy after a member has changed, and queues the affected children.
-    pub(super) fn refresh_balancing_policy(&mut self) {
+    pub(in crate::node) fn refresh_balancing_policy(&mut self) {
         if !self.balancer.take_member_change() {
             return;
         }
@@ -52,7 +50,7 @@ impl Node {
     }
 
     /// Records that a child's spec or its eligible members have changed.
-    pub(super) fn recheck_balance(&mut self, id: &ChildId) {
+    pub(in crate::node) fn recheck_balance(&mut self, id: &ChildId) {
         let (balancer, cluster) = self.balancer_mut();
         if balancer.recheck(cluster, id) {
             self.schedule_rebalance();
@@ -60,7 +58,7 @@ impl Node {
     }
 
     /// Updates a child's location, offer and owner. This precedes the planning of its next step.
-    pub(super) fn update_balanced(&mut self, id: &ChildId) {
+    pub(in crate::node) fn update_balanced(&mut self, id: &ChildId) {
         let (balancer, cluster) = self.balancer_mut();
         for id in balancer.take_arrivals(cluster) {
             self.count_balanced(&id);
@@ -80,7 +78,7 @@ impl Node {
         self.children.assign(id, owner);
     }
 
-    pub(super) fn count_balanced(&mut self, id: &ChildId) {
+    pub(in crate::node) fn count_balanced(&mut self, id: &ChildId) {
         let (balancer, cluster) = self.balancer_mut();
         if balancer.count(cluster, id) {
             self.schedule_rebalance();
@@ -101,7 +99,7 @@ impl Node {
     }
 
     /// Restarts the rebalance delay, because a member has left or failed.
-    pub(super) fn delay_filling(&mut self) {
+    pub(in crate::node) fn delay_filling(&mut self) {
         self.balancer.delay_filling(self.now.mono + self.config.rebalance_delay);
     }
 
@@ -111,7 +109,7 @@ impl Node {
         }
     }
 
-    pub(super) fn on_rebalance_due(&mut self) {
+    pub(in crate::node) fn on_rebalance_due(&mut self) {
         let readiness = if !self.session.is_live() || self.session.mass_loss {
             Readiness::Disconnected
         } else if self.members.is_settling() {

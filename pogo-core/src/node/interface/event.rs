@@ -7,13 +7,13 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CrashSuspects,
     input::ExitReason,
     inspect::{ChildInfo, MemberView},
 };
 use crate::{
     id::{ChildId, MemberId, MemberName, RunId},
     membership::{DownReason, Health},
+    node::CrashSuspects,
     record::Key,
 };
 
@@ -168,12 +168,12 @@ pub enum StopReason {
 
 impl Event {
     /// Returns the event for an impossible state. Panics instead in a debug build.
-    pub(super) fn bug(what: &str) -> Self {
+    pub(in crate::node) fn bug(what: &str) -> Self {
         debug_assert!(false, "{what}");
         Self::Bug { what: what.to_owned() }
     }
 
-    pub(super) fn garbage(key: &Key, reason: &impl ToString) -> Self {
+    pub(in crate::node) fn garbage(key: &Key, reason: &impl ToString) -> Self {
         Self::GarbageDropped { key: key.as_str().to_owned(), reason: reason.to_string() }
     }
 }

@@ -5,8 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Inspect, Node, Output};
-use crate::id::{BootId, ChildId};
+use crate::{
+    id::{BootId, ChildId},
+    node::{Inspect, Node, Output},
+};
 
 /// The maximum number of signals in a record. Later ones wait until earlier ones are lowered.
 const MAX_PUBLISHED: usize = 64;
@@ -21,14 +23,14 @@ pub struct Signal {
 }
 
 impl Node {
-    pub(super) fn on_signal(&mut self, signal: Signal, is_raised: bool) {
+    pub(in crate::node) fn on_signal(&mut self, signal: Signal, is_raised: bool) {
         self.signals.retain(|it| *it != signal);
         self.signals.extend(is_raised.then_some(signal));
         self.publisher.signals_changed();
         self.emit(Output::SignalsChanged);
     }
 
-    pub(super) fn on_member_signals(&mut self, by: BootId, signals: Vec<Signal>) {
+    pub(in crate::node) fn on_member_signals(&mut self, by: BootId, signals: Vec<Signal>) {
         if let Some(member) = self.members.get_mut(by).filter(|it| it.signals != signals) {
             member.signals = signals;
             self.emit(Output::SignalsChanged);
@@ -36,7 +38,7 @@ impl Node {
     }
 
     /// Returns the value of this member's record, or `None` if it has raised no signal.
-    pub(super) fn published_signals(&self) -> Option<&[Signal]> {
+    pub(in crate::node) fn published_signals(&self) -> Option<&[Signal]> {
         self.signals.chunks(MAX_PUBLISHED).next()
     }
 }

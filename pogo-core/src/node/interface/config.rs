@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use super::AllowList;
 use crate::{
     id::{Kind, SetName},
     membership::{Capabilities, Guarantee, MemberMetadata},
+    node::AllowList,
     placement::MaxLoad,
     spec::{ChildSpec, Exclusivity},
 };
@@ -35,10 +35,10 @@ pub struct Config {
     pub restart: RestartPolicy,
     /// The maximum number of concurrent planned moves to this member. A move lasts until the successor is ready (R7).
     pub max_moves: NonZeroU32,
-    /// Whether a move to this member waits for [`Output::CheckChild`](super::Output::CheckChild).
+    /// Whether a move to this member waits for [`Output::CheckChild`](crate::node::Output::CheckChild).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub check_moves: bool,
-    /// Whether a move from this member waits for [`Output::AwaitRequests`](super::Output::AwaitRequests).
+    /// Whether a move from this member waits for [`Output::AwaitRequests`](crate::node::Output::AwaitRequests).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub await_requests: bool,
     /// The bound on each member's load. The lowest bound in the cluster applies (R21).
@@ -199,7 +199,7 @@ impl Default for RestartPolicy {
 
 impl Config {
     /// Returns whether children of this kind answer only from state that is known to be current (R38).
-    pub(super) fn is_gated(&self, kind: &Kind) -> bool {
+    pub(in crate::node) fn is_gated(&self, kind: &Kind) -> bool {
         self.entities.get(kind).is_some_and(|it| it.consistency != Consistency::Available)
     }
 
@@ -241,19 +241,23 @@ impl Config {
         backend.compare_and_set == Guarantee::None && mode == Exclusivity::Available
     }
 
-    pub(super) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
+    pub(in crate::node) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
         spec.resolved_exclusivity().unwrap_or(self.exclusivity)
     }
 
     /// Returns what a child does if its checkpoint is missing (R9). A store makes a gated child linearizable in any mode.
-    pub(super) fn on_missing_state(&self, spec: &ChildSpec, has_store: bool) -> MissingState {
+    pub(in crate::node) fn on_missing_state(
+        &self,
+        spec: &ChildSpec,
+        has_store: bool,
+    ) -> MissingState {
         let has_one_history = self.exclusivity_of(spec) != Exclusivity::Available
             || (has_store && self.is_gated(&spec.kind));
         let default = if has_one_history { MissingState::Wait } else { MissingState::StartEmpty };
         self.missing_state.get(&spec.kind).copied().unwrap_or(default)
     }
 
-    pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
+    pub(in crate::node) fn is_strict(&self, spec: &ChildSpec) -> bool {
         matches!(self.exclusivity_of(spec), Exclusivity::Strict | Exclusivity::Singleton)
     }
 }

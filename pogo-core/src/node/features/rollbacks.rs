@@ -3,16 +3,20 @@
 //! A member that has seen the lost checkpoint announces its sequence number in the spec record. A process that starts
 //! later then waits for that entry, like the first start after a wake (R32). The older checkpoint stays in the store.
 
-use super::{
-    MissingState, Node,
-    child::{Child, state},
-    register::Desired,
+use crate::{
+    history::Content,
+    id::ChildId,
+    mutant::is_mutated,
+    node::{
+        MissingState, Node,
+        child::{Child, state},
+        register::Desired,
+    },
 };
-use crate::{history::Content, id::ChildId, mutant::is_mutated};
 
 impl Node {
     /// Announces a child's lost checkpoint, if its next start may wait for it.
-    pub(super) fn announce_rollback(&mut self, id: &ChildId) {
+    pub(in crate::node) fn announce_rollback(&mut self, id: &ChildId) {
         if self.session.is_live()
             && self.session.has_central_store()
             && let Some(lost) = self.children.get(id).and_then(Child::unannounced_loss)
@@ -36,7 +40,7 @@ impl Node {
     }
 
     /// Returns whether `next` only announces a checkpoint that this member has. Its instance then keeps running.
-    pub(super) fn announces_known_state(&self, child: &Child, next: &Desired) -> bool {
+    pub(in crate::node) fn announces_known_state(&self, child: &Child, next: &Desired) -> bool {
         let announced = child.desired().and_then(|known| known.announcement_in(next));
         let Some((announced, head)) = announced.zip(child.state_head()) else { return false };
 

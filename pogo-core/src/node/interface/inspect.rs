@@ -9,10 +9,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Feature, StopDelay, status_json::StatusJson};
+use super::status_json::StatusJson;
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
+    node::{Feature, StopDelay},
     spec::{AppStatus, Labels},
 };
 

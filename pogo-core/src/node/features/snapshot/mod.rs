@@ -23,15 +23,15 @@ pub(crate) use super::saved_child::{
 
 use std::collections::BTreeMap;
 
-use super::{
-    Inspect, StartChildError,
-    child::Child,
-    wire::{EPOCH_KEY, member_key},
-};
 use crate::{
     history::{Content, Entry},
     id::{BootId, ChildId, MemberName},
     membership::{Expect, Put},
+    node::{
+        Inspect, StartChildError,
+        child::Child,
+        wire::{EPOCH_KEY, member_key},
+    },
     record::{Key, Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
@@ -106,7 +106,7 @@ impl Inspect<'_> {
 
     /// Returns why no member meets a spec's requirements, if none does. Weights and cordons are
     /// ignored.
-    pub(crate) fn unplaceable(self, spec: &ChildSpec) -> Option<super::PendingReason> {
+    pub(crate) fn unplaceable(self, spec: &ChildSpec) -> Option<crate::node::PendingReason> {
         let fits = self.node().members.iter().any(|member| member.mismatch(spec).is_none());
         (!fits).then(|| self.node().unplaceable_reason(spec))
     }

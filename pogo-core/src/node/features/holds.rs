@@ -5,16 +5,18 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-use super::{Feature, Node, child::state, timers::Timer};
-use crate::id::{ChildId, Kind};
+use crate::{
+    id::{ChildId, Kind},
+    node::{Feature, Node, child::state, timers::Timer},
+};
 
 /// How long a replacement can keep its child paused. It exceeds the time for which it waits for the child to stop.
-pub(super) const HOLD_TIME: Duration = Duration::from_secs(45);
+pub(in crate::node) const HOLD_TIME: Duration = Duration::from_secs(45);
 /// How often a member without a session checks whether it can end an expired hold.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The reason that a held child reports. Calls wait for a paused child that has a reason.
-pub(super) const STATE_IS_BEING_REPLACED: &str = "its state is being replaced; if that was \
+pub(in crate::node) const STATE_IS_BEING_REPLACED: &str = "its state is being replaced; if that was \
     interrupted, the child continues within 45 s, or after `pogo resume ID`";
 
 impl Node {
@@ -23,7 +25,7 @@ impl Node {
     }
 
     /// Asks each peer that could start a child of this kind to echo a new barrier round.
-    pub(super) fn ask_for_echoes(&mut self, kind: &Kind) {
+    pub(in crate::node) fn ask_for_echoes(&mut self, kind: &Kind) {
         let round = self.generators.next_stop_number();
         for member in self.members.iter() {
             let peer = member.info.id.boot;
@@ -36,7 +38,7 @@ impl Node {
     }
 
     /// Starts or cancels the expiry, after the owner of the child's hold has changed to `owner`.
-    pub(super) fn on_hold_changed(&mut self, id: &ChildId, owner: Option<NonZeroU32>) {
+    pub(in crate::node) fn on_hold_changed(&mut self, id: &ChildId, owner: Option<NonZeroU32>) {
         let timer = Timer::Hold(id.clone());
         match owner {
             Some(_) => self.timers.arm(timer, self.now.mono + HOLD_TIME),
@@ -45,7 +47,7 @@ impl Node {
     }
 
     /// Every member does this, because the child's owner may be of an older release. All write the same record.
-    pub(super) fn on_hold_expired(&mut self, id: ChildId) {
+    pub(in crate::node) fn on_hold_expired(&mut self, id: ChildId) {
         if self.hold_of(&id).is_none() {
             return;
         }

@@ -44,7 +44,7 @@ pub enum Request {
     },
     /// A step of `Supervisor::apply`.
     #[doc(hidden)]
-    List(super::ListRequest),
+    List(crate::node::ListRequest),
     /// Stops placing new children on a member. The reply is [`Reply::Member`].
     Cordon(MemberName),
     /// Removes a cordon. The reply is [`Reply::Member`].
@@ -157,14 +157,14 @@ pub struct Drained {
 pub struct DrainReport {
     /// The children that moved, stopped or were left behind.
     pub children: Drained,
-    /// The children for which this member emitted [`HandoverLost`](super::Event::HandoverLost) during the drain, sorted by id.
+    /// The children for which this member emitted [`HandoverLost`](crate::node::Event::HandoverLost) during the drain, sorted by id.
     pub state_lost: Vec<ChildId>,
     /// The children that were still busy when the drain had to stop them, sorted by id.
     pub interrupted: Vec<ChildId>,
     /// The moved children that were healthy here, and were not ready on their new member by the deadline, sorted by id.
     pub not_ready: Vec<ChildId>,
     /// The children that the deadline stopped although their stop was delayed, with the reason, sorted by id.
-    pub overridden: Vec<(ChildId, super::StopDelay)>,
+    pub overridden: Vec<(ChildId, crate::node::StopDelay)>,
     /// The number of entries that are missing from these lists. Only the report of another member can lack any: it is
     /// limited to 256 KiB, and omits moved children first.
     pub omitted: usize,
@@ -296,7 +296,7 @@ pub enum RequestError {
     #[error("member {member:?} does not support `{feature}`: upgrade every member first")]
     NeedsUpgrade {
         /// The required feature.
-        feature: super::Feature,
+        feature: crate::node::Feature,
         /// One of the members that lack it.
         member: MemberName,
     },

@@ -9,30 +9,30 @@
 pub(crate) mod agreement;
 #[cfg(feature = "runtime")]
 pub(crate) mod amendment;
-pub(super) mod own_lists;
+pub(in crate::node) mod own_lists;
 
 #[cfg(feature = "runtime")]
 pub(crate) mod plan;
 
 use std::collections::BTreeMap;
 
-pub(crate) use super::wire::manifest::Manifest;
-use super::{
-    Feature, StartChildError,
-    child::Child,
-    cluster::Members,
-    register::Desired,
-    table::Children,
-    wire::{Declaration, RecordError, from_packed},
-};
+pub(crate) use crate::node::wire::manifest::Manifest;
 use crate::{
     id::{ChildId, SetName},
+    node::{
+        Feature, StartChildError,
+        child::Child,
+        cluster::Members,
+        register::Desired,
+        table::Children,
+        wire::{Declaration, RecordError, from_packed},
+    },
     record::Record,
     spec::{ChildSpec, Restart},
 };
 
 /// The newest known manifest of each set, with the record that it was decoded from.
-pub(super) type Sets = BTreeMap<SetName, (Manifest, Record)>;
+pub(in crate::node) type Sets = BTreeMap<SetName, (Manifest, Record)>;
 
 /// The change that makes a child equal to its entry in a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,11 @@ pub(crate) enum Action {
 }
 
 /// Stores the manifest in `record` if it is newer than the known one.
-pub(super) fn merge(sets: &mut Sets, set: SetName, record: Record) -> Result<(), RecordError> {
+pub(in crate::node) fn merge(
+    sets: &mut Sets,
+    set: SetName,
+    record: Record,
+) -> Result<(), RecordError> {
     if sets.get(&set).is_none_or(|(_, known)| record.supersedes(known)) {
         let manifest = from_packed(record.value.as_deref().unwrap_or_default())?;
         sets.insert(set, (manifest, record));
@@ -55,14 +59,14 @@ pub(super) fn merge(sets: &mut Sets, set: SetName, record: Record) -> Result<(),
 
 /// The state with which a list is compared.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Stored<'a> {
-    pub(super) sets: &'a Sets,
-    pub(super) children: &'a Children,
-    pub(super) members: &'a Members,
+pub(in crate::node) struct Stored<'a> {
+    pub(in crate::node) sets: &'a Sets,
+    pub(in crate::node) children: &'a Children,
+    pub(in crate::node) members: &'a Members,
 }
 
 impl<'a> Stored<'a> {
-    pub(super) fn manifest(self, set: &SetName) -> Option<&'a Manifest> {
+    pub(in crate::node) fn manifest(self, set: &SetName) -> Option<&'a Manifest> {
         self.sets.get(set).map(|(manifest, _)| manifest)
     }
 
@@ -71,18 +75,18 @@ impl<'a> Stored<'a> {
     }
 
     /// Returns whether the manifest or the child's record comes from a newer list than `list`.
-    pub(super) fn is_list_superseded(self, id: &ChildId, list: &Declaration) -> bool {
+    pub(in crate::node) fn is_list_superseded(self, id: &ChildId, list: &Declaration) -> bool {
         let Some(set) = &list.set else { return false };
         self.manifest(set).map(|it| it.revision).max(self.known_revision(id, set)) > list.revision
     }
 
     /// Returns the revision of `set` that wrote the child's known record, if one did.
-    pub(super) fn known_revision(self, id: &ChildId, set: &SetName) -> Option<u64> {
+    pub(in crate::node) fn known_revision(self, id: &ChildId, set: &SetName) -> Option<u64> {
         self.children.get(id)?.desired()?.revision_in(set)
     }
 
     /// Compares a listed spec with the child's record. A finished job counts as existing.
-    pub(super) fn action_for(
+    pub(in crate::node) fn action_for(
         self,
         spec: &ChildSpec,
         list: &Declaration,
@@ -125,7 +129,7 @@ impl<'a> Stored<'a> {
 
     /// Returns whether `list` removes the child if it does not name it. A list without a set spares
     /// the children of sets and those that calls created, because they have other owners.
-    pub(super) fn is_prunable(self, child: &Child, list: &Declaration) -> bool {
+    pub(in crate::node) fn is_prunable(self, child: &Child, list: &Declaration) -> bool {
         let declaration = child.desired().and_then(Desired::declaration);
         declaration.map_or_else(
             || list.set.is_none() && !self.is_finished(child) && !child.activation().is_on_demand,

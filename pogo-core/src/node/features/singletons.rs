@@ -2,9 +2,10 @@
 //!
 //! A spec keeps the setting, and has the resolved mode beside it. Only `mode_changes` changes the mode of a live child.
 
-use super::{Node, StartChildError, child::Child, cluster::Members, entities::cluster_quorum};
+use super::entities::cluster_quorum;
 use crate::{
     membership::{Capabilities, Guarantee},
+    node::{Inspect, Node, StartChildError, child::Child, cluster::Members},
     spec::{ChildSpec, Exclusivity, Resolution},
 };
 
@@ -18,7 +19,10 @@ fn current_mode(node: &Node) -> Option<Exclusivity> {
 }
 
 /// Gives a singleton's spec the mode in which the child already runs, or else that of new singletons.
-pub(super) fn resolve(node: &Node, mut spec: ChildSpec) -> Result<ChildSpec, StartChildError> {
+pub(in crate::node) fn resolve(
+    node: &Node,
+    mut spec: ChildSpec,
+) -> Result<ChildSpec, StartChildError> {
     if !spec.is_singleton() {
         return Ok(spec);
     }
@@ -42,7 +46,7 @@ pub(super) fn resolve(node: &Node, mut spec: ChildSpec) -> Result<ChildSpec, Sta
 }
 
 /// Resolves a default of `Singleton` at the first join. The result applies to stored specs that name no mode.
-pub(super) fn resolve_default(node: &mut Node, backend: &Capabilities) {
+pub(in crate::node) fn resolve_default(node: &mut Node, backend: &Capabilities) {
     if node.config.exclusivity == Exclusivity::Singleton {
         let mode = backend.quorum.map_or(Exclusivity::Strict, |size| Exclusivity::Quorum { size });
         node.config.exclusivity = mode;
@@ -52,7 +56,7 @@ pub(super) fn resolve_default(node: &mut Node, backend: &Capabilities) {
 }
 
 #[cfg(feature = "runtime")]
-impl super::Inspect<'_> {
+impl Inspect<'_> {
     /// Returns the mode of new singletons, or `None` if the backend has neither claims nor a quorum.
     pub(crate) fn singleton_mode(self) -> Option<Exclusivity> {
         current_mode(self.node())

@@ -5,16 +5,18 @@ use std::{
     num::NonZeroU32,
 };
 
-use super::{Config, Inspect, Node, child::Child, cluster::Session, takeover::Voters};
 #[cfg(feature = "runtime")]
 use crate::{history::Entry, node::EntityMode, record::Record};
 use crate::{
     id::{ChildId, Kind},
+    node::{
+        Config, Inspect, Node, child::Child, cluster::Session, register::Desired, takeover::Voters,
+    },
     spec::{ChildSpec, Exclusivity, Resolution},
 };
 
 /// Returns the kinds of this member that can fork, although their code does not ask for that.
-pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind> {
+pub(in crate::node) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind> {
     let Some(backend) = &session.capabilities else { return BTreeSet::new() };
     let unasked = config
         .entities
@@ -24,13 +26,16 @@ pub(super) fn forking_kinds(config: &Config, session: &Session) -> BTreeSet<Kind
 }
 
 /// Returns the modes that this member's code and URL name for its kinds of entities.
-pub(super) fn own_modes(config: &Config, session: &Session) -> BTreeMap<Kind, Exclusivity> {
+pub(in crate::node) fn own_modes(
+    config: &Config,
+    session: &Session,
+) -> BTreeMap<Kind, Exclusivity> {
     let mode = |entity| config.mode_of(entity, session.configured_quorum());
     config.entities.iter().filter_map(|(kind, it)| Some((kind.clone(), mode(*it)?))).collect()
 }
 
 /// Gives a spec that names no mode the mode of its kind of entity, if there is one.
-pub(super) fn resolve(node: &Node, mut spec: ChildSpec) -> ChildSpec {
+pub(in crate::node) fn resolve(node: &Node, mut spec: ChildSpec) -> ChildSpec {
     if spec.exclusivity.is_none() {
         spec.resolution = Resolution(implied_mode(node, &spec));
     }
@@ -38,7 +43,7 @@ pub(super) fn resolve(node: &Node, mut spec: ChildSpec) -> ChildSpec {
 }
 
 /// Returns the mode of a child whose `spec` names none, or `None` for the scope's default.
-pub(super) fn implied_mode(node: &Node, spec: &ChildSpec) -> Option<Exclusivity> {
+pub(in crate::node) fn implied_mode(node: &Node, spec: &ChildSpec) -> Option<Exclusivity> {
     let of_kind = mode_of_kind(node, &spec.kind);
     let live = node.children.get(&spec.id).and_then(Child::live_spec);
 
@@ -68,7 +73,7 @@ fn mode_of_kind(node: &Node, kind: &Kind) -> Option<Exclusivity> {
 
 /// Returns the quorum size of new entities. A larger size applies once all voters have it, and a smaller one once the
 /// surplus voters have left (R39).
-pub(super) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
+pub(in crate::node) fn cluster_quorum(node: &Node) -> Option<NonZeroU32> {
     if let Some(size) = node.session.listed_quorum() {
         return Some(size);
     }
@@ -120,7 +125,7 @@ impl Inspect<'_> {
     }
 
     /// Returns whether the child is an entity, or a call has created it and no live member runs its kind.
-    pub(super) fn may_be_entity(self, id: &ChildId) -> bool {
+    pub(in crate::node) fn may_be_entity(self, id: &ChildId) -> bool {
         let node = self.node();
         let on_demand = node.children.get(id).filter(|it| it.activation().is_on_demand);
         let is_unknown = |spec: &ChildSpec| !node.members.iter().any(|it| it.offers(&spec.kind));
@@ -161,7 +166,7 @@ impl Inspect<'_> {
     pub(crate) fn is_live_state(self, id: &ChildId, state: &Record) -> bool {
         let child = self.node().children.get(id);
         let life = child.map(Child::life).unwrap_or_default();
-        !child.and_then(Child::desired).is_some_and(super::register::Desired::is_pruned)
+        !child.and_then(Child::desired).is_some_and(Desired::is_pruned)
             && Entry::read(state)
                 .is_some_and(|it| it.has_state() && !life.excludes(it.history.life))
     }

@@ -2,12 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PendingReason, Status, wire::Suspension};
-use crate::id::MemberName;
+use crate::{
+    id::MemberName,
+    node::{PendingReason, Status, wire::Suspension},
+};
 
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
-pub(super) enum StatusJson {
+pub(in crate::node) enum StatusJson {
     Pending {
         why: PendingReason,
     },
@@ -30,7 +32,7 @@ pub(super) enum StatusJson {
 }
 
 impl Status {
-    pub(super) const fn suspended(suspension: Suspension) -> Self {
+    pub(in crate::node) const fn suspended(suspension: Suspension) -> Self {
         match suspension {
             Suspension::Idle => Self::Idle,
             Suspension::Paused => Self::Paused,

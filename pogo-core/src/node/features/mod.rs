@@ -1,0 +1,27 @@
+//! The optional features. A plain supervisor, which keeps stateless children running, needs none of them.
+//!
+//! | Module | Feature |
+//! |---|---|
+//! | `balance`, `balancing` | The load bound, groups and preferences (R21) |
+//! | `sets` | Declared sets (R33, R34) |
+//! | `rollout` | The gate for broken releases (R31) |
+//! | `singletons`, `entities`, `mode_changes` | The mode of singletons and entities (R25, R38, R39) |
+//! | `idle_state`, `rollbacks`, `holds` | Idle, lost and replaced states (R32, R9, R41) |
+//! | `snapshot`, `saved_child` | Backups and restores |
+//! | `signals` | Notifications without a connection |
+
+pub(super) mod balance;
+mod balancing;
+pub(super) mod entities;
+pub(super) mod holds;
+pub(super) mod idle_state;
+#[cfg(feature = "runtime")]
+pub(crate) mod mode_changes;
+mod rollbacks;
+pub(crate) mod rollout;
+pub(super) mod saved_child;
+pub(crate) mod sets;
+pub(super) mod signals;
+pub(super) mod singletons;
+#[cfg(feature = "runtime")]
+pub(crate) mod snapshot;
