@@ -190,11 +190,13 @@ impl World {
             self.promises
         );
         let asked = join.clone();
+        self.truth.begin_join(join.boot);
         let joined = timeout(self.step_timeout(), backend.join(join)).await;
         let joined = joined.map_err(|_late| Failure::new(format!("{name} never joined")))?;
         if let Ok(session) = &joined {
             let me = &session.me;
             ensure!(me.boot == asked.boot, "{me:?} joined with {:?}", asked.boot);
+            self.truth.joined(me);
             let claims = promises.claims > pogo_core::membership::Guarantee::None;
             ensure!(
                 session.claims.is_some() == claims,

@@ -161,7 +161,8 @@ impl Model {
         for id in left_out {
             if id.boot != self.me.boot && truth.fate(&id) == Fate::Unharmed && self.may_judge(truth)
             {
-                truth.violation(&self.me, &format!("a snapshot leaves out {id:?}, which is alive"));
+                let what = format!("a snapshot leaves out {id:?}, which is alive");
+                truth.unexpected_end(&self.me, &id, &what);
             }
             self.remove(&id);
         }
@@ -204,8 +205,8 @@ impl Model {
             _ => false,
         };
         if !is_true {
-            truth
-                .violation(&self.me, &format!("{id:?} is reported as {reason:?}, and is {fate:?}"));
+            let what = format!("{id:?} is reported as {reason:?}, and is {fate:?}");
+            truth.unexpected_end(&self.me, &id, &what);
         }
         self.remove(&id);
         self.gone.insert(id.clone(), reason);

@@ -56,7 +56,7 @@ NEXTEST+=(--profile)
 run_store_tests() (
     local program
     program=$(grep -oE '"[^"]*/deps/stores-[0-9a-f]+"' "$LOGS/binaries.json" | tr -d '"')
-    cd tests && CARGO_MANIFEST_DIR=$PWD timeout --foreground 40m "$program" --test-threads=6 "$@"
+    cd tests && CARGO_MANIFEST_DIR=$PWD RUST_TEST_THREADS=${RUST_TEST_THREADS:-6} timeout --foreground 40m "$program" "$@"
 )
 
 # Prints the path of the pogo program with all backends. Only the soak tier uses the release build.

@@ -206,11 +206,10 @@ stage_stores() {
 }
 
 stage_load() {
-    local filter status=0
+    local options=("${LOAD_TESTS[@]}")
+    if ! is_soak; then options+=(--skip soak::); fi
     export_store_images
-    for filter in "${LOAD_TESTS[@]}"; do run_store_tests "$filter" || status=$?; done >"$LOGS/load.tests" 2>&1
-    count_passed <"$LOGS/load.tests"
-    return "$status"
+    RUST_TEST_THREADS=1 run_store_tests "${options[@]}" 2>&1 | count_passed
 }
 
 stage_faults() {
