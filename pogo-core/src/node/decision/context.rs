@@ -53,8 +53,9 @@ impl PlanContext<'_> {
     /// Returns whether a run has its prerequisites. While the store is read-only, no member can join or publish a
     /// report, so an available child starts without one (R11).
     pub(super) fn is_prepared(&self, spec: &ChildSpec, mut needs: Needs) -> bool {
-        needs.report &=
-            !(self.is_read_only && self.config.exclusivity_of(spec) == Exclusivity::Available);
+        if self.is_read_only && self.config.exclusivity_of(spec) == Exclusivity::Available {
+            needs.report = false;
+        }
         needs.is_met()
     }
 
@@ -86,6 +87,7 @@ impl PlanContext<'_> {
         let is_in_vain = || {
             matches!(local.phase(), Phase::Preparing(_)) && self.is_validity_expired(local.spec())
         };
+
         needs_quorum && (self.takeover.was_interrupted_since(local.returns()) || is_in_vain())
     }
 

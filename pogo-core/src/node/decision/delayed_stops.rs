@@ -22,6 +22,7 @@ impl Node {
         if groups.is_empty() {
             return;
         }
+
         let changed = self.children.dirty().filter(|id| groups.contains(id));
         for id in changed.cloned().collect::<Vec<_>>() {
             self.update_group(&id);
@@ -51,6 +52,7 @@ impl Node {
         } else {
             return false;
         };
+
         for id in ids {
             self.children.revisit(&id);
         }

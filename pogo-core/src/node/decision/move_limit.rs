@@ -68,12 +68,14 @@ impl Node {
     pub(super) fn update_incoming_move(&mut self, id: &ChildId, step: &Step) {
         let was_requested = self.moves.wants(id);
         self.update_want(id, *step == Step::Want);
+
         if *step == Step::StartFirst && self.is_at_move_limit() {
             self.moves.waiting.insert(id.clone());
         } else if *step == Step::StartFirst || (*step == Step::Prepare && was_requested) {
             self.moves.arriving.insert(id.clone());
         }
-        let is_busy = |child: &Child| child.full_reports().iter().any(|it| it.report.is_busy());
+
+        let is_busy = |child: &Child| child.full_reports().iter().any(|seen| seen.report.is_busy());
         if self.moves.wants(id) && self.children.get(id).is_some_and(is_busy) {
             self.moves.delayed.insert(id.clone());
         } else {
@@ -89,6 +91,7 @@ impl Node {
                 && local.extras().waits_for.is_none()
                 && !local.state.awaits_operator()
         };
+
         if self.moves.is_arriving(id)
             && !self.children.get(id).and_then(Child::local).is_some_and(is_starting)
         {
@@ -101,6 +104,7 @@ impl Node {
         if want == self.moves.wants(id) || (!want && is_mutated("want is never taken back")) {
             return;
         }
+
         if !want {
             self.moves.wanted.remove(id);
             self.moves.fresh.remove(id);
@@ -111,6 +115,7 @@ impl Node {
             self.moves.wanted.insert(id.clone());
             self.moves.fresh.insert(id.clone(), self.now.mono);
         }
+
         if let Some(child) = self.children.get_mut(id) {
             child.set_wanted_here(want);
         }
@@ -122,11 +127,17 @@ impl Node {
         if self.moves.waiting.is_empty() || self.is_at_move_limit() {
             return false;
         }
-        if !self.moves.is_due(self.moves.waiting.len() - 1) {
+
+        let others = self.moves.waiting.len() - 1;
+        if !self.moves.is_due(others) {
+            // The batch is full. Slow moves leave it when this timer fires.
             self.timers.arm_by(Timer::Moves, self.now.mono + SLOW_MOVE);
             return false;
         }
-        self.moves.waiting.pop_first().inspect(|next| self.children.revisit(next)).is_some()
+
+        let Some(next) = self.moves.waiting.pop_first() else { return false };
+        self.children.revisit(&next);
+        true
     }
 
     /// Removes slow moves from the current batch, so that queued moves can begin.
@@ -136,6 +147,7 @@ impl Node {
 
     fn is_at_move_limit(&self) -> bool {
         let Moves { wanted, delayed, arriving, .. } = &self.moves;
-        wanted.len() - delayed.len() + arriving.len() >= self.config.max_moves.get() as usize
+        let in_progress = wanted.len() - delayed.len() + arriving.len();
+        in_progress >= self.config.max_moves.get() as usize
     }
 }

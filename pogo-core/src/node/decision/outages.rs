@@ -11,12 +11,12 @@ impl Node {
     /// Delays failover if more than half of the members have disappeared during or just after an
     /// outage.
     pub(in crate::node) fn note_loss(&mut self) {
-        let Some(window) = self.session.capabilities.as_ref().map(|it| it.detection) else {
-            return;
-        };
+        let Some(capabilities) = &self.session.capabilities else { return };
+        let window = capabilities.detection;
         if is_mutated("mass loss is not waited for") {
             return;
         }
+
         if self.is_degraded_lately() && self.members.len() * 2 < self.session.members_when_degraded
         {
             self.session.mass_loss = true;
@@ -31,7 +31,7 @@ impl Node {
 
     /// Returns whether the backend is degraded, or was within the last detection window.
     fn is_degraded_lately(&self) -> bool {
-        let window = self.session.capabilities.as_ref().map(|it| it.detection);
+        let window = self.session.capabilities.as_ref().map(|capabilities| capabilities.detection);
         let ended = self.session.degraded_at.zip(window);
         matches!(self.session.health, Health::Degraded { .. })
             || ended.is_some_and(|(at, window)| self.now.mono.since(at) <= window)
@@ -47,7 +47,8 @@ impl Node {
     /// Treats an eviction by a store as an outage that lasts until the next session. The store may
     /// have evicted every member, and the first to rejoin would see an empty cluster.
     pub(in crate::node) fn begin_eviction(&mut self) {
-        let has_lease = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
+        let capabilities = self.session.capabilities.as_ref();
+        let has_lease = capabilities.is_some_and(|backend| backend.lease_ttl.is_some());
         if has_lease && self.session.health == Health::Healthy {
             self.begin_outage();
         }
@@ -67,12 +68,14 @@ impl Node {
         if self.session.health == health {
             return;
         }
+
         let was_healthy = self.session.health == Health::Healthy;
         if was_healthy {
             self.begin_outage();
         } else {
             self.session.degraded_at = Some(self.now.mono);
         }
+
         self.session.health = health.clone();
         self.emit_event(Event::Health { health });
     }

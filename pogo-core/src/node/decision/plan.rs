@@ -70,11 +70,12 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
     if child.is_rejected_by(context.me) && is_rejection_obsolete(child, context) {
         return Step::WithdrawRejection;
     }
+
     if let Some(suspension) = child.suspension() {
-        return child
-            .local()
-            .map_or(Step::Nothing, |local| plan_suspended(child, local, suspension, context));
+        let Some(local) = child.local() else { return Step::Nothing };
+        return plan_suspended(child, local, suspension, context);
     }
+
     match (child.live_spec(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
@@ -96,9 +97,10 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
     // A duplicate is no alternative, because the local instance may be the one that survives.
     let stays_elsewhere =
         child.is_held_elsewhere() && !child.local().is_some_and(Local::is_instance);
-    let owner = child.owner().filter(|owner| *owner != context.me);
+    let other_owner = child.owner().filter(|owner| *owner != context.me);
     let has_alternative =
-        stays_elsewhere || owner.is_some_and(|it| context.members.reads_rejections(it));
+        stays_elsewhere || other_owner.is_some_and(|owner| context.members.reads_rejections(owner));
+
     let runs_here = child.local().is_some_and(Local::is_running);
     child.live_spec().is_none() || runs_here || !has_alternative
 }
@@ -210,6 +212,7 @@ fn plan_local(
         | Phase::Backoff { .. }
         | Phase::Quarantined { .. } => {}
     }
+
     let runs = local.is_active();
     if runs && context.is_validity_expired(local.spec()) {
         return Step::Stop(StopCause::OwnershipLost);
@@ -217,19 +220,23 @@ fn plan_local(
     if local.run().is_none() && context.may_run_elsewhere(local) {
         return Step::Drop(DropReason::QuorumLost);
     }
+
     if context.leaving == Leaving::Now {
         return plan_leave(local);
     }
     if context.name_taken && !is_mutated("displaced member keeps its children") {
         return plan_name_taken(local, context);
     }
+
     let spent_by = child.desired().and_then(Desired::spent_by);
     if matches!(local.phase(), Phase::Preparing(_)) && spent_by.is_some_and(|by| by != context.me) {
         return Step::Drop(DropReason::Superseded);
     }
+
     if let Some(better) = yields_to(child, local, context) {
         return plan_yield(child, spec, local, &better);
     }
+
     plan_move(id, child, spec, local, context).unwrap_or_else(|| plan_due(child, local, context))
 }
 
@@ -240,8 +247,10 @@ pub(super) fn plan_stay(child: &Child, context: &PlanContext<'_>) -> Step {
     if local.run().is_none() && child.is_rejected_by(context.me) {
         return Step::Nothing;
     }
+
     let step = plan_due(child, local, context);
-    match (local.state.next_store_attempt().filter(|at| *at > context.now), step) {
+    let next_store_attempt = local.state.next_store_attempt().filter(|at| *at > context.now);
+    match (next_store_attempt, step) {
         (Some(at), Step::Nothing) => Step::WaitUntil(at),
         (Some(at), Step::WaitUntil(due)) => Step::WaitUntil(at.min(due)),
         (_, step) => step,
@@ -273,34 +282,39 @@ fn plan_released(
     context: &PlanContext<'_>,
 ) -> Step {
     // A forwarded child is no longer an orphan once any member holds it, for example after a partition (R21).
-    let offer = child.local().and_then(|it| it.extras().offer);
+    let offer = child.local().and_then(|local| local.extras().offer);
     let is_declined = context.has_declined(to);
     let is_for_any_member = is_declined || offer.is_some_and(Offer::is_forwarding);
     let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder())
         || (is_for_any_member && child.is_held_elsewhere());
+
     // Otherwise a declined release stays published, because it announces the state to the child's owner.
     let may_start_here = context.leaving == Leaving::No
         && (context.balancer.balances(child) || child.owner() == Some(context.me));
+
     // The receiver is leaving too and no member is eligible, as when the whole cluster shuts down.
     let in_vain =
         context.leaving != Leaving::No && child.owner().is_none() && !context.members.is_active(to);
+
     if taken_up {
-        Step::Drop(DropReason::TakenOver)
-    } else if in_vain {
-        Step::Drop(DropReason::NobodyEligible)
-    } else if context.leaving == Leaving::Now && !child.is_held_elsewhere() {
+        return Step::Drop(DropReason::TakenOver);
+    }
+    if in_vain {
+        return Step::Drop(DropReason::NobodyEligible);
+    }
+    if context.leaving == Leaving::Now && !child.is_held_elsewhere() {
         // Keep the release published until this member has left. Otherwise the successor might see
         // neither the release nor the state. Peers time it out themselves.
-        Step::Nothing
-    } else if (until.is_some_and(|until| until <= context.now)
-        && !is_mutated("release never runs out"))
-        || !context.members.is_live(to)
-        || (is_declined && may_start_here)
-    {
-        Step::Drop(DropReason::NotTakenOver)
-    } else {
-        until.map_or(Step::Nothing, Step::WaitUntil)
+        return Step::Nothing;
     }
+
+    let has_expired =
+        until.is_some_and(|until| until <= context.now) && !is_mutated("release never runs out");
+    if has_expired || !context.members.is_live(to) || (is_declined && may_start_here) {
+        return Step::Drop(DropReason::NotTakenOver);
+    }
+
+    until.map_or(Step::Nothing, Step::WaitUntil)
 }
 
 /// Plans for an instance that loses to a duplicate (R8). This also ends the old instance of a
@@ -309,10 +323,12 @@ fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &RemoteRep
     if local.run().is_none() {
         return Step::Drop(DropReason::Superseded);
     }
+
     // Waking up raises the version too, but replaces nothing (R32).
     let version = better.report.version;
     let is_replaced = version > local.version() && !version.is_same_change(local.version());
     let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
+
     match (is_replaced, is_move) {
         (true, _) => Step::Stop(StopCause::Replaced),
         (false, true) => Step::Move(Move::Succeeded(better.by)),
@@ -370,6 +386,7 @@ fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     if local.attempt() == 0 && is_ending_elsewhere && !is_mutated("stopping instance is ignored") {
         return false;
     }
+
     let is_temporary = local.spec().restart == Restart::Temporary;
     let stays = context.leaving == Leaving::No
         && (child.owner() == Some(context.me) || context.cordoned || local.attempt() > 0);
@@ -382,12 +399,16 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
     // A release follows the acknowledgement of its state, but the mark of an idle child can overtake it (R32).
     let may_arrive = inheritance.is_lost || child.activation().state.is_some();
     if inheritance.is_behind && may_arrive && !local.state.is_retained() {
-        let recovery =
-            Some(context.recovers_until).filter(|it| inheritance.is_lost && *it > Timestamp::ZERO);
-        let until = recovery.unwrap_or_else(|| local.taken() + context.config.handover_timeout);
+        let awaits_recovery = inheritance.is_lost && context.recovers_until > Timestamp::ZERO;
+        let until = if awaits_recovery {
+            context.recovers_until
+        } else {
+            local.taken() + context.config.handover_timeout
+        };
         if until > context.now {
             return Step::WaitUntil(until);
         }
+
         // Without a store, the announced entry may be one that no quorum has acknowledged.
         let is_rolled_back = context.session.has_central_store();
         let setting =
@@ -396,6 +417,7 @@ fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step 
             return if local.state.awaits_operator() { Step::Nothing } else { Step::AwaitOperator };
         }
     }
+
     context.launch_blocker(local.spec()).map_or(Step::Launch, Step::Blocked)
 }
 
@@ -451,19 +473,24 @@ fn plan_recovery(
     context: &PlanContext<'_>,
 ) -> Step {
     let crashes = &child.detail().crashes;
-    let stable = (!local.failures().is_clear() || crashes.has_starts()).then(|| {
+    let needs_clearing = !local.failures().is_clear() || crashes.has_starts();
+    let stable_at = needs_clearing.then(|| {
         let window = context.config.restart.window;
         let is_on_trial = local.failures().is_clear()
             && crashes.is_on_trial(local.version(), context.members.name(context.me));
         since + if is_on_trial { window.min(TRIAL) } else { window }
     });
-    let cleared = crashes.has_suspicion().then(|| {
-        since + crashes.suspicion(local.version()).map_or(Duration::ZERO, Suspicion::trial)
+
+    let trial_ends_at = crashes.has_suspicion().then(|| {
+        let trial = crashes.suspicion(local.version()).map_or(Duration::ZERO, Suspicion::trial);
+        since + trial
     });
-    match stable.into_iter().chain(cleared).min() {
+
+    let earliest = stable_at.into_iter().chain(trial_ends_at).min();
+    match earliest {
         None => Step::Nothing,
         Some(at) if at > context.now => Step::WaitUntil(at),
-        at if at == stable => Step::ClearFailures,
+        at if at == stable_at => Step::ClearFailures,
         Some(_) => Step::ClearSuspicion,
     }
 }
@@ -506,14 +533,17 @@ fn plan_held(child: &Child, spec: &ChildSpec, by: BootId, context: &PlanContext<
     if keeps || stuck || spec.restart == Restart::Temporary {
         return Step::Nothing;
     }
+
     if let Some(blocker) = context.move_blocker(child) {
         return wait_for(blocker);
     }
+
     match child.detail().check {
         Check::Needed if context.config.check_moves => return Step::Check,
         Check::Pending => return Step::Nothing,
         Check::Needed | Check::Passed => {}
     }
+
     match holder.report.stop_delay() {
         // Such waits end for many children at once. Open requests would then exceed `max_moves`.
         Some(StopDelay::Storage | StopDelay::Group) => Step::Nothing,

@@ -16,7 +16,7 @@ impl Node {
     /// Returns how long a membership change may take to reach every member, or `None` if that is
     /// not known yet.
     pub(in crate::node) fn view_settle(&self) -> Option<Duration> {
-        let from_backend = self.session.capabilities.as_ref().map(|it| it.view_settle);
+        let from_backend = self.session.capabilities.as_ref().map(|backend| backend.view_settle);
         self.config.view_settle.or(from_backend)
     }
 
@@ -36,6 +36,7 @@ impl Node {
             // The session ended. The next session restarts the settling period.
             self.timers.disarm(&Timer::Settle);
         }
+
         if self.session.is_live() && self.members.try_agree_voters() {
             self.children.unblock();
         }

@@ -35,11 +35,13 @@ impl PlanContext<'_> {
         if self.leaving != Leaving::No && !is_mutated("leaver takes children") {
             return Some(StartBlocker::Leaving);
         }
+
         // Most children belong to other members, so this check precedes those that read the spec.
         let is_owner = child.owner() == Some(self.me) || is_mutated("every member is the owner");
         if !is_owner && !self.is_recipient(child) {
             return Some(StartBlocker::NotOwner);
         }
+
         let cannot_run = self
             .member_blocker()
             .or_else(|| self.launch_blocker(spec))
@@ -47,6 +49,7 @@ impl PlanContext<'_> {
         if cannot_run.is_some() {
             return cannot_run;
         }
+
         let blocker = match self.source(child, spec) {
             Err(blocker) => Some(blocker),
             Ok(Source::Release) if is_owner => None,
@@ -65,11 +68,13 @@ impl PlanContext<'_> {
         if !self.session.is_live() && !is_mutated("start needs no snapshot") {
             return Some(StartBlocker::Joining);
         }
+
         let want = self.config.min_members.get();
         if !self.members.has_met(self.config.min_members) && !is_mutated("min_members is ignored") {
             let have = u32::try_from(self.members.serving().count()).unwrap_or(u32::MAX);
             return Some(StartBlocker::TooFewMembers { have, want });
         }
+
         None
     }
 
@@ -90,6 +95,7 @@ impl PlanContext<'_> {
         if let Some(blocker) = self.member_blocker() {
             return Some(blocker);
         }
+
         self.takeover
             .validity_obstacle(&spec.id, requirement, self.facts)
             .map(StartBlocker::Takeover)
@@ -107,6 +113,7 @@ impl PlanContext<'_> {
         if self.session.mass_loss {
             return Some(StartBlocker::MassLoss);
         }
+
         // The takeover compares the views itself, because those of non-voters do not affect a quorum child.
         self.takeover.start_obstacle(&child, self.facts).map(StartBlocker::Takeover)
     }
@@ -117,34 +124,39 @@ impl PlanContext<'_> {
         if let Some(blocker) = self.view_blocker() {
             return Some(blocker);
         }
+
         let child = child.as_quorum_child(self.config)?;
         self.takeover.wait_before_move(&child, self.now).map(StartBlocker::Takeover)
     }
 
     pub(super) fn is_recipient(&self, child: &Child) -> bool {
-        let is_released_here = child.releases().any(|it| it.released_to() == Some(self.me));
+        let is_released_here = child.releases().any(|report| report.released_to() == Some(self.me));
         // Since the release, the spec may have been replaced by one that cannot run here.
         is_released_here && self.can_run(self.me, child)
     }
 
     /// Reads the other members' reports. Fails if one of those members has the child, or is about to take it.
     fn source(&self, child: &Child, spec: &ChildSpec) -> Result<Source, StartBlocker> {
-        let version = child.desired().map(|it| it.version);
+        let version = child.desired().map(|desired| desired.version);
         let mut is_released_here = false;
         for seen in child.reports() {
             if seen.is_holder() && !is_mutated("start without waiting for the holder") {
                 return Err(StartBlocker::Held { by: seen.by });
             }
+
             let is_complete =
                 seen.report.phase == ReportPhase::Done && Some(seen.report.version) == version;
             if is_complete && !is_mutated("reported completion is ignored") {
                 return Err(StartBlocker::Completing);
             }
+
             let Some(to) = seen.report.released_to() else { continue };
             if to == self.me {
                 is_released_here |= self.is_release_valid(child, spec, &seen);
                 continue;
             }
+
+            // The recipient may already have started the child, and its report may be in transit (R7).
             let until = seen.since + self.handover_timeout(spec);
             if self.members.is_live(to)
                 && !self.has_declined(to)
@@ -154,6 +166,7 @@ impl PlanContext<'_> {
                 return Err(StartBlocker::ReleasedElsewhere { to, until });
             }
         }
+
         if is_released_here {
             return Ok(Source::Release);
         }
@@ -164,9 +177,11 @@ impl PlanContext<'_> {
     }
 
     fn is_release_valid(&self, child: &Child, spec: &ChildSpec, release: &RemoteReport) -> bool {
+        // The author may have taken the child back since this member used the release (R7).
         if child.awaits_report_by(release.by) && !is_mutated("release is used twice") {
             return false;
         }
+
         let Some(child) = child.as_quorum_child(self.config) else { return true };
         let timeout = self.handover_timeout(spec);
         !self.session.mass_loss
@@ -179,6 +194,7 @@ impl PlanContext<'_> {
         if self.session.mass_loss {
             return StartBlocker::MassLoss;
         }
+
         let obstacle =
             disagreement(self.members).or_else(|| self.takeover.wait_before_move(&child, self.now));
         obstacle.map_or(StartBlocker::NotOwner, StartBlocker::Takeover)
@@ -228,7 +244,9 @@ impl PlanContext<'_> {
         applies: impl Fn(StartHold) -> bool,
     ) -> Option<StartBlocker> {
         let end = |hold: &StartHold| hold.until(self.report_delay(spec));
-        let hold = child.rare().holds.iter().copied().filter(|it| applies(*it)).max_by_key(end)?;
+        let applicable = child.rare().holds.iter().copied().filter(|hold| applies(*hold));
+        let hold = applicable.max_by_key(end)?;
+
         let until = end(&hold);
         (until > self.now).then_some(StartBlocker::Hold { hold, until })
     }

@@ -22,6 +22,7 @@ impl Node {
     pub(in crate::node) fn reconcile(&mut self) {
         self.refresh_balancing_policy();
         self.update_changed_groups();
+
         // Each child needs only a few steps. The budget keeps a bug from hanging the member.
         let mut budget = 1_000 + 16 * self.children.len();
         while let Some(id) = self.next_to_reconcile() {
@@ -32,16 +33,19 @@ impl Node {
             self.limit_idle_state(&id);
             self.announce_rollback(&id);
             self.departure.track_successor(&id, &self.children);
+
             if self.children.get(&id).is_some_and(Child::has_alarm_or_completion) {
                 let may_start = self.departure.leaving() == Leaving::No
                     && self.context().member_blocker().is_none();
                 self.with_child(&id, |view| state::reconcile(view, may_start));
             }
+
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.context());
             if !self.is_noop(child, &step) {
                 self.apply(&id, step);
             }
+
             budget -= 1;
             if budget == 0 {
                 self.emit_event(Event::bug("reconciliation did not converge"));
@@ -52,9 +56,13 @@ impl Node {
 
     fn next_to_reconcile(&mut self) -> Option<ChildId> {
         loop {
-            let next = self.children.pop_dirty();
-            if next.is_some() || !(self.admit_queued_move() || self.revisit_delayed_stops()) {
-                return next;
+            if let Some(id) = self.children.pop_dirty() {
+                return Some(id);
+            }
+
+            let has_more = self.admit_queued_move() || self.revisit_delayed_stops();
+            if !has_more {
+                return None;
             }
         }
     }
@@ -73,11 +81,12 @@ impl Node {
     /// Checks the next batch of children, changed or not, as a safety net against missed updates.
     pub(in crate::node) fn sweep(&mut self) {
         let context = self.context();
-        let (off, next) = self
-            .children
-            .slice(SWEEP, |id, child| !self.is_noop(child, &plan(id, child, &context)));
+        let needs_step =
+            |id: &ChildId, child: &Child| !self.is_noop(child, &plan(id, child, &context));
+        let (missed, next) = self.children.slice(SWEEP, needs_step);
         self.children.sweep_next(next);
-        for id in off {
+
+        for id in missed {
             self.children.revisit(&id);
         }
     }
@@ -86,6 +95,7 @@ impl Node {
         let is_move = matches!(step, Step::Move(_));
         self.update_incoming_move(id, &step);
         self.execute(id, step);
+
         self.with_child(id, |view| {
             if !is_move {
                 stop::close_gate(view);
@@ -120,9 +130,8 @@ impl Node {
 
     /// Gives up the local instance if a voluntary stop may begin, and keeps it going otherwise.
     fn try_move(&mut self, id: &ChildId, mv: Move) {
-        if !self.with_child(id, |view| run::try_move(view, mv))
-            && let Some(child) = self.children.get(id)
-        {
+        let has_moved = self.with_child(id, |view| run::try_move(view, mv));
+        if !has_moved && let Some(child) = self.children.get(id) {
             self.execute(id, plan_stay(child, &self.context()));
         }
     }
@@ -131,11 +140,13 @@ impl Node {
     /// misses `ClaimFree`.
     fn park(&mut self, id: &ChildId, blocker: &StartBlocker) {
         self.children.block(id);
-        let waits = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
-        if !waits && matches!(blocker, StartBlocker::ClaimHeld { .. }) {
+
+        let has_timer = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
+        if !has_timer && matches!(blocker, StartBlocker::ClaimHeld { .. }) {
             let at = self.now.mono + self.config.sync_interval;
             self.with_child(id, |view| view.wait_until(Some(at)));
         }
+
         let StartBlocker::Takeover(obstacle) = blocker else { return };
         self.balancer.awaits_views |= *obstacle == Obstacle::ViewBarrier;
         if matches!(
@@ -150,6 +161,7 @@ impl Node {
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         child.on_timer();
+
         if child.detail().claim.other_holder().is_none() && !child.is_pending() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {

@@ -39,11 +39,13 @@ pub(super) fn yields_to<'a>(
         claim: child.detail().claim.token().is_some(),
         by: context.me,
     };
+
     child.reports().find(|seen| {
         let theirs =
             Rank { version: seen.report.version, claim: seen.report.token.is_some(), by: seen.by };
-        let better = compare(theirs, mine, local, context) == Ordering::Greater;
-        let better = offer_order(local, seen, context).unwrap_or(better);
+        let ranks_higher = compare(theirs, mine, local, context) == Ordering::Greater;
+        let better = offer_order(local, seen, context).unwrap_or(ranks_higher);
+
         let owns = child.owner() == Some(seen.by);
         let better = if is_mutated("survivor by one's own view") { owns } else { better };
         is_superseded_by(child, local, seen, better, context)
@@ -76,6 +78,7 @@ fn is_superseded_by(
     if theirs.report.version < local.version() || !theirs.is_holder() {
         return false;
     }
+
     // A start-first move overlaps on purpose. If the new instance yielded before it was ready, it
     // could never replace the old one.
     let moving_here =
@@ -117,6 +120,7 @@ fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Orderi
     let start_first = local.spec().handover == Handover::StartFirst;
     let ignores_draining = !start_first || is_mutated("drained holder ranks as before");
     let stays = |boot| ignores_draining || !is_draining(boot, context.members);
+
     a.version
         .cmp(&b.version)
         .then(a.claim.cmp(&b.claim))
@@ -131,7 +135,7 @@ fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Orderi
 /// Returns whether a member is draining. Its start-first children then yield to their successors
 /// regardless of placement score (R7). Peers receive a member's status before its later reports.
 fn is_draining(boot: BootId, members: &Members) -> bool {
-    members.get(boot).is_some_and(|it| it.info.status == MemberStatus::Draining)
+    members.get(boot).is_some_and(|member| member.info.status == MemberStatus::Draining)
 }
 
 /// Returns whether a member is on probation because it keeps stalling (R11).
@@ -139,7 +143,7 @@ fn is_stalling(boot: BootId, context: &PlanContext<'_>) -> bool {
     if boot == context.me {
         return context.is_stalling;
     }
-    context.members.get(boot).is_some_and(|it| it.failures.stalling)
+    context.members.get(boot).is_some_and(|member| member.failures.stalling)
 }
 
 /// Compares two holders by placement score, even if they are currently ineligible.
@@ -147,6 +151,7 @@ fn by_placement(key: ChildKey, a: BootId, b: BootId, members: &Members) -> Order
     let (Some(a), Some(b)) = (members.get(a), members.get(b)) else { return Ordering::Equal };
     let a = candidate(a);
     let b = candidate(b);
+
     if precedes(key, &a, &b) {
         Ordering::Greater
     } else if precedes(key, &b, &a) {
