@@ -160,6 +160,7 @@ impl Node {
     pub fn new(config: Config, boot: BootId, seed: u64, now: Now) -> Self {
         let mut timers = Timers::default();
         timers.arm(Timer::Sync, now.mono + config.sync_interval);
+
         Self {
             members: Members::new(boot, config.exclusivity),
             config,
@@ -199,17 +200,21 @@ impl Node {
         while let Some(change) = self.next_change() {
             self.emit_event(change);
         }
+
         self.detect_stall(now.mono);
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.send_queue.set_time(self.now.mono);
         self.fire_timers();
+
         let is_timeout = matches!(input, Input::Timeout);
         self.on_input(input);
+
         self.update_failures();
         self.fill_window();
         self.reconcile();
         self.confirm_stops();
         self.continue_departure();
+
         self.flush();
         self.note_gates();
         if !is_timeout {
@@ -359,10 +364,12 @@ impl Node {
         // A zero interval would fire in an endless loop.
         let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
         self.timers.arm(Timer::Sync, self.now.mono + pause);
+
         self.failures.invalidate();
         if self.session.is_live() {
             self.track_cluster_quorum();
         }
+
         self.sweep();
         self.check_alarms();
         self.collect_garbage();

@@ -55,6 +55,7 @@ impl Node {
         let result = self.forks.change(id, |forks| {
             change(&mut ChildView { id, child, forks, member, generators, effects })
         });
+
         if !self.effects.is_empty() {
             self.apply_effects(id);
         }

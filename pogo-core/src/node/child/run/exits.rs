@@ -57,11 +57,13 @@ pub(in crate::node) fn on_exited(
     let local = view.child.local_with(run)?;
     let now = view.member.now.mono;
     local.end_probation_if_stable(now);
+
     let asked =
         if let Phase::Stuck { cause, .. } = local.phase { cause } else { local.stop_cause() };
     let was_starting = matches!(local.phase, Phase::Starting { .. } | Phase::Stopping { .. });
     // The instance has no run from here on. Its next phase is set before this input has been handled.
     local.phase = Phase::Ended { run, state: None, until: now };
+
     let restart = local.spec.restart;
     let outcome = match asked {
         Some(_) if end.finished => Outcome::Complete,
@@ -70,9 +72,10 @@ pub(in crate::node) fn on_exited(
         None => outcome(restart, &end, view.member.is_leaving()),
     };
     let completed = outcome == Outcome::Complete;
-    if let Some(failure) = failure_of(&end, asked).filter(|_| completed) {
+    if completed && let Some(failure) = failure_of(&end, asked) {
         local.extras_mut().failure = Some(failure.to_string());
     }
+
     let had_grace = local.spec.shutdown != Shutdown::Immediate;
     if let Some(requirement) = view.member.requirement_of(&local.spec) {
         view.push(Effect::UnwatchValidity(requirement));
@@ -81,17 +84,20 @@ pub(in crate::node) fn on_exited(
         view.push(Effect::Drain(DrainNote::Aborted));
     }
     stop::end_run(view, end.state.as_ref().map_or(0, Bytes::len));
+
     if outcome == Outcome::Held {
         let until = now + COMPLETION_DELAY;
         set_phase(view, Phase::Ended { run, state: end.state, until }, "exited normally");
         return None;
     }
+
     let reason = end.reason.clone();
     view.emit_event(Event::RunExited { id: view.id.clone(), run, reason, completed });
     if completed {
         complete(view);
         return None;
     }
+
     match asked {
         Some(cause) => after_stop(view, cause, end, was_starting),
         None => after_unrequested_exit(view, end, was_starting),
@@ -111,6 +117,7 @@ fn after_unrequested_exit(
     if returns_state && reject_after_failure(view, &end.reason) {
         return Some(Unplaced::Rejected(end.state));
     }
+
     state::check_at_exit(view, None, &end);
     if view.member.is_leaving() && !state::stays_after_exit(view, end.state.as_ref()) {
         pass_on(view, end.state);
@@ -128,9 +135,11 @@ fn after_stop(
     was_starting: bool,
 ) -> Option<Unplaced> {
     state::check_at_exit(view, Some(cause), &end);
+
     let local = view.child.local()?;
     let state = end.state;
     let same_kind = view.child.live_spec().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
+
     match cause {
         StopCause::Terminated if view.child.keeps_state_of(local) => pass_on(view, state),
         StopCause::Terminated | StopCause::NameTaken => drop_local(view, "stopped"),
@@ -171,10 +180,12 @@ fn after_stop(
 pub(in crate::node) fn conclude(view: &mut ChildView<'_>) {
     let Some(local) = view.child.local() else { return };
     let Phase::Ended { run, state, .. } = local.phase.clone() else { return };
+
     let is_current = view.child.live_spec().is_some_and(|(_, version)| version == local.version);
     let reason = ExitReason::Normal;
     let completed = is_current && !view.member.is_leaving();
     view.emit_event(Event::RunExited { id: view.id.clone(), run, reason, completed });
+
     if view.member.is_leaving() {
         pass_on(view, state);
     } else {
@@ -190,8 +201,9 @@ pub(in crate::node) fn complete(view: &mut ChildView<'_>) {
 
 /// Marks the spec version that ran as complete. A newer version is not affected.
 pub(super) fn publish_completion(view: &mut ChildView<'_>, completion: Option<Arc<History>>) {
-    let desired = view.child.desired().map(|it| it.version);
-    let ran = view.child.local().map(|it| it.version).or(desired);
+    let desired = view.child.desired().map(|desired| desired.version);
+    let ran = view.child.local().map(|local| local.version).or(desired);
+
     if ran != desired && !is_mutated("completion marks the newest version") {
         drop_local(view, "completed, but another spec version is desired");
     } else if state::mark_complete(view, completion) {
@@ -213,10 +225,12 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
     let now = view.member.now.mono;
     let policy = &view.member.config.restart;
     let awaits_caller = was_starting && may_await_caller(view);
+
     let Some(local) = view.child.local_mut() else { return };
     local.set_endpoint(None);
     local.awaits_caller = awaits_caller;
     let is_excessive = local.failures.record(policy, now, reason);
+
     if awaits_caller {
         let until = now + ON_DEMAND_RETRY.max(policy.first_delay);
         set_phase(view, Phase::Backoff { until }, "failed to start");
@@ -228,6 +242,7 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
         let until = local.failures.back_off(policy, now, view.generators.rng.next_u64());
         set_phase(view, Phase::Backoff { until }, "failed");
     }
+
     reject_after_failure(view, reason);
     view.push(Effect::Failed(reason.clone()));
 }
@@ -236,7 +251,7 @@ fn after_failure(view: &mut ChildView<'_>, reason: &ExitReason, was_starting: bo
 fn may_await_caller(view: &ChildView<'_>) -> bool {
     view.child.activation().is_on_demand
         && !view.child.is_held_elsewhere()
-        && view.child.local().is_some_and(|it| !it.state.is_retained())
+        && view.child.local().is_some_and(|local| !local.state.is_retained())
         && !view.member.is_leaving()
         && stop::may_go_idle(view.member, view.child)
 }
@@ -255,7 +270,8 @@ pub(in crate::node) fn retry(view: &mut ChildView<'_>) {
 pub(super) fn quarantine_until(view: &mut ChildView<'_>) -> Timestamp {
     let full = view.member.config.restart.quarantine_retry;
     let spread = u64::try_from((full / 4).as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
-    view.member.now.mono + full + Duration::from_nanos(view.generators.rng.next_u64() % spread)
+    let jitter = Duration::from_nanos(view.generators.rng.next_u64() % spread);
+    view.member.now.mono + full + jitter
 }
 
 /// The effect of a run's exit on its child (R4).
@@ -273,10 +289,11 @@ enum Outcome {
 /// the child may have received the same shutdown signal.
 fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
     let is_last = end.finished || restart == Restart::Temporary;
-    let is_well = restart == Restart::Transient && end.reason == ExitReason::Normal;
+    let is_normal_end = restart == Restart::Transient && end.reason == ExitReason::Normal;
+
     if is_last {
         Outcome::Complete
-    } else if is_well && !leaves && !is_mutated("completed child starts again") {
+    } else if is_normal_end && !leaves && !is_mutated("completed child starts again") {
         Outcome::Held
     } else {
         Outcome::Ended
@@ -286,7 +303,8 @@ fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
 /// Returns the reason why a child's final run failed, if it did.
 fn failure_of(end: &RunEnd, asked: Option<StopCause>) -> Option<&ExitReason> {
     match asked {
-        None => Some(&end.reason).filter(|reason| **reason != ExitReason::Normal),
+        None if end.reason == ExitReason::Normal => None,
+        None => Some(&end.reason),
         Some(StopCause::StartTimeout) if !end.finished => Some(&ExitReason::StartTimeout),
         Some(_) => None,
     }

@@ -61,6 +61,7 @@ impl Failures {
         if self.0.is_none() && report.restarts == 0 && report.failures == 0 {
             return;
         }
+
         let counted = self.counted(policy);
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
@@ -84,13 +85,16 @@ impl Failures {
         if is_mutated("back-off starts over") {
             counted.backoff.reset();
         }
+
         counted.restarts = counted.restarts.saturating_add(1);
         counted.recent.retain(|at| now.since(*at) < policy.window);
         counted.recent.push_back(now);
         counted.last = reason.to_string();
         counted.is_refused = matches!(reason, ExitReason::Unstartable(_));
+
         let since = *counted.since.get_or_insert(now);
         counted.fails_long |= policy.patience.is_some_and(|patience| now.since(since) >= patience);
+
         self.is_excessive(policy)
     }
 
@@ -114,7 +118,9 @@ impl Failures {
         random: u64,
     ) -> Timestamp {
         let counted = self.counted(policy);
-        *counted.backoff_end.insert(now + counted.backoff.next_delay(random))
+        let end = now + counted.backoff.next_delay(random);
+        counted.backoff_end = Some(end);
+        end
     }
 
     pub(super) fn backoff_end(&self) -> Option<Timestamp> {
@@ -122,7 +128,7 @@ impl Failures {
     }
 
     pub(in crate::node) fn restarts(&self) -> u32 {
-        self.0.as_ref().map_or(0, |it| it.restarts)
+        self.0.as_ref().map_or(0, |counted| counted.restarts)
     }
 
     /// Returns when the current series of failures began, or when this member inherited it.
@@ -132,7 +138,7 @@ impl Failures {
 
     /// Returns the reason for the latest failure.
     pub(in crate::node) fn last(&self) -> String {
-        self.0.as_ref().map(|it| it.last.clone()).unwrap_or_default()
+        self.0.as_ref().map(|counted| counted.last.clone()).unwrap_or_default()
     }
 
     pub(in crate::node) fn is_excessive(&self, policy: &RestartPolicy) -> bool {
@@ -151,7 +157,9 @@ impl Failures {
     }
 
     pub(in crate::node) fn is_clear(&self) -> bool {
-        self.0.as_ref().is_none_or(|it| it.recent.is_empty() && it.backoff.tries() == 0)
+        self.0
+            .as_ref()
+            .is_none_or(|counted| counted.recent.is_empty() && counted.backoff.tries() == 0)
     }
 
     /// Resets the failure history after a healthy period.

@@ -31,7 +31,11 @@ pub(in crate::node) fn pass_on(view: &mut ChildView<'_>, state: Option<Bytes>) {
     if view.child.owner().is_none() {
         view.push(Effect::Drain(DrainNote::Stopped));
     }
-    let then = other_owner(view).map_or(AfterExport::Drop, |to| AfterExport::Release { to });
+
+    let then = match other_owner(view) {
+        Some(to) => AfterExport::Release { to },
+        None => AfterExport::Drop,
+    };
     hand_over(view, state, then);
 }
 
@@ -104,9 +108,11 @@ fn resume(view: &mut ChildView<'_>, reason: String) {
     // Another child may be able to restore the balance instead (R21).
     set_offer(view, None);
     view.emit_event(Event::StopUndone { id: view.id.clone(), reason });
+
     if view.child.phase().and_then(Phase::retries_at).is_some() {
         return view.push(Effect::Revisit);
     }
+
     // The backend may not accept a report either, and the child has just run here.
     let needs = Needs { claim: lacks_claim(view), ..Needs::default() };
     await_needs(view, needs, "stop undone: its state cannot be stored");
@@ -115,15 +121,19 @@ fn resume(view: &mut ChildView<'_>, reason: String) {
 /// Ends an idle instance whose state is stored under the sequence number `lineage` (R32).
 fn become_idle(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
     // A member that has requested the child would start it as soon as the report disappears.
-    if let Some(to) = other_owner(view).filter(|it| view.member.members.wants(*it, view.id)) {
+    if let Some(to) = other_owner(view)
+        && view.member.members.wants(to, view.id)
+    {
         return begin_release(view, to, lineage);
     }
+
     let child = &*view.child;
     let lineage = lineage.or_else(|| child.unstored_consumption());
-    let ran = child.local().filter(|it| !it.state.is_outdated()).map(|it| it.version);
+    let ran = child.local().filter(|local| !local.state.is_outdated()).map(|local| local.version);
     let is_current = child.live_spec().is_some_and(|(_, version)| Some(version) == ran);
     let is_only_instance = child.suspension().is_none() && !child.is_held_elsewhere();
-    let is_undecodable = child.local().is_some_and(|it| it.state.is_undecodable());
+    let is_undecodable = child.local().is_some_and(|local| local.state.is_undecodable());
+
     drop_local(view, "stopped: idle");
     if is_current && is_only_instance {
         state::mark_idle(view, lineage, is_undecodable);
@@ -134,9 +144,11 @@ fn become_idle(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
 /// publishes a release instead, because the report could vanish before the state arrives.
 fn drop_handed_over(view: &mut ChildView<'_>, lineage: Option<StateSequence>) {
     let lineage = lineage.or_else(|| view.child.unstored_consumption());
-    match other_owner(view).filter(|_| lineage.is_some() && view.member.is_leaving()) {
-        Some(to) => begin_release(view, to, lineage),
-        None => drop_local(view, "stopped"),
+    match other_owner(view) {
+        Some(to) if lineage.is_some() && view.member.is_leaving() => {
+            begin_release(view, to, lineage);
+        }
+        _ => drop_local(view, "stopped"),
     }
 }
 
@@ -146,6 +158,7 @@ pub(super) fn begin_release(view: &mut ChildView<'_>, to: BootId, lineage: Optio
     if view.child.detail().claim.token().is_none() {
         return release(view, to, lineage);
     }
+
     stop::release_claim(view);
     set_phase(view, Phase::Unclaiming { to, lineage }, "releasing the claim");
 }
@@ -161,6 +174,7 @@ pub(in crate::node) fn forward(view: &mut ChildView<'_>, to: BootId) {
     let mut local = Local::new(version, Arc::clone(spec), view.member.now.mono);
     local.extras_mut().offer = Some(Offer { to, reason: MoveReason::Forwarded });
     view.child.detail_mut().local = Some(Box::new(local));
+
     view.note(MoveReason::Forwarded.description());
     view.push(Effect::InstanceChanged);
     begin_release(view, to, view.child.unused_state());
@@ -168,9 +182,11 @@ pub(in crate::node) fn forward(view: &mut ChildView<'_>, to: BootId) {
 
 /// Publishes or withdraws the offer of the local instance (R21).
 pub(in crate::node) fn set_offer(view: &mut ChildView<'_>, offer: Option<Offer>) {
-    let Some(local) = view.child.local_mut().filter(|it| it.extras().offer != offer) else {
+    let Some(local) = view.child.local_mut() else { return };
+    if local.extras().offer == offer {
         return;
-    };
+    }
+
     local.extras_mut().offer = offer;
     view.note(offer.map_or("move cancelled", |offer| offer.reason.description()));
     view.effects.extend([Effect::ReportChanged, Effect::Revisit, Effect::OfferChanged]);

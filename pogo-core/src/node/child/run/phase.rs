@@ -90,6 +90,7 @@ pub(super) fn set_phase(view: &mut ChildView<'_>, phase: Phase, note: &'static s
     if let Some(local) = view.child.local_mut() {
         local.phase = phase;
     }
+
     view.note(note);
     view.push(Effect::Changed);
     view.push(if is_idle_stop { Effect::ReportDeferred } else { Effect::ReportChanged });

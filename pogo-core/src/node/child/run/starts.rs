@@ -24,26 +24,31 @@ use crate::{
 
 /// Creates a local instance and requests the prerequisites of its run.
 pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
-    let former = view.child.change_rare(|it| it.former.take());
+    let former = view.child.change_rare(|rare| rare.former.take());
     let child = &*view.child;
     let member = view.member;
     let now = member.now.mono;
     let policy = &member.config.restart;
     let Some((spec, version)) = child.live_spec() else { return };
+
     let released = last_release(child, version, member.boot);
     let mut local = Local::new(version, Arc::clone(spec), now);
     local.returns = member.quorum_gains;
     local.is_on_probation = child.needs_probation(released);
+
     let mut waits = former.and_then(|former| former.apply_to(&mut local, now));
     let mut excessive = false;
     // A member that forwards an orphan has not run it, so it may not know its failures or its latest state.
-    let handover = released.filter(|it| !it.offer().is_some_and(Offer::is_forwarding));
-    if let Some(report) = handover.filter(|_| !is_mutated("release forgets failures")) {
+    let handover = released.filter(|report| !report.offer().is_some_and(Offer::is_forwarding));
+    if let Some(report) = handover
+        && !is_mutated("release forgets failures")
+    {
         local.failures.inherit(report, policy, now);
         excessive = local.failures.is_excessive(policy);
         // Resume the local backoff only if the child also failed on the previous holder.
         waits = waits.filter(|_| report.failures > 0);
     }
+
     let is_orphan = handover.is_none() && child.local().is_none();
     let crashes = &child.detail().crashes;
     let needs = Needs {
@@ -54,18 +59,22 @@ pub(in crate::node) fn prepare(view: &mut ChildView<'_>) {
             && !is_mutated("handed-over state is not read"),
         crashes: crashes.against(version) > 0 && !crashes.is_recorded(),
     };
+
     if excessive {
         waits = Some(Phase::Quarantined { until: now + policy.quarantine_retry });
     }
     let waits = crashes::delay(view, &mut local, waits, !is_orphan);
+
     // A used release must stay unusable until its author's report changes.
-    view.child.change_rare(|it| it.holds.retain(|hold| hold.awaited_member().is_some()));
+    view.child.change_rare(|rare| rare.holds.retain(|hold| hold.awaited_member().is_some()));
     view.child.forget_claim_denial();
     if !view.child.is_rejected_by(member.boot) {
         view.child.detail_mut().check = Check::Needed;
     }
+
     view.child.detail_mut().local = Some(Box::new(local));
     view.push(Effect::InstanceChanged);
+
     if needs.crashes {
         state::store_crashes(view);
     }
@@ -80,9 +89,11 @@ pub(super) fn prepare_again(view: &mut ChildView<'_>) {
     let child = &*view.child;
     let session = view.member.session;
     // A backoff or quarantine may have postponed the first attempt.
-    let is_first = child.local().is_some_and(|it| it.attempt == 0);
+    let is_first = child.local().is_some_and(|local| local.attempt == 0);
+
     let needs = Needs {
-        spent: child.is_temporary() && child.desired().is_some_and(|it| it.spent_by().is_none()),
+        spent: child.is_temporary()
+            && child.desired().is_some_and(|desired| desired.spent_by().is_none()),
         // A retry can crash the member too, so report it first. During an outage, restart without waiting.
         report: session.is_live() && session.health == Health::Healthy,
         claim: lacks_claim(view),
@@ -97,6 +108,7 @@ pub(super) fn prepare_again(view: &mut ChildView<'_>) {
 /// Enters the phase `Preparing`, and requests what the run needs.
 pub(super) fn await_needs(view: &mut ChildView<'_>, needs: Needs, note: &'static str) {
     set_phase(view, Phase::Preparing(needs), note);
+
     if needs.state {
         state::read(view);
     }
@@ -118,13 +130,16 @@ pub(in crate::node) fn adopt_desired_version(
     view.push(Effect::Changed);
     let Some((spec, version)) = view.child.live_spec() else { return };
     let spec = Arc::clone(spec);
+
     // A set may copy this member's start marker before its write is acknowledged (R33).
-    let has_marker = view.child.desired().is_some_and(|it| it.spent_by() == Some(view.member.boot));
+    let has_marker =
+        view.child.desired().is_some_and(|desired| desired.spent_by() == Some(view.member.boot));
     let Some(local) = view.child.local_mut() else { return };
+
     // Storing a failure raises the hash of the version (R4).
     let has_ended = former.stage == Stage::Done && local.version.is_same_change(former.version);
-    if (local.version == former.version || has_ended) && (has_marker || !local.is_reserving_start())
-    {
+    let is_former_version = local.version == former.version || has_ended;
+    if is_former_version && (has_marker || !local.is_reserving_start()) {
         local.version = version;
         local.spec = spec;
         view.push(Effect::ReportChanged);
@@ -135,7 +150,7 @@ pub(in crate::node) fn adopt_desired_version(
 /// Drops the instance of version `of` after its start marker was rejected, and reconciles
 /// again. An instance of another version awaits its own response.
 pub(in crate::node) fn on_marker_conflict(view: &mut ChildView<'_>, of: Version) {
-    if view.child.local().is_some_and(|it| it.version == of && it.is_reserving_start()) {
+    if view.child.local().is_some_and(|local| local.version == of && local.is_reserving_start()) {
         drop_local(view, "dropped: could not reserve the temporary child's single start");
     }
     view.push(Effect::Revisit);
@@ -143,7 +158,7 @@ pub(in crate::node) fn on_marker_conflict(view: &mut ChildView<'_>, of: Version)
 
 /// Handles the acknowledgement of the start marker for the version `of`.
 pub(in crate::node) fn on_marker_stored(view: &mut ChildView<'_>, of: Version) {
-    if view.child.local().is_some_and(|it| it.version == of) {
+    if view.child.local().is_some_and(|local| local.version == of) {
         view.child.change_needs(|needs| needs.spent = false);
     }
     view.push(Effect::Changed);
@@ -177,10 +192,12 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     if state::inherit_completion(view) {
         return complete(view);
     }
+
     // A claim granted after the child stopped being strict is about to be released.
     let has_token =
         view.child.needs_claim(view.member.config) && !is_mutated("start bears no token");
     let token = view.child.detail().claim.token().filter(|_| has_token);
+
     let Some(local) = view.child.local_mut() else { return };
     let run = view.generators.next_run();
     local.attempt = local.attempt.saturating_add(1);
@@ -188,6 +205,7 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     local.phase = Phase::Starting { run, since: view.member.now.mono };
     let attempt = local.attempt;
     let spec = Arc::clone(&local.spec);
+
     // Subscribers already see the child as starting. A retry needs an event, because it clears the
     // previous endpoint and status. So does a run whose state cannot be stored, which is unhealthy.
     let is_unchanged = attempt == 1 && local.state.store_error().is_none();
@@ -196,6 +214,7 @@ pub(in crate::node) fn launch(view: &mut ChildView<'_>) {
     if let Some(requirement) = view.member.requirement_of(&spec) {
         view.push(Effect::WatchValidity(requirement));
     }
+
     let inherited = state::inherit(view, run);
     let start = StartChild { child: view.id.clone(), run, spec, attempt, inherited, token };
     view.emit(Output::StartChild(start));
