@@ -32,19 +32,36 @@ pub(in crate::node) fn merge(
     incoming: &Desired,
     context: Context<'_>,
 ) -> Option<Record> {
-    let of_list = match known.filter(|it| it.written_spec().is_some()) {
-        Some(known) => context.reinstate(known, incoming),
-        None => context.prune_again(known, incoming),
+    let list_repair = match known {
+        Some(known) if known.written_spec().is_some() => context.reinstate(known, incoming),
+        _ => context.prune_again(known, incoming),
     };
-    let repair = of_list.filter(|it| it.stamp > incoming.stamp()).or_else(|| {
-        let known = known.filter(|it| it.spec().is_some())?;
-        let rebased = if context.is_ordered { None } else { rebase_update(known, incoming) };
+    if let Some(repair) = list_repair
+        && repair.stamp > incoming.stamp()
+    {
+        return Some(repair);
+    }
+
+    let known = known?;
+    if known.spec().is_some() {
+        if !context.is_ordered
+            && let Some(rebased) = rebase_update(known, incoming)
+        {
+            return Some(rebased);
+        }
         // Even with compare-and-set, records diverge after data loss or in a partition of `memory://`.
-        rebased.or_else(|| combine_pause(known, incoming))
-    });
-    repair
-        .or_else(|| finish_again(known.filter(|_| context.is_ordered)?, incoming))
-        .or_else(|| restore_end(known.filter(|_| context.has_history)?, incoming))
+        if let Some(combined) = combine_pause(known, incoming) {
+            return Some(combined);
+        }
+    }
+
+    if context.is_ordered
+        && let Some(finished) = finish_again(known, incoming)
+    {
+        return Some(finished);
+    }
+
+    if context.has_history { restore_end(known, incoming) } else { None }
 }
 
 /// Repeats a completion that the announcement of a lost checkpoint has replaced (R9).
@@ -75,11 +92,16 @@ fn restore_end(known: &Desired, incoming: &Desired) -> Option<Record> {
     // A snapshot revives a child directly above its stop, together with its state.
     let is_revived = known.version.hlc.checked_add(1) == Some(incoming.version.hlc);
     let is_missed = life.after < end && end < Some(life.at) && !is_revived;
-    let value = is_missed.then(|| incoming.value())??;
+    if !is_missed {
+        return None;
+    }
+
+    let value = incoming.value()?;
     // An older release drops the field from a record that it has seen. A temporary child could run twice.
     if value.over == Some(known.version) || value.spec.restart == Restart::Temporary {
         return None;
     }
+
     let bytes = with_end(value, end).write(Encoding::Short).ok()?;
     let stamp = Stamp { version: incoming.version.successor(&bytes)?, ..incoming.stamp() };
     Some(Record { stamp, value: Some(bytes) })
@@ -98,6 +120,7 @@ fn rebase_update(known: &Desired, incoming: &Desired) -> Option<Record> {
     if !is_later || known.spec()?.restart == Restart::Temporary {
         return None;
     }
+
     let mut record = known.to_record()?;
     record.stamp.version = known.version.rebased(incoming.version);
     if incoming.previous_end() > known.previous_end() {
@@ -114,14 +137,16 @@ fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
     let new = incoming.activation()?;
     let version = incoming.version;
     let old = known.activation().unwrap_or_default();
+
     // If a spec has a revision, that decides between the specs (R34).
     let reverts_spec = new.toggled_at.is_some_and(|at| at.get() == version.written_at())
         && known.generation() > incoming.generation()
-        && incoming.declaration().is_none_or(|it| it.revision.is_none());
+        && incoming.declaration().is_none_or(|declaration| declaration.revision.is_none());
     // A hold on top of a pause can outrank the record in which that pause was already combined.
     if old.toggled_at == new.toggled_at && !reverts_spec {
         return None;
     }
+
     let theirs = incoming.value()?;
     // A child that was stopped and started again is another child.
     let is_same_child = [version.hlc, theirs.over?.hlc].contains(&known.version.hlc);
@@ -131,6 +156,7 @@ fn combine_pause(known: &Desired, incoming: &Desired) -> Option<Record> {
     if !(is_same_child && is_needed) || base.spec.restart == Restart::Temporary {
         return None;
     }
+
     let value = SpecRecord { activation, over: Some(version), ..base };
     let bytes = with_end(value, incoming.previous_end()).write(Encoding::Short).ok()?;
     let stamp = Stamp { version: version.successor(&bytes)?, stage: Stage::Live };
@@ -150,7 +176,7 @@ impl Context<'_> {
             let is_removed = || manifest.prunes && !manifest.has_id(self.id);
             record.written_spec().map_or_else(is_removed, |spec| manifest.has_spec(spec))
         });
-        manifest.map(|it| it.revision).max(record.revision_in(set))
+        manifest.map(|manifest| manifest.revision).max(record.revision_in(set))
     }
 
     /// Returns a tombstone if `incoming` creates a child that a newer list has removed.
@@ -158,18 +184,24 @@ impl Context<'_> {
         let declaration = incoming.declaration()?;
         let set = declaration.set.as_ref()?;
         let written_by = declaration.revision?;
+
         let manifest = self.manifest(set);
-        let listed_by = manifest.filter(|it| it.has_id(self.id)).map(|it| it.revision);
-        let pruning = manifest.filter(|it| it.prunes).map(|it| it.revision);
-        let revision = pruning.max(known.and_then(|it| it.revision_in(set)))?;
-        (Some(revision) > listed_by.max(Some(written_by))).then(|| {
-            let after = incoming.version.written_at().max(incoming.version.hlc);
-            let version = Version::pruned(after.saturating_add(1), set, revision);
-            // A permanent tombstone protects the child's state (R36).
-            let stage =
-                known.filter(|it| it.is_pruned()).map_or(Stage::Live, |it| it.stamp().stage);
-            Record { stamp: Stamp { version, stage }, value: None }
-        })
+        let listed_by = manifest.filter(|list| list.has_id(self.id)).map(|list| list.revision);
+        let pruning = manifest.filter(|list| list.prunes).map(|list| list.revision);
+        let revision = pruning.max(known.and_then(|known| known.revision_in(set)))?;
+        let last_wanted_by = listed_by.map_or(written_by, |listed_by| listed_by.max(written_by));
+        if revision <= last_wanted_by {
+            return None;
+        }
+
+        let after = incoming.version.written_at().max(incoming.version.hlc);
+        let version = Version::pruned(after.saturating_add(1), set, revision);
+        // A permanent tombstone protects the child's state (R36).
+        let stage = match known {
+            Some(known) if known.is_pruned() => known.stamp().stage,
+            _ => Stage::Live,
+        };
+        Some(Record { stamp: Stamp { version, stage }, value: None })
     }
 
     /// Returns a copy of `known` if `incoming` stops, reverts or resets a newer list's child.
@@ -177,6 +209,7 @@ impl Context<'_> {
         let set = known.declaration()?.set.as_ref()?;
         // Manual changes have no revision, and always apply.
         incoming.revision_in(set)?;
+
         let ours = self.newest_agreeing(set, known);
         let theirs = self.newest_agreeing(set, incoming);
         let must_repair = match incoming.written_spec() {
@@ -184,22 +217,28 @@ impl Context<'_> {
             Some(_) => ours > theirs,
             // The newer list may have another spec for the child that is not written yet.
             None => {
-                let listing = self.manifest(set).filter(|it| it.has_id(self.id));
-                ours.max(listing.map(|it| it.revision)) > theirs
+                let listing = self.manifest(set).filter(|manifest| manifest.has_id(self.id));
+                ours.max(listing.map(|manifest| manifest.revision)) > theirs
             }
         };
+        if !must_repair {
+            return None;
+        }
+
         let declaration = Declaration { set: Some(set.clone()), revision: ours, is_copy: true };
-        must_repair.then(|| copy_above(known, incoming, declaration)).flatten()
+        copy_above(known, incoming, declaration)
     }
 
     /// Returns whether a member that did not know the child has created it again. That would restart it, resume it or
     /// repeat a finished job.
     fn is_created_again(&self, known: &Desired, incoming: &Desired) -> bool {
         let has_history = known.spec().is_none()
-            || known.value().is_some_and(|it| it.over.is_some() || !it.activation.is_none());
+            || known
+                .value()
+                .is_some_and(|value| value.over.is_some() || !value.activation.is_none());
         has_history
             && !self.is_ordered
-            && incoming.value().is_some_and(|it| it.over.is_none())
+            && incoming.value().is_some_and(|value| value.over.is_none())
             && !incoming.version.is_same_change(known.version)
     }
 }
@@ -213,6 +252,7 @@ fn copy_above(known: &Desired, incoming: &Desired, declaration: Declaration) -> 
         value.activation =
             value.activation.with_later_pause(incoming.activation().unwrap_or_default());
     }
+
     let bytes = with_end(value, incoming.previous_end()).write(Encoding::Short).ok()?;
     let stamp = Stamp { version: incoming.version.copy_above(&bytes)?, stage: known.stamp().stage };
     Some(Record { stamp, value: Some(bytes) })

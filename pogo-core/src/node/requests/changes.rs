@@ -38,6 +38,7 @@ impl Node {
             self.requests.initial.insert(child.clone());
             self.pin_initial_tombstone(&child);
         }
+
         let open = OpenChange {
             id,
             change,
@@ -51,6 +52,7 @@ impl Node {
         };
         let queue = self.requests.changes.entry(child.clone());
         queue.or_insert_with(|| VecDeque::with_capacity(1)).push_back(open);
+
         self.advance(&child);
     }
 
@@ -69,6 +71,7 @@ impl Node {
             let Some(open) = self.first_change(child).filter(|open| !open.in_flight) else {
                 return;
             };
+
             let id = open.id.clone();
             match self.next_durable_step(open) {
                 Next::Finish(reply) => {
@@ -120,18 +123,24 @@ impl Node {
         if self.session.has_compare_and_set() || !confirms_state(&open.change, reply) {
             return next;
         }
+
         // A live writer has a second copy. However, an abandoned local write may have superseded
         // the record, and only writing again reveals that.
         let is_held = |stamp: &Stamp| {
             let author = stamp.version.author;
             author != self.boot
                 && self.members.is_active(author)
-                && [author, self.boot].into_iter().all(|it| self.members.role(it) != Role::Client)
+                && [author, self.boot]
+                    .into_iter()
+                    .all(|boot| self.members.role(boot) != Role::Client)
                 && !self.send_queue.has_given_up_writes()
         };
-        let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));
-        let unshared = known.filter(|stamp| open.shared < Some(*stamp));
-        unshared.and_then(|_| self.children.spec_record(&open.id.child)).map_or(next, Next::Repeat)
+        let Some(known) = self.known_stamp(&open.id.child) else { return next };
+        if is_held(&known) || open.shared.is_some_and(|shared| shared >= known) {
+            return next;
+        }
+
+        self.children.spec_record(&open.id.child).map_or(next, Next::Repeat)
     }
 
     /// Resolves the mode just before its write. The members and the child's record may have changed since the request.
@@ -165,6 +174,7 @@ impl Node {
         let put = Put { key: spec_key(&id.child), record, expect: Expect::Newer };
         self.send_queue.put(put, Purpose::Change(id.clone()));
         self.set_in_flight(&id.child);
+
         if let Some(open) = self.current(id) {
             open.is_repeat = true;
         }
@@ -174,10 +184,13 @@ impl Node {
         let child = self.children.get(&open.id.child);
         let must_read = self.session.has_compare_and_set() && open.found.is_none();
         let present = child.and_then(|child| child.present(&self.members));
+
         // A list never runs or forgets its finished job, so a client must be able to.
-        let declared = || child?.desired().filter(|it| it.declaration().is_some())?.written_spec();
+        let declared =
+            || child?.desired().filter(|desired| desired.declaration().is_some())?.written_spec();
         let is_manual = matches!(open.change, Change::Terminate | Change::Restart);
         let present = if is_manual { present.or_else(declared) } else { present };
+
         match (&open.change, present) {
             (Change::Start { spec, mode }, present) => {
                 let known = child.and_then(Child::desired).map(Desired::stamp);
@@ -208,7 +221,9 @@ impl Node {
                 Next::Write(None)
             }
             // Stopping a failed child dismisses its failure (R4).
-            (Change::Terminate, None) if child.and_then(|it| self.final_failure(it)).is_some() => {
+            (Change::Terminate, None)
+                if child.and_then(|child| self.final_failure(child)).is_some() =>
+            {
                 Next::Write(None)
             }
             // The local copy may lag, so query the backend before replying "not found".
@@ -240,6 +255,7 @@ impl Node {
         let write = || Next::Write(Some(Arc::clone(spec)));
         let same = present.is_some_and(|present| self.members.is_same_spec(present, spec));
         let info = || self.child_info(&spec.id);
+
         match mode {
             StartMode::Initial if known => match info() {
                 Some(info) => finish(Ok(Started::AlreadyPresent(info))),
@@ -280,6 +296,7 @@ impl Node {
         let known = self.known_stamp(child);
         let open = self.first_change(child)?;
         let entry = self.children.get(child);
+
         let is_declared = matches!(&open.change, Change::Prune(list)
             if list.set.as_ref().is_some_and(|set| self.config.declared_lists.contains_key(set)));
         let writer = Writer {
@@ -288,13 +305,14 @@ impl Node {
             lists_child: self.requests.initial.contains(child) || is_declared,
             is_outranked: open.found.is_some_and(|Found(found)| found > known),
             prior_grace: spec.and_then(|spec| self.prior_grace(child, spec)),
-            previous_end: entry.and_then(|it| self.previous_end(it)),
+            previous_end: entry.and_then(|child| self.previous_end(child)),
         };
         let intent = intent_of(&open.change, spec);
         let is_wake = matches!(
             open.change,
             Change::Start { mode: StartMode::OnDemand, .. } | Change::Transition(Transition::Wake)
         );
+
         let (record, value) = match register::write(intent, entry.and_then(Child::desired), &writer)
         {
             Ok(written) => written,
@@ -303,17 +321,20 @@ impl Node {
                 return Some(Reply::Started(vec![Err(refusal.into())]));
             }
         };
+
         let found = self.current(id).and_then(|open| {
             let value = value.filter(SpecRecord::round_trips);
             open.written = value.map(|value| (record.stamp.version, value));
             open.found
         });
+
         let stored = found.map_or(known, |Found(found)| found);
         let expect = match stored {
             _ if !self.session.has_compare_and_set() => Expect::Newer,
             Some(stamp) => Expect::Exactly(stamp),
             None => Expect::Absent,
         };
+
         let put = Put { key: spec_key(child), record, expect };
         if is_wake && self.session.has_compare_and_set() {
             self.send_queue.put_wake(put, Purpose::Change(id.clone()));
@@ -330,7 +351,8 @@ impl Node {
             && let Some(desired) = self.children.get(id).and_then(Child::desired)
             && desired.written_spec().is_none()
             && desired.stamp().stage != Stage::Done
-            && let Some(record) = self.children.get(id).and_then(|it| it.staged_record(Stage::Done))
+            && let Some(record) =
+                self.children.get(id).and_then(|child| child.staged_record(Stage::Done))
         {
             self.send_queue.put_in_background(spec_key(id), record);
         }
@@ -366,8 +388,10 @@ impl Node {
             self.requests.changes.swap_remove(&id.child);
         }
         self.requests.window.free(&open.change);
+
         let reply = self.unknown_if_written(&open, reply);
         self.note_progress(id.request);
+
         if matches!(open.change, Change::Check { .. })
             && let Some(request) = self.requests.open.get_mut(&id.request)
         {
@@ -377,6 +401,7 @@ impl Node {
                 return;
             }
         }
+
         self.finish(id.request, id.slot, reply);
     }
 
@@ -394,6 +419,7 @@ impl Node {
             open.shared = Some(stamp);
             return self.advance(&id.child);
         }
+
         let reply = match &open.change {
             Change::Start { .. } | Change::Declare { .. } => {
                 Reply::Started(vec![Ok(Started::Accepted)])
@@ -406,6 +432,7 @@ impl Node {
                 Reply::Restarted(Ok(true))
             }
         };
+
         if self.has_lost_to_older_list(id, stamp) {
             return self.on_change_read(id, self.known_stamp(&id.child));
         }
@@ -416,17 +443,17 @@ impl Node {
     /// Re-evaluates a change after the backend's current record has been read and merged.
     pub(in crate::node) fn on_change_read(&mut self, id: &ChangeId, found: Option<Stamp>) {
         let known = self.known_stamp(&id.child);
-        if let Some(open) = self.current(id) {
-            if open.is_repeat && found > known {
-                // The stored record is newer but cannot be decoded, so repeating the known one
-                // would never succeed.
-                open.shared = found;
-            }
-            open.is_repeat = false;
-            open.in_flight = false;
-            open.found = Some(Found(found));
-            self.advance(&id.child);
+        let Some(open) = self.current(id) else { return };
+        if open.is_repeat && found > known {
+            // The stored record is newer but cannot be decoded, so repeating the known one
+            // would never succeed.
+            open.shared = found;
         }
+
+        open.is_repeat = false;
+        open.in_flight = false;
+        open.found = Some(Found(found));
+        self.advance(&id.child);
     }
 
     /// Handles a read that did not reach every member. A termination then writes a tombstone
@@ -435,10 +462,11 @@ impl Node {
     pub(in crate::node) fn on_change_unreadable(&mut self, id: &ChangeId) -> bool {
         // Backends without compare-and-set replicate the records among the members.
         let is_kept_by_members = !self.session.has_compare_and_set();
-        let open = self.current(id).filter(|_| is_kept_by_members);
-        let Some(open) = open.filter(|open| matches!(open.change, Change::Terminate)) else {
+        let Some(open) = self.current(id) else { return false };
+        if !is_kept_by_members || !matches!(open.change, Change::Terminate) {
             return false;
-        };
+        }
+
         open.is_read_incomplete = true;
         self.on_change_read(id, None);
         true
@@ -456,6 +484,7 @@ impl Node {
             open.shared = known;
             return self.advance(&id.child);
         }
+
         let reply = open.change.failed(RequestError::Refused(error.clone()));
         self.finish_first(id, reply);
         self.advance(&id.child);

@@ -25,6 +25,7 @@ impl Node {
         {
             return self.refuse(request, body);
         }
+
         self.take_request(request, body);
         if self.session.is_name_taken() {
             self.on_request_overdue(request);
@@ -105,29 +106,34 @@ impl Node {
             .into_iter()
             .zip(&ids)
             .map(|(spec, id)| {
-                self.check_spec(spec, seen.insert(id))
-                    .and_then(|spec| conflicts.get(id).cloned().map_or(Ok(spec), Err))
-                    .map(Arc::new)
-                    .map_err(Box::new)
+                let spec = self.check_spec(spec, seen.insert(id)).map_err(Box::new)?;
+                match conflicts.get(id) {
+                    Some(conflict) => Err(Box::new(conflict.clone())),
+                    None => Ok(Arc::new(spec)),
+                }
             })
             .collect();
         drop(seen);
+
         self.open_request(request, ids, ReplyKind::Start { all_or_nothing });
-        if all_or_nothing && let Some(refusal) = checked.iter().find_map(|it| it.as_ref().err()) {
+        if all_or_nothing && let Some(refusal) = checked.iter().find_map(|spec| spec.as_ref().err())
+        {
             let reason = refusal.to_string();
             for (slot, spec) in checked.into_iter().enumerate() {
-                let refusal = spec.err().map_or_else(
-                    || StartChildError::RefusedTogether { reason: reason.clone() },
-                    |it| *it,
-                );
+                let refusal = match spec {
+                    Err(refusal) => *refusal,
+                    Ok(_) => StartChildError::RefusedTogether { reason: reason.clone() },
+                };
                 self.finish(request, slot, Reply::Started(vec![Err(refusal)]));
             }
             return;
         }
+
         if all_or_nothing && checked.len() > 1 {
             let specs: Vec<_> = checked.into_iter().flatten().collect();
             return self.enqueue_with_checks(request, &specs, mode);
         }
+
         if checked.is_empty() {
             self.reply_when_done(request);
         }
@@ -167,8 +173,10 @@ impl Node {
         if !first {
             return Err(StartChildError::Duplicate { id: spec.id });
         }
+
         let exclusivity = self.config.exclusivity_of(&spec);
         spec.fits(exclusivity)?;
+
         let (wanted, limitation) = match exclusivity {
             Exclusivity::Available => return Ok(spec),
             Exclusivity::Quorum { .. } => ("a quorum", self.quorum_limitation()),
@@ -191,8 +199,8 @@ impl Node {
 
     /// Returns why the backend cannot run strict children, or `None` if it can.
     fn strict_limitation(&self) -> Option<String> {
-        let claims =
-            self.session.capabilities.as_ref().map_or(Guarantee::Linearizable, |it| it.claims);
+        let capabilities = self.session.capabilities.as_ref();
+        let claims = capabilities.map_or(Guarantee::Linearizable, |backend| backend.claims);
         let required = if self.config.accept_best_effort_claims {
             Guarantee::BestEffort
         } else {
@@ -208,7 +216,8 @@ impl Node {
                 "the backend lacks linearizable locks (claims: {claims}): use etcd, PostgreSQL or another exclusivity mode{opt_in}"
             ));
         }
-        let ttl = self.session.capabilities.as_ref()?.lease_ttl?;
+
+        let ttl = capabilities?.lease_ttl?;
         let short = !is_long_enough_a_lease(ttl);
         short.then(|| {
             format!("the backend's leases of {ttl:?} are too short: set a ttl of 2 s or more")

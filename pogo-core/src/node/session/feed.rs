@@ -5,7 +5,7 @@ use crate::{
     membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, Role, ViewDiff},
     node::{
         Node, Output,
-        child::{Child, Phase, run},
+        child::{Child, Local, Phase, run},
         cluster::SessionState,
         features::{rollout, singletons},
         takeover,
@@ -21,12 +21,14 @@ impl Node {
             ttl: capabilities.lease_ttl,
             window: capabilities.detection,
         });
+
         self.session.capabilities = Some(capabilities);
         self.session.state = SessionState::Reading;
         self.session.is_read_only = false;
         self.session.is_full = false;
         self.end_eviction();
         self.session.diff = ViewDiff::default();
+
         self.publisher.begin_session();
         self.send_queue.begin_session(self.session.has_compare_and_set());
         self.set_my_status(MemberStatus::Joining);
@@ -36,10 +38,12 @@ impl Node {
         if !self.session.is_open() {
             return;
         }
+
         let is_shared =
             matches!(event, membership::Event::Shared(_) | membership::Event::Summaries(_));
         let needs_marks = !is_shared || self.session.may_have_stale_records();
         let gone = if needs_marks { self.session.diff.observe(&event) } else { None };
+
         match event {
             membership::Event::Reset { rolled_back } => {
                 self.session.began_empty = !rolled_back && self.children.len() == 0;
@@ -91,11 +95,12 @@ impl Node {
     }
 
     fn on_synced(&mut self, gone: &Gone) {
-        if let Some(capabilities) =
-            self.session.capabilities.as_ref().filter(|_| gone.rolled_back())
+        if let Some(capabilities) = &self.session.capabilities
+            && gone.rolled_back()
         {
             self.session.recovers_until = self.now.mono + capabilities.detection;
         }
+
         let mut reports = self.children.by_reporter();
         for boot in self.members.boots() {
             if boot != self.boot && gone.member(boot) {
@@ -107,6 +112,7 @@ impl Node {
             }
         }
         self.note_loss();
+
         self.send_queue.resume();
         if self.session.may_have_stale_records() {
             self.sweep_shared(gone);
@@ -114,13 +120,16 @@ impl Node {
         if !self.session.is_live() {
             self.report_recent_forks();
         }
+
         // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
         rollout::on_snapshot(self);
         self.own_lists.on_snapshot(&self.sets);
+
         self.session.state = SessionState::Live;
         self.session.is_displaced = false;
         self.set_my_status(MemberStatus::Active);
+
         let local = self.children.local_ids();
         self.publisher.republish(&local, self.moves.wanted());
         self.rejections.keys().for_each(|id| self.publisher.rejection_changed(id));
@@ -133,11 +142,13 @@ impl Node {
         if !self.signals.is_empty() {
             self.publisher.signals_changed();
         }
+
         self.track_cluster_quorum();
         let is_first = !self.session.settled_once;
         self.begin_settling(Role::Voter);
         self.try_settle();
         self.notify_takeover(takeover::Event::SnapshotRead { is_first });
+
         let is_affected =
             |id: &ChildId, child: &Child| !child.is_dormant() || self.balancer.counts(id);
         for id in self.children.ids_where(is_affected) {
@@ -163,6 +174,7 @@ impl Node {
         self.session.state = SessionState::Evicted;
         self.session.is_read_only = false;
         self.begin_eviction();
+
         // Stop quorum children too. Other members now begin their takeover wait, and one with a
         // lagging feed would not see this member return in time (R17).
         let is_over = |spec: &ChildSpec| match self.config.exclusivity_of(spec) {
@@ -173,17 +185,19 @@ impl Node {
         let over: Vec<ChildId> = self
             .children
             .local()
-            .filter(|(_, child)| child.local().is_some_and(|it| is_over(it.spec())))
+            .filter(|(_, child)| child.local().is_some_and(|local| is_over(local.spec())))
             .map(|(id, _)| id.clone())
             .collect();
         for id in over {
             self.with_child(&id, run::lose_ownership);
         }
+
         // This must come second: cancelling a start first would leave its lost claim marked as
         // held.
         if self.session.is_evicted_by_store {
             self.with_local_children(run::cancel_decided_start);
         }
+
         self.rejoin_when_clear();
     }
 
@@ -192,14 +206,15 @@ impl Node {
         if self.session.state != SessionState::Evicted {
             return;
         }
-        let strict_run = self.children.local().any(|(_, child)| {
-            child.local().is_some_and(|it| {
-                it.run().is_some()
-                    && !matches!(it.phase(), Phase::Stuck { .. })
-                    && self.config.is_strict(it.spec())
-            })
-        });
-        if !strict_run {
+
+        let is_strict_run = |local: &Local| {
+            local.run().is_some()
+                && !matches!(local.phase(), Phase::Stuck { .. })
+                && self.config.is_strict(local.spec())
+        };
+        let has_strict_run =
+            self.children.local().any(|(_, child)| child.local().is_some_and(is_strict_run));
+        if !has_strict_run {
             self.session.state = SessionState::Rejoining;
             self.emit(Output::Rejoin);
         }
@@ -218,11 +233,13 @@ impl Node {
         if self.session.state != SessionState::Rejoining {
             return;
         }
+
         self.session.state = SessionState::NameTaken;
         self.session.is_displaced = true;
         for id in self.children.local_ids() {
             self.children.revisit(&id);
         }
+
         let reason = "another member has this one's name, so no children run here: set a \
                       different `name` on one of them";
         self.on_health(Health::Degraded { reason: reason.to_owned() });

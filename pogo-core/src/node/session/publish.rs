@@ -145,10 +145,16 @@ impl Node {
         if self.publisher.dirty.is_empty() && self.publisher.status.is_none() {
             return;
         }
+
         self.publisher.end_deferral();
         let dirty = &mut self.publisher.dirty;
-        let rest = dirty.iter().nth(BATCH).cloned().map(|first| dirty.split_off(&first));
-        let keys = Vec::from_iter(std::mem::replace(dirty, rest.unwrap_or_default()));
+        let first_beyond_batch = dirty.iter().nth(BATCH).cloned();
+        let rest = match first_beyond_batch {
+            Some(first) => dirty.split_off(&first),
+            None => BTreeSet::new(),
+        };
+        let keys = Vec::from_iter(std::mem::replace(dirty, rest));
+
         if keys.is_empty() {
             if let Some(status) = self.publisher.status.take() {
                 self.publisher.open = true;
@@ -165,6 +171,7 @@ impl Node {
             .iter()
             .map(|key| OwnedUpdate { key: key.to_key(), value: self.owned_value(key) })
             .collect();
+
         self.publisher.open = true;
         self.send_request(Open::Publish(keys), MembershipRequest::Publish(batch));
     }
@@ -182,6 +189,7 @@ impl Node {
                 if stops && is_mutated("report retracted before the stop ended") {
                     return None;
                 }
+
                 let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
                 local.to_report(child.detail().claim.token(), to).pack().ok()
             }
@@ -194,11 +202,10 @@ impl Node {
                 view.quorum.awaits_nobody = self.takeover.awaits_nobody();
                 view.pack().ok()
             }
-            OwnedKey::Want(id) => self
-                .children
-                .get(id)
-                .filter(|child| child.detail().wanted_here)
-                .map(|_| Bytes::from_static(&[1])),
+            OwnedKey::Want(id) => {
+                let is_wanted = self.children.get(id)?.detail().wanted_here;
+                is_wanted.then(|| Bytes::from_static(&[1]))
+            }
         }
     }
 
@@ -232,6 +239,7 @@ impl Node {
         let Some(me) = self.session.me.clone() else { return };
         let status = if self.is_leaving() { MemberStatus::Draining } else { status };
         let info = MemberInfo { id: me, status, metadata: self.granted_metadata() };
+
         self.publisher.set_status(status);
         self.on_member_info(info);
         self.on_member_metadata(self.boot, self.own_metadata());

@@ -18,6 +18,7 @@ impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
         self.notify_takeover(takeover::Event::MemberChanging);
+
         // A snapshot lists a name's new process before it reveals that the old one is gone. Remove
         // the old one now, or both would own the same children (R13). If the clock went backwards,
         // the new process may have the lower incarnation.
@@ -34,15 +35,17 @@ impl Node {
         {
             self.on_member_down(&former, DownReason::Replaced);
         }
+
         if !self.members.is_live(boot) {
             for id in self.children.blamed_for(boot) {
                 self.with_child(&id, |view| run::retract_crash(view, boot));
             }
             self.failures.history.retract(&info.id);
-            self.failures.last_crash.take_if(|it| it.member.boot == boot);
+            self.failures.last_crash.take_if(|crash| crash.member.boot == boot);
         }
+
         let is_new = !self.members.is_live(boot);
-        let has_joined = |it: &Member| it.info.status != MemberStatus::Joining;
+        let has_joined = |member: &Member| member.info.status != MemberStatus::Joining;
         if boot != self.boot
             && info.status == MemberStatus::Joining
             && self.members.get(boot).is_some_and(has_joined)
@@ -51,11 +54,13 @@ impl Node {
             let role = info.metadata.role();
             self.notify_takeover(takeover::Event::LossLearned { id: &info.id, role });
         }
+
         let kept = self.members.keeps(boot);
         let has_new_role = !is_new && self.members.role(boot) != info.metadata.role();
         if info.status == MemberStatus::Draining && !self.members.is_draining(boot) {
             self.revisit_releases_to(boot);
         }
+
         let change = self.members.upsert(info);
         if has_new_role {
             self.balancer.eligibility_changed(boot);
@@ -63,6 +68,7 @@ impl Node {
             self.begin_settling(Role::Voter);
             self.notify_takeover(takeover::Event::RoleChanged(boot));
         }
+
         self.after_member_change(boot, change);
         self.after_cordon_change(boot, kept);
         self.notify_takeover(takeover::Event::MemberChanged { boot, is_new });
@@ -72,7 +78,7 @@ impl Node {
     fn revisit_releases_to(&mut self, to: BootId) {
         let is_released = |child: &Child| {
             child.local_release() == Some(to)
-                || child.releases().any(|it| it.released_to() == Some(to))
+                || child.releases().any(|report| report.released_to() == Some(to))
         };
         for id in self.children.ids_where(|_, child| is_released(child)) {
             self.children.revisit(&id);
@@ -88,11 +94,13 @@ impl Node {
             // A first view without a metadata record reveals an older release.
             self.balancer.member_changed();
         }
+
         let change = self.members.set_view(boot, view);
         self.unblock_quorum_orphans();
         if self.failures.probation.awaits_views() {
             self.failures.invalidate();
         }
+
         if change == ViewChange::None {
             // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {
@@ -106,6 +114,7 @@ impl Node {
         } else {
             self.after_member_change(boot, change);
         }
+
         self.after_cordon_change(boot, kept);
         self.notify_takeover(takeover::Event::ViewRead(boot));
     }
@@ -117,10 +126,12 @@ impl Node {
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {
             self.emit_event(Event::Member(view));
         }
+
         if change == ViewChange::None {
             // A joining member may have started to drain, so that it no longer delays settling.
             return self.try_settle();
         }
+
         self.children.replace_member(boot, &self.members);
         self.publisher.view_changed();
         let role = self.members.role(boot);
@@ -146,11 +157,13 @@ impl Node {
         if boot == self.boot || stale {
             return;
         }
+
         rollout::before_departure(self, boot);
         self.note_departure(&id.name, reason);
         if reason != DownReason::Left && self.members.role(boot) == Role::Voter {
             self.before_voter_fails(boot);
         }
+
         let role = self.role_at_failure(boot);
         let Some(member) = self.members.remove(boot) else { return };
         if member.role == Role::Client {
@@ -161,18 +174,21 @@ impl Node {
             self.delay_filling();
         }
         self.disruptions.barrier.forget(boot);
+
         if reason == DownReason::Failed
             && member.has_known_features()
             && !member.supports(Feature::StateHistory)
         {
             self.session.older_member_until = self.now.mono + self.config.retention;
         }
+
         if reason == DownReason::Left || member.role == Role::Client {
             self.failures.history.clear(&member.info.id.name);
         } else if member.info.status != MemberStatus::Joining {
             self.failures.history.add(&member.info.id, self.now.mono);
             self.narrow_suspects(&member.info.id);
         }
+
         self.for_each_reported_by(boot, |node, child| {
             node.on_reporter_down(child, &member.info.id, reason);
         });
@@ -183,6 +199,7 @@ impl Node {
         for child in &member.rejected {
             self.set_rejection(child, boot, None);
         }
+
         self.publisher.view_changed();
         self.notify_takeover(takeover::Event::MemberGone { id: &member.info.id, role, reason });
         self.note_lost_kinds(&member);

@@ -28,6 +28,7 @@ impl Node {
         if member.boot == self.boot || !self.members.is_live(member.boot) {
             return;
         }
+
         self.for_each_update(updates, |node, update| {
             // The call router reads this address. The node does not need it.
             if update.key.as_str() != CALLS_ADDRESS
@@ -100,6 +101,7 @@ impl Node {
             // The holder has freed the claim. If an earlier session was denied it, no event says so.
             child.forget_claim_denial();
         }
+
         self.children.set_report(id, by, report, self.now.mono);
     }
 
@@ -132,6 +134,7 @@ impl Node {
         if !waits || child.local().is_some() {
             return;
         }
+
         if let Some(former) = FailureHistory::reported(report, &self.config.restart, self.now.mono)
             && let Some(child) = self.children.get_mut(id)
         {
@@ -145,6 +148,7 @@ impl Node {
         if self.members.is_live(member.boot) {
             return;
         }
+
         for OwnedUpdate { key, value } in updates {
             if let Ok(OwnedKey::Report(id)) = OwnedKey::parse(key)
                 && let Some(Ok(report)) = value.as_ref().map(|bytes| Report::unpack(bytes))
@@ -155,10 +159,12 @@ impl Node {
                 child.crashes_mut().add(report.version, member);
             }
         }
-        let is_view = |it: &&OwnedUpdate| it.key == OwnedKey::View.to_key();
-        let view =
-            updates.iter().find(is_view).and_then(|it| ViewRecord::unpack(it.value.as_ref()?).ok());
-        if view.is_none_or(|it| !it.quorum.non_voters.contains(&member.boot)) {
+
+        let view_update = updates.iter().find(|update| update.key == OwnedKey::View.to_key());
+        let view = view_update.and_then(|update| ViewRecord::unpack(update.value.as_ref()?).ok());
+        // Without a readable view, assume that the member was a voter.
+        let may_be_voter = view.is_none_or(|view| !view.quorum.non_voters.contains(&member.boot));
+        if may_be_voter {
             self.notify_takeover(takeover::Event::LossLearned { id: member, role: Role::Voter });
         }
     }
@@ -172,21 +178,20 @@ impl Node {
         let crashed = reason != DownReason::Left;
         let delay = self.config.failover_delay;
         let recovers_until = self.session.recovers_until;
+
         if let Some(child) = self.children.edit(id) {
             let report = child.report_by(boot).map(Cow::into_owned);
-            match &report {
-                Some(RemoteReport { report, since, saw_ready, .. }) if crashed => {
-                    let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
-                    let starting =
-                        report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
-                    if starting && !is_mutated("death strikes nobody") {
-                        is_behind = !child.detail().crashes.is_recorded();
-                        child.crashes_mut().add(report.version, member);
-                        is_blamed = true;
-                    }
+            if crashed && let Some(RemoteReport { report, since, saw_ready, .. }) = &report {
+                let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
+                let starting =
+                    report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
+                if starting && !is_mutated("death strikes nobody") {
+                    is_behind = !child.detail().crashes.is_recorded();
+                    child.crashes_mut().add(report.version, member);
+                    is_blamed = true;
                 }
-                _ => {}
             }
+
             child.on_reporter_down(boot, crashed);
             if crashed && !delay.is_zero() {
                 child.hold_start(StartHold::FailoverDelay { until: now + delay });
@@ -195,14 +200,17 @@ impl Node {
                 child.hold_start(StartHold::DataRecovery { until: recovers_until });
             }
         }
+
         if !crashed {
             self.on_report_withdrawn(id, boot);
         }
         self.children.set_report(id, boot, None, now);
+
         // Store the crash, because the member's next process may start the child without knowing of
         // it. The first active member writes. Others write too if an earlier crash is still
         // unrecorded, since its writer may have crashed as well.
-        let is_first = self.members.active().next().is_some_and(|it| it.info.id.boot == self.boot);
+        let first_active = self.members.active().next();
+        let is_first = first_active.is_some_and(|first| first.info.id.boot == self.boot);
         if is_blamed && (is_first || is_behind) {
             self.with_child(id, state::store_crashes);
         }
@@ -219,12 +227,14 @@ impl Node {
         let Some(member) = self.members.get(boot) else { return };
         let wants: Vec<_> = member.wants.iter().cloned().collect();
         let has_view = member.view.is_some();
+
         for id in reports {
             if gone.owned(boot, &OwnedKey::Report(id.clone()).to_key()) {
                 self.on_report(&id, boot, None);
             }
         }
         self.sweep_rejections(boot, gone);
+
         for id in wants {
             if gone.owned(boot, &OwnedKey::Want(id.clone()).to_key()) {
                 if let Some(member) = self.members.get_mut(boot) {
@@ -233,6 +243,7 @@ impl Node {
                 self.children.revisit(&id);
             }
         }
+
         if gone.owned(boot, &OwnedKey::Failures.to_key()) {
             self.on_member_failures(boot, FailuresRecord::default());
         }
@@ -266,9 +277,9 @@ impl Node {
         visit: impl Fn(&mut Self, &OwnedUpdate),
     ) {
         for updates in updates.chunks(PREFETCH_BATCH) {
-            let indexes =
-                self.children.prefetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
-            for (update, row) in updates.iter().zip(indexes) {
+            let ids = updates.iter().map(|update| OwnedKey::child_in(&update.key));
+            let rows = self.children.prefetch(ids);
+            for (update, row) in updates.iter().zip(rows) {
                 self.children.hint_row(row);
                 visit(self, update);
             }

@@ -25,6 +25,7 @@ impl Node {
     /// Merges a record if it is newer than the known one. Records may arrive in any order.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
         self.generators.observe_stamp(record.stamp);
+
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
@@ -36,6 +37,7 @@ impl Node {
             Ok(SharedKey::Foreign) => Ok(()),
             Err(garbage) => Err(garbage),
         };
+
         if let Err(garbage) = merged {
             self.collector.note_unreadable(key);
             self.emit_event(Event::garbage(key, &garbage));
@@ -47,6 +49,7 @@ impl Node {
         if known.is_some_and(|known| known.stamp() >= record.stamp) {
             return Ok(());
         }
+
         if let Some(known) = known
             && known.version == record.stamp.version
             && known.written_spec().is_some()
@@ -59,6 +62,7 @@ impl Node {
             self.set_desired(id, desired);
             return Ok(());
         }
+
         let value = match &record.value {
             Some(bytes) => Some(match self.being_written(id, record.stamp.version) {
                 Some(value) => value,
@@ -69,6 +73,7 @@ impl Node {
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
             return Err(RecordError::Json("the spec's id does not match its key".to_owned()));
         }
+
         self.track_prior_grace(id, value.as_ref());
         let desired = Desired::new(record, value, self.now.mono);
         let child = self.children.get(id);
@@ -78,19 +83,24 @@ impl Node {
             self.send_queue.put_in_background(spec_key(id), winner.clone());
             return self.merge_spec(id, winner);
         }
-        let is_announcement = child.is_some_and(|it| self.announces_known_state(it, &desired));
-        let twin = known
-            .filter(|it| {
-                is_announcement
-                    || it.has_same_value(&desired)
-                    || it.differs_only_in_labels(&desired)
-            })
-            .map(|it| (it.stamp(), it.completion().cloned()));
+
+        let is_announcement =
+            child.is_some_and(|child| self.announces_known_state(child, &desired));
+        // An equivalent record must not restart the child, so a local instance adopts its version (R3, R30).
+        let is_equivalent = |known: &&Desired| {
+            is_announcement
+                || known.has_same_value(&desired)
+                || known.differs_only_in_labels(&desired)
+        };
+        let equivalent =
+            known.filter(is_equivalent).map(|known| (known.stamp(), known.completion().cloned()));
+
         self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
-        if let Some((twin, completion)) = twin {
-            self.with_child(id, |view| run::adopt_desired_version(view, twin, completion));
+
+        if let Some((former, completion)) = equivalent {
+            self.with_child(id, |view| run::adopt_desired_version(view, former, completion));
         } else {
             let rejection = self.rejections.get(id).copied();
             self.with_child(id, |view| run::reconsider_rejection(view, rejection));
@@ -103,7 +113,7 @@ impl Node {
         id: &'a ChildId,
         child: Option<&Child>,
     ) -> register::Context<'a> {
-        let has_history = child.is_some_and(|it| it.stored().stamp().is_some());
+        let has_history = child.is_some_and(|child| child.stored().stamp().is_some());
         register::Context {
             id,
             is_ordered: self.session.has_compare_and_set(),
@@ -118,11 +128,11 @@ impl Node {
         let child = self.children.get(id);
         let current = child.and_then(Child::desired);
         let context = self.merge_context(id, child);
-        let Some(current) =
-            current.filter(|it| !context.is_ordered && it.version > own.stamp.version)
-        else {
+        let Some(current) = current else { return };
+        if context.is_ordered || current.version <= own.stamp.version {
             return;
-        };
+        }
+
         let value = own.value.as_ref().and_then(|bytes| SpecRecord::read(bytes).ok());
         let own = Desired::new(own.clone(), value, self.now.mono);
 
@@ -138,20 +148,24 @@ impl Node {
         if let Some(spec) = desired.spec() {
             self.note_quorum(spec);
         }
+
         let child = self.children.get(id);
         // The record's writer deletes the state too, because the owner may have crashed.
         let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
         let life = child.map(Child::life).unwrap_or_default();
-        let was_idle =
-            child.is_some_and(|it| it.suspension() == Some(Suspension::Idle) && !it.is_reported());
+        let was_idle = child.is_some_and(|child| {
+            child.suspension() == Some(Suspension::Idle) && !child.is_reported()
+        });
         let reported = child.filter(|child| ended && child.is_reported());
         let terminated =
             reported.and_then(|child| child.live_spec().map(|(spec, _)| Arc::clone(spec)));
-        let held_by = desired.activation().and_then(|it| it.held_by);
-        if held_by != child.and_then(|it| it.activation().held_by) {
+
+        let held_by = desired.activation().and_then(|activation| activation.held_by);
+        if held_by != child.and_then(|child| child.activation().held_by) {
             self.on_hold_changed(id, held_by);
         }
+
         self.children.set_desired(id, Some(desired), &self.members);
         self.recheck_balance(id);
         if let Some(child) = self.children.get_mut(id) {
@@ -165,8 +179,9 @@ impl Node {
     /// Emits `Overwritten` if this member's write lost to a concurrent one (R3).
     fn emit_overwritten(&mut self, id: &ChildId, winner: &Desired) {
         let loser = self.children.get(id).and_then(Child::desired);
-        let Some(loser) = loser.map(|it| it.version) else { return };
+        let Some(loser) = loser.map(|desired| desired.version) else { return };
         let Some(value) = winner.value() else { return };
+
         // The hash is ignored, because going idle or waking up is not a change by a client.
         let unseen = value.over.is_none_or(|over| over.pinned() < loser);
         if loser.is_by(self.boot) && !winner.version.is_by(self.boot) && unseen {
@@ -181,6 +196,7 @@ impl Node {
             record.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
         let Some(child) = self.children.entry(id) else { return Ok(()) };
         child.crashes_mut().merge(record.stamp, value);
+
         // The record may count a crash of a member that has turned out to be alive.
         let members = &self.members;
         let stale = child.crashes_mut().retract_starts(|boot| members.is_live(boot));
@@ -199,8 +215,10 @@ impl Node {
         if known.is_some_and(|(stamp, _)| *stamp >= record.stamp) {
             return Ok(());
         }
+
         self.session.member_records.insert(name.clone(), (record.stamp, value.clone()));
         self.failures.invalidate();
+
         if self.session.me.as_ref().is_some_and(|me| me.name == *name) {
             self.session.is_cordon_requested = value.cordoned;
             if !value.cordoned && value.drain.as_ref().is_none_or(|order| order.boot != self.boot) {
@@ -266,10 +284,12 @@ impl Node {
             }
         }
         self.send_queue.cancel_background_writes(&collected);
-        let forks = self.forks.records().map(|(key, ..)| key).filter(|it| gone.shared(it));
+
+        let forks = self.forks.records().map(|(key, ..)| key).filter(|key| gone.shared(key));
         for key in forks.collect::<Vec<_>>() {
             self.drop_shared(&key);
         }
+
         if gone.rolled_back() {
             self.restore_members();
             for (set, (_, record)) in &self.sets {
