@@ -34,6 +34,9 @@
 //!           enough views lack H                       O starts the child
 //! ```
 //!
+//! Rule 2 relies on the backend: [`Presence::contacts`](crate::membership::Presence::contacts) must not count a response
+//! from a member that considers this one down. Otherwise H could renew its quorum through a voter that has dropped it.
+//!
 //! On a store, a renewal of H's lease replaces the probes. The store removes H from the views only after H's last
 //! renewal, so the same wait suffices.
 //!
@@ -41,6 +44,17 @@
 //! `AGREEMENT_MEMBERS` active voters, rule 5 also assumes that the views converge within the settling period.
 //!
 //! [`waivers`] lists the cases that need no wait. [`prior_grace`] handles a `grace` that changes during a partition.
+//!
+//! # Releases
+//!
+//! A holder that has stopped a child may *release* it to a recipient, which need not be the owner (R7). The recipient does
+//! not call [`Takeover::start_obstacle`]. It still needs a quorum, and `decision/start_blocker.rs` adds these guards:
+//!
+//! * The other voters wait for a live recipient until the handover timeout expires, unless the recipient drains.
+//! * The recipient uses a release only once, and not during a mass loss (R22).
+//! * The recipient must have read the release since it last gained a quorum, and less than half of the timeout ago. The
+//!   voters must agree, and no lost voter may still have a quorum ([`Takeover::is_release_valid`]).
+//! * If a release is withdrawn, the owner waits for a limited time for the recipient's report.
 //!
 //! # Interface
 //!
