@@ -241,9 +241,9 @@ impl Args {
     /// # Errors
     /// Returns [`SpecError::ArgsNotJson`] if serialization fails.
     pub fn new<A: Serialize + ?Sized>(args: &A) -> Result<Self, SpecError> {
-        serde_json::to_value(args)
-            .map(|value| Self::from_value(&value))
-            .map_err(|e| SpecError::ArgsNotJson { reason: e.to_string() })
+        let value = serde_json::to_value(args)
+            .map_err(|error| SpecError::ArgsNotJson { reason: error.to_string() })?;
+        Ok(Self::from_value(&value))
     }
 
     /// Creates arguments from a JSON value.
@@ -336,16 +336,19 @@ impl AppStatus {
         let value = serde_json::to_value(finding)
             .map_err(|error| AppStatusError::NotJson { reason: error.to_string() })?;
         let finding = Self::of(&value)?;
+
         let max = limits::FINDING_DEPTH;
         if let Some(depth) = excessive_depth(&finding.0, max) {
             return Err(AppStatusError::TooDeep { depth, max });
         }
+
         // Other members would fail to decode the whole report and assume that the child is not
         // running.
         if may_be_misread(&finding.0) && finding.decode::<Value>().ok() != Some(value) {
             let reason = "it has a key that serde_json reserves".to_owned();
             return Err(AppStatusError::NotJson { reason });
         }
+
         Ok(finding)
     }
 
@@ -592,8 +595,10 @@ impl ChildSpec {
         if let Some(depth) = self.args.excessive_depth() {
             return Err(SpecError::ArgsTooDeep { depth, max: limits::ARGS_DEPTH });
         }
+
         check_labels("labels", &self.labels)?;
         self.placement.validate()?;
+
         if self.shutdown == Shutdown::Grace(Duration::ZERO) {
             return Err(SpecError::ZeroGrace);
         }
@@ -602,7 +607,11 @@ impl ChildSpec {
         {
             return Err(SpecError::GraceTooLong { grace, max: limits::GRACE });
         }
-        self.exclusivity.map_or(Ok(()), |exclusivity| self.fits(exclusivity))
+
+        match self.exclusivity {
+            Some(exclusivity) => self.fits(exclusivity),
+            None => Ok(()),
+        }
     }
 
     /// Checks that the spec is compatible with `exclusivity`, which is the child's mode or the
@@ -614,9 +623,11 @@ impl ChildSpec {
         if exclusivity == Exclusivity::Available {
             return Ok(());
         }
+
         if self.handover == Handover::StartFirst {
             return Err(SpecError::StartFirstNotAllowed { exclusivity });
         }
+
         // In quorum mode, a successor waits out the grace period (R17). In strict mode, the lease
         // is the bound.
         if self.shutdown == Shutdown::Unbounded && exclusivity != Exclusivity::Strict {
@@ -634,6 +645,7 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
     if labels.len() > limits::LABELS {
         return Err(SpecError::TooManyLabels { what, count: labels.len(), max: limits::LABELS });
     }
+
     for (label, value) in labels {
         check_text("label", label, limits::LABEL_BYTES)?;
         if !value.is_empty() {
@@ -650,9 +662,11 @@ pub(crate) fn may_be_misread(json: &str) -> bool {
 
 /// Returns the nesting depth of `json` if it exceeds `max`.
 fn excessive_depth(json: &str, max: usize) -> Option<usize> {
+    // Each level takes two brackets, so a short text cannot exceed the limit.
     if json.len() <= 2 * max {
         return None;
     }
+
     let mut depth = 0_usize;
     let mut deepest = 0;
     let mut is_quoted = false;
@@ -660,6 +674,7 @@ fn excessive_depth(json: &str, max: usize) -> Option<usize> {
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_quoted = !is_quoted,
+            // An escaped quote does not end the string.
             b'\\' => drop(bytes.next()),
             b'[' | b'{' if !is_quoted => {
                 depth += 1;
@@ -669,6 +684,7 @@ fn excessive_depth(json: &str, max: usize) -> Option<usize> {
             _ => {}
         }
     }
+
     (deepest > max).then_some(deepest)
 }
 
@@ -684,7 +700,8 @@ impl Serialize for Sorted<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             Value::Object(map) => {
-                let mut fields: Vec<_> = map.iter().map(|(key, it)| (key, Self(it))).collect();
+                let mut fields: Vec<_> =
+                    map.iter().map(|(key, value)| (key, Self(value))).collect();
                 fields.sort_unstable_by_key(|(key, _)| *key);
                 serializer.collect_map(fields)
             }

@@ -343,7 +343,7 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     /// Returns [`MembershipError`] if the read fails.
     async fn stamps(&self, keys: &[Key]) -> Result<Vec<Option<Stamp>>, MembershipError> {
         let records = self.get(keys).await?;
-        Ok(records.into_iter().map(|it| it.map(|record| record.stamp)).collect())
+        Ok(records.into_iter().map(|stored| stored.map(|record| record.stamp)).collect())
     }
 
     /// Like [`put`](Self::put), but succeeds only if at least `_size` members have the records, including this one.
@@ -499,18 +499,23 @@ impl Expect {
     /// Checks a write of `record` against the stored record. Returns `None` if the write should
     /// proceed, or its outcome if it is stale or already applied.
     pub fn judge(self, record: &Record, stored: Option<&Record>) -> Option<PutOutcome> {
-        let stamp = stored.map(|stored| stored.stamp);
-        if stamp == Some(record.stamp) {
+        // A retried write finds its own stamp. It must succeed although its precondition may no longer hold.
+        let stored_stamp = stored.map(|stored| stored.stamp);
+        if stored_stamp == Some(record.stamp) {
             return Some(PutOutcome::Applied);
         }
+
         let is_expected = match self {
             Self::Newer => true,
-            Self::Absent => stamp.is_none(),
-            Self::Exactly(expected) => stamp == Some(expected),
+            Self::Absent => stored_stamp.is_none(),
+            Self::Exactly(expected) => stored_stamp == Some(expected),
         };
         let is_newer = stored.is_none_or(|stored| record.supersedes(stored));
-        let stale = || PutOutcome::Stale { current: stored.cloned() };
-        (!(is_expected && is_newer)).then(stale)
+        if is_expected && is_newer {
+            return None;
+        }
+
+        Some(PutOutcome::Stale { current: stored.cloned() })
     }
 }
 

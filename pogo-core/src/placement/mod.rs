@@ -16,7 +16,7 @@
 //! let b = MemberName::new("node-b")?;
 //! let candidates = [Candidate::new(&a, 1), Candidate::new(&b, 1)];
 //! let owner = owner(ChildKey::new("worker:0"), &candidates);
-//! assert_eq!(owner.map(|it| it.name()), Some(&a));
+//! assert_eq!(owner.map(|candidate| candidate.name()), Some(&a));
 //! # Ok::<(), pogo_core::id::IdError>(())
 //! ```
 
@@ -118,18 +118,23 @@ impl<'c, 'a> Scored<'c, 'a> {
 
     /// Returns `Less` if `self` ranks first.
     fn order(&self, other: &Self) -> Ordering {
-        let mine = self.candidate.weight;
-        let others = other.candidate.weight;
-        let by_score = if mine == others {
+        let own_weight = self.candidate.weight;
+        let other_weight = other.candidate.weight;
+
+        let by_score = if own_weight == other_weight {
             // Cost strictly decreases with score, so equal weights need no logarithm.
             other.score.cmp(&self.score)
-        } else if mine == 0 || others == 0 {
-            others.cmp(&mine)
+        } else if own_weight == 0 || other_weight == 0 {
+            // A candidate with weight 0 ranks last, whatever its score.
+            other_weight.cmp(&own_weight)
         } else {
             // Compare cost / weight by cross-multiplying, because division would round.
-            let my_cost = u128::from(cost(self.score)) * u128::from(others);
-            my_cost.cmp(&(u128::from(cost(other.score)) * u128::from(mine)))
+            let own_cost = u128::from(cost(self.score)) * u128::from(other_weight);
+            let other_cost = u128::from(cost(other.score)) * u128::from(own_weight);
+            own_cost.cmp(&other_cost)
         };
+
+        // Names are distinct, so every member breaks a tie in the same way.
         by_score.then_with(|| self.candidate.name.cmp(other.candidate.name))
     }
 }
