@@ -86,26 +86,32 @@ impl Driver {
     pub(super) async fn run(mut self) -> fifo_watch::Sender<bool> {
         let mut stopped = self.joined();
         while !stopped {
-            stopped = self.fire_timers(self.clock.now().mono)
-                || match self.wait().await {
-                    Trigger::Session(session_input) => {
-                        self.process_burst(session_input, Self::session_input, Self::on_session)
-                    }
-                    Trigger::Notice(notice) => {
-                        self.process_burst(notice, Self::notice, Self::on_notice)
-                    }
-                    Trigger::Command(command) => self.on_command(command),
-                    Trigger::Leave(id) => {
-                        self.sessions.request(id, MembershipRequest::Leave);
-                        false
-                    }
-                    Trigger::Timer => false,
-                };
+            if self.fire_timers(self.clock.now().mono) {
+                break;
+            }
+
+            stopped = match self.wait().await {
+                Trigger::Session(session_input) => {
+                    self.process_burst(session_input, Self::session_input, Self::on_session)
+                }
+                Trigger::Notice(notice) => {
+                    self.process_burst(notice, Self::notice, Self::on_notice)
+                }
+                Trigger::Command(command) => self.on_command(command),
+                Trigger::Leave(id) => {
+                    self.sessions.request(id, MembershipRequest::Leave);
+                    false
+                }
+                // The next iteration fires the timers.
+                Trigger::Timer => false,
+            };
         }
+
         self.dispatcher.observers.flush(self.node.inspect());
         for id in self.node.inspect().interrupted() {
             tracing::warn!(target: LOG, child = %Escaped(id), "a busy child was interrupted in order to leave");
         }
+
         self.dispatcher.ready.send(false);
         self.dispatcher.ready
     }
@@ -115,6 +121,7 @@ impl Driver {
         let now = self.clock.now().mono;
         self.problems.flush(now);
         self.waits.log_if_due(now, self.node.inspect());
+
         let timers = [
             self.node.poll_timeout(),
             self.runs.next_timer(),
@@ -182,9 +189,11 @@ impl Driver {
     fn joined(&mut self) -> bool {
         let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
         self.lacks_listener = streams.is_none();
+
         let runs = &self.runs;
         self.listener =
             streams.map(|streams| Listener::open(runs.local_runs(), streams, runs.runtime()));
+
         let capabilities = self.capabilities.clone();
         self.handle(Input::Joined { me: self.me.clone(), capabilities })
     }
@@ -195,18 +204,24 @@ impl Driver {
         &mut self,
         first: T,
         try_next: fn(&mut Self) -> Option<T>,
-        take: fn(&mut Self, T) -> bool,
+        process: fn(&mut Self, T) -> bool,
     ) -> bool {
         let until = self.clock.now().mono + BURST;
         self.node.hold_reports(true);
-        let mut stopped = take(self, first);
+
+        let mut stopped = process(self, first);
         while !stopped {
             let now = self.clock.now().mono;
             stopped = self.fire_timers(now);
-            let next = if stopped || now >= until { None } else { try_next(self) };
-            let Some(next) = next else { break };
-            stopped = take(self, next);
+            if stopped || now >= until {
+                break;
+            }
+
+            let Some(next) = try_next(self) else { break };
+            stopped = process(self, next);
         }
+
+        // The node publishes the batch with its next input, which the timeout provides.
         self.node.hold_reports(false);
         stopped || self.handle(Input::Timeout)
     }
@@ -225,18 +240,22 @@ impl Driver {
             self.problems.record(now, *problem);
             return false;
         }
-        self.runs.notice(now, notice).is_some_and(|input| self.handle(input))
+
+        let Some(input) = self.runs.notice(now, notice) else { return false };
+        self.handle(input)
     }
 
     fn on_command(&mut self, command: Command) -> bool {
-        if matches!(
+        let is_for_call = matches!(
             command,
             Command::Connect(..)
                 | Command::WakeEntity(..)
                 | Command::Client(Request::Activate { .. }, _)
-        ) {
+        );
+        if is_for_call {
             self.warn_if_calls_fail();
         }
+
         let now = self.clock.now().mono;
         match self.dispatcher.dispatch(command, now, &self.node, || self.sessions.contact()) {
             Some(Action::Input(input)) => return self.handle(input),
@@ -247,11 +266,12 @@ impl Driver {
             }
             // Send errors below are ignored: the caller is no longer waiting.
             Some(Action::Connect(peer, reply)) => {
-                drop(reply.send(self.sessions.presence().map(|it| it.open_stream(&peer))));
+                let opening = self.sessions.presence().map(|presence| presence.open_stream(&peer));
+                drop(reply.send(opening));
             }
             Some(Action::Metrics(mut metrics, reply)) => {
                 metrics.backend_requests = self.sessions.times().clone();
-                metrics.storage = self.sessions.presence().and_then(|it| it.storage());
+                metrics.storage = self.sessions.presence().and_then(|presence| presence.storage());
                 metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
                 metrics.dead_letters = self.problems.total(Topic::DeadLetter);
                 metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
@@ -275,10 +295,13 @@ impl Driver {
 
     /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
     fn start_child(&mut self, start: StartChild) {
-        let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
-        let clock = || Arc::clone(&self.clock);
-        let fence = ttl.map(|ttl| Fence::new(self.sessions.presence(), clock(), ttl));
-        let fence = fence.or_else(|| self.quorums.fence(&start.spec));
+        let fence = match self.capabilities.lease_ttl {
+            Some(ttl) if start.token.is_some() => {
+                Some(Fence::new(self.sessions.presence(), Arc::clone(&self.clock), ttl))
+            }
+            _ => self.quorums.fence(&start.spec),
+        };
+
         self.runs.start(self.me.name.clone(), start, fence);
     }
 
@@ -286,6 +309,7 @@ impl Driver {
     /// the outcome of calls in flight unknown.
     fn leave(&mut self, id: RequestId) {
         self.warn_if_children_are_lost();
+
         let Some(listener) = self.listener.take() else {
             return self.sessions.request(id, MembershipRequest::Leave);
         };
@@ -315,10 +339,12 @@ impl Driver {
         let now = self.clock.now();
         self.node.handle(now, input);
         self.quorums.renew(self.node.inspect(), |at| at, || self.runs.close_past_fences());
+
         let mut stopped = false;
         while let Some(output) = self.node.poll_output() {
             stopped |= self.execute(now, output);
         }
+
         self.runs.launch();
         self.dispatcher.publish_readiness(self.node.inspect());
         stopped || self.leave_if_miscounted()
@@ -327,9 +353,12 @@ impl Driver {
     /// Shuts a non-voter down as soon as it sees a member that would count it towards a quorum (R17).
     fn leave_if_miscounted(&mut self) -> bool {
         let Some(member) = self.node.inspect().miscounting_member() else { return false };
+
+        // The value can be set only once, so the shutdown below does not recurse.
         if self.dispatcher.facts.miscounting_member.set(member.clone()).is_err() {
             return false;
         }
+
         tracing::error!(target: LOG, "leaving the cluster: {}", StartError::OlderMember { member });
         self.handle(Input::Shutdown)
     }
@@ -340,8 +369,8 @@ impl Driver {
             Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
             Output::Membership(id, request) => self.sessions.request(id, request),
             Output::ReadContact => {
-                let contact = self.sessions.contact();
-                return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
+                let Some(contact) = self.sessions.contact() else { return false };
+                return self.handle(Input::Contact(contact));
             }
             Output::ProbeAll(on) => self.sessions.probe_all(on),
             Output::SignalsChanged => self.dispatcher.signals.refresh(self.node.inspect()),
@@ -354,12 +383,14 @@ impl Driver {
             Output::Event(event) => {
                 self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
                 self.waits.note(now.mono, &event);
+
                 if self.lacks_listener
                     && matches!(event, crate::node::Event::Member(_))
                     && !self.dispatcher.router.metrics().is_empty()
                 {
                     self.warn_if_calls_fail();
                 }
+
                 self.dispatcher.observe(now.mono, event, self.node.inspect());
             }
             Output::Stopped => return true,
@@ -382,6 +413,7 @@ async fn reply_with_members(
             member.address = addresses.get(&member.id.boot).cloned();
         }
     }
+
     // The caller may have stopped waiting.
     drop(reply.send(members));
 }

@@ -135,7 +135,7 @@ impl RunTable {
     }
 
     pub(super) fn run(&self, id: RunId) -> Option<&Arc<Run>> {
-        self.live.get(&id).map(|it| &it.run)
+        self.live.get(&id).map(|live| &live.run)
     }
 
     pub(in crate::runtime) const fn kinds(&self) -> &Kinds {
@@ -163,7 +163,7 @@ impl RunTable {
 
     /// Returns the runs whose code a thread is executing right now.
     pub(super) fn being_polled(&self) -> impl Iterator<Item = &Arc<Run>> {
-        self.live.values().map(|it| &it.run).filter(|it| it.polls.any())
+        self.live.values().map(|live| &live.run).filter(|run| run.polls.any())
     }
 
     /// Adds a run. It is spawned no later than the next [`launch`](Self::launch).
@@ -176,6 +176,7 @@ impl RunTable {
         if let Some(Output::StartChild(start)) = self.offer_to_host(Output::StartChild(start)) {
             self.add(member, start, fence);
         }
+
         if self.prepared.len() >= SPAWN_BATCH {
             self.launch();
         }
@@ -202,8 +203,10 @@ impl RunTable {
         if self.without_state == Some(id) {
             run.control().has_lost_state = true;
         }
+
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
+
         let live = Live { run, timer: None, stops_until: Timestamp::MAX };
         &self.live.entry(id).or_insert(live).run
     }
@@ -217,6 +220,7 @@ impl RunTable {
     }
 
     fn notify_host(&mut self, now: Timestamp, notice: HostNotice) -> Option<Input> {
+        // The host is taken out of the table, because it needs mutable access to the rest.
         let mut hosting = self.hosting.take()?;
         let input = hosting.handle(now, notice, self);
         self.hosting = Some(hosting);
@@ -225,8 +229,9 @@ impl RunTable {
 
     /// Keeps a quorum that this member regains from reviving the runs that other members may have replaced.
     pub(in crate::runtime) fn close_past_fences(&self) {
-        let fences = self.live.values().filter_map(|it| it.run.fence.as_ref());
-        fences.filter(|it| !it.is_of_lease()).for_each(Fence::close_if_past);
+        let fences = self.live.values().filter_map(|live| live.run.fence.as_ref());
+        let quorum_fences = fences.filter(|fence| !fence.is_of_lease());
+        quorum_fences.for_each(Fence::close_if_past);
     }
 
     /// Executes a check, or an output for a run that has started. Returns any other output.
@@ -289,6 +294,7 @@ impl RunTable {
         shutdown: Shutdown,
     ) {
         let Some(live) = self.live.get_mut(&id) else { return };
+
         // Another instance may be running, so this one must not begin new work.
         let is_replaced = matches!(reason, StopReason::OwnershipLost | StopReason::Superseded);
         let grace = match shutdown {
@@ -296,6 +302,7 @@ impl RunTable {
             Shutdown::Unbounded if !is_replaced => Duration::MAX,
             Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
         };
+
         let mut returned = None;
         // Both change under one lock, so a child that sees the stop in one place also sees it in the other.
         live.run.update(|control| {
@@ -307,6 +314,7 @@ impl RunTable {
         if let Some(calls) = returned {
             calls.send_back();
         }
+
         match shutdown {
             Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
             Shutdown::Immediate => return self.abort(now, id),
@@ -339,11 +347,11 @@ impl RunTable {
         number: u64,
         refusal: Option<String>,
     ) {
-        self.finish_checkpoint(
-            id,
-            number,
-            refusal.map_or(Ok(()), |reason| Err(CheckpointError::Refused { reason })),
-        );
+        let result = match refusal {
+            Some(reason) => Err(CheckpointError::Refused { reason }),
+            None => Ok(()),
+        };
+        self.finish_checkpoint(id, number, result);
     }
 
     /// Fails a checkpoint request that may nevertheless have been stored.
@@ -408,6 +416,7 @@ impl RunTable {
             let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
             let result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))
                 .unwrap_or_else(|panic| Err(format!("panicked: {}", panic_text(&*panic))));
+
             // Sending fails only if the driver is gone.
             drop(notices.send(Notice::Checked(spec, result.map_err(shorten))));
         });
@@ -494,7 +503,8 @@ impl RunTable {
 
     /// Returns the earliest timer deadline.
     pub(in crate::runtime) fn next_timer(&self) -> Option<Timestamp> {
-        self.timers.first().map(|(at, _)| *at).into_iter().chain(self.host_timer()).min()
+        let run_timer = self.timers.first().map(|(at, _)| *at);
+        [run_timer, self.host_timer()].into_iter().flatten().min()
     }
 
     fn host_timer(&self) -> Option<Timestamp> {
@@ -511,6 +521,7 @@ impl RunTable {
         while let Some(&(_, run)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.pop_first();
             let Some(live) = self.live.get_mut(&run) else { continue };
+
             match live.timer.take() {
                 Some((_, StopTimer::Abort)) => self.bound(now, run),
                 // The run has exited, but its notice has not been processed yet.
@@ -537,6 +548,7 @@ impl RunTable {
         if live.run.control().abort {
             return;
         }
+
         live.run.update(|control| control.abort = true);
         let stuck_timeout = live.stuck_timeout(now);
         self.set_timer(id, now + stuck_timeout, StopTimer::Stuck);
@@ -548,7 +560,9 @@ impl RunTable {
         if !self.abort_past_deadline {
             return;
         }
-        if let Some(deadline) = self.live.get(&id).and_then(|live| enforce(&live.run)) {
+
+        let Some(live) = self.live.get(&id) else { return };
+        if let Some(deadline) = enforce(&live.run) {
             self.set_timer(id, deadline, StopTimer::Deadline);
         }
     }
@@ -557,16 +571,18 @@ impl RunTable {
     /// abort.
     fn set_timer(&mut self, id: RunId, at: Timestamp, timer: StopTimer) {
         let Some(live) = self.live.get_mut(&id) else { return };
-        let keep = match live.timer {
+
+        let keeps_current = match live.timer {
             Some((_, StopTimer::Stuck | StopTimer::Deadline)) => true,
-            Some((set, StopTimer::Abort)) => timer == StopTimer::Abort && set <= at,
+            Some((current_at, StopTimer::Abort)) => timer == StopTimer::Abort && current_at <= at,
             None => false,
         };
-        if keep {
+        if keeps_current {
             return;
         }
-        if let Some((set, _)) = live.timer.replace((at, timer)) {
-            self.timers.remove(&(set, id));
+
+        if let Some((previous_at, _)) = live.timer.replace((at, timer)) {
+            self.timers.remove(&(previous_at, id));
         }
         self.timers.insert((at, id));
     }
@@ -576,15 +592,16 @@ impl Live {
     /// Returns when to abort a stopping run: at the end of its grace period, or just before its
     /// current lease deadline if that is earlier.
     fn bound(&self) -> Timestamp {
-        let fence = self.run.lease_fence();
-        let deadline = fence.map_or(Timestamp::MAX, |it| it.deadline().earlier_by(KILL));
-        self.stops_until.min(deadline)
+        let Some(fence) = self.run.lease_fence() else { return self.stops_until };
+        let before_expiry = fence.deadline().earlier_by(KILL);
+        self.stops_until.min(before_expiry)
     }
 
     /// Returns how long an aborted or ended run may take to exit before it counts as stuck.
     fn stuck_timeout(&self, now: Timestamp) -> Duration {
-        let fence = self.run.lease_fence();
-        fence.map_or(STUCK_AFTER, |fence| fence.deadline().since(now).clamp(KILL, STUCK_AFTER))
+        let Some(fence) = self.run.lease_fence() else { return STUCK_AFTER };
+        let lease_left = fence.deadline().since(now);
+        lease_left.clamp(KILL, STUCK_AFTER)
     }
 }
 
@@ -597,8 +614,9 @@ impl Drop for RunTable {
             // alive.
             self.registry.end(&live.run);
         }
-        let strict = |live: &Live| live.run.lease_fence().is_some().then(|| Arc::clone(&live.run));
-        let strict: Vec<_> = self.live.values().filter_map(strict).collect();
+
+        let runs = self.live.values().map(|live| &live.run);
+        let strict: Vec<_> = runs.filter(|run| run.lease_fence().is_some()).cloned().collect();
         if self.abort_past_deadline && !strict.is_empty() {
             outlive_driver(strict);
         }

@@ -98,14 +98,18 @@ impl Joiner {
                 outcome => return outcome,
             };
 
-            if last.as_ref().is_none_or(|it| it.to_string() != error.to_string()) {
+            let is_new_error =
+                last.as_ref().is_none_or(|previous| previous.to_string() != error.to_string());
+            if is_new_error {
                 let timeout = self.join.within;
                 tracing::info!(target: JOIN_LOG, %error, ?timeout, "cannot join yet; retrying");
             }
+
             *last = Some(error);
             sleep(backoff.next_delay(self.seed)).await;
         }
 
+        // The caller's timeout ends the join.
         future::pending().await
     }
 
@@ -152,15 +156,16 @@ impl Joiner {
         if self.membership.waits_for_others() {
             return Ok(join.await);
         }
+
         let mut join = pin!(join);
         let mut allowed = within;
-        let mut next = within.saturating_add(MARGIN);
+        let mut next_wait = within.saturating_add(MARGIN);
         loop {
-            match timeout(next, &mut join).await {
+            match timeout(next_wait, &mut join).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(_) if self.membership.is_join_progressing() => {
                     allowed = allowed.saturating_add(MARGIN);
-                    next = MARGIN;
+                    next_wait = MARGIN;
                 }
                 Err(_) => return Err(allowed),
             }
@@ -174,17 +179,22 @@ impl Joiner {
     /// session is dropped, and could then miss a name conflict (R13).
     async fn again(self, former: State, failures: mpsc::UnboundedSender<SessionInput>) -> Session {
         let backend = self.membership.name();
+
         // Detecting a name conflict can take a full lease period: the lease must be renewed or
         // expire.
         let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
         let within = self.join.within.max(lease);
+
         let report = |why: String| {
             tracing::warn!(target: LOG, backend, %why, "cannot rejoin the cluster; retrying");
+
+            // Only a store has a lease.
             if !lease.is_zero() {
                 drop(failures.send(SessionInput::RejoinFailed(why)));
             }
         };
-        let mut is_reported = false;
+
+        let mut is_conflict_reported = false;
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_REJOIN_DELAY);
         loop {
             match self.with_join_timeout(within, self.membership.join(self.join.clone())).await {
@@ -193,7 +203,8 @@ impl Joiner {
                     return session;
                 }
                 Ok(Err(MembershipError::NameTaken { name })) => {
-                    if !std::mem::replace(&mut is_reported, true) {
+                    if !is_conflict_reported {
+                        is_conflict_reported = true;
                         tracing::warn!(
                             target: LOG,
                             backend,
@@ -207,6 +218,7 @@ impl Joiner {
                 Ok(Err(why)) => report(why.to_string()),
                 Err(within) => report(format!("joining timed out after {within:?}")),
             }
+
             sleep(backoff.next_delay(self.seed)).await;
         }
     }
@@ -302,6 +314,7 @@ impl SessionManager {
             self.failed.push_back(id);
             return;
         };
+
         self.open.insert(id, Instant::now());
         if !is_ordered(&request) {
             self.running.push(execute(session, id, request));
@@ -343,6 +356,7 @@ impl SessionManager {
     pub(super) fn rejoin(&mut self) {
         let former = std::mem::replace(&mut self.state, State::Ended);
         self.end();
+
         let (sender, failures) = mpsc::unbounded_channel();
         let join = self.joiner.clone().again(former, sender).boxed();
         self.state = State::Rejoining { join, failures };
@@ -352,15 +366,16 @@ impl SessionManager {
         if let Some(since) = self.open.remove(&request) {
             self.times.take(since.elapsed());
         }
+
         if self.ordered != Some(request) {
             return;
         }
         self.ordered = None;
-        if let (State::Joined(session), Some((id, next))) = (&self.state, self.waiting.pop_front())
-        {
-            self.ordered = Some(id);
-            self.running.push(execute(session, id, next));
-        }
+
+        let Some((id, next)) = self.waiting.pop_front() else { return };
+        let State::Joined(session) = &self.state else { return };
+        self.ordered = Some(id);
+        self.running.push(execute(session, id, next));
     }
 
     fn end(&mut self) {
@@ -368,7 +383,10 @@ impl SessionManager {
         self.running.clear();
         self.waiting.clear();
         self.ordered = None;
-        self.failed.extend(std::mem::take(&mut self.open).into_keys());
+
+        // Every request gets a response, so `next` fails those that were pending.
+        let unanswered = std::mem::take(&mut self.open);
+        self.failed.extend(unanswered.into_keys());
     }
 }
 
@@ -376,11 +394,8 @@ impl State {
     async fn next(&mut self) -> SessionInput {
         let joined = match self {
             Self::Joined(session) => {
-                return session
-                    .events
-                    .next()
-                    .await
-                    .map_or(SessionInput::Ended, SessionInput::Event);
+                let Some(event) = session.events.next().await else { return SessionInput::Ended };
+                return SessionInput::Event(event);
             }
             Self::Rejoining { join, failures } => tokio::select! {
                 biased;
@@ -389,6 +404,7 @@ impl State {
             },
             Self::Ended => future::pending().await,
         };
+
         let me = joined.me.clone();
         *self = Self::Joined(joined);
         SessionInput::Joined(me)
@@ -423,6 +439,7 @@ fn execute(
     let presence = Arc::clone(&session.presence);
     let records = Arc::clone(&session.records);
     let claims = session.claims.clone();
+
     let answer = async move {
         let no_claims = MembershipError::Unsupported { backend: "this backend", what: "claims" };
         match (request, claims) {
@@ -467,5 +484,6 @@ fn execute(
             ) => Err(no_claims),
         }
     };
+
     answer.map(move |answer| (id, answer.unwrap_or_else(Answer::Failed))).boxed()
 }
