@@ -115,6 +115,7 @@ async fn live(
         .history()
         .watch()
         .map(|result| Event::default().json_data(or_empty(result).map_err(axum::Error::new)?));
+
     // A browser reconnects, and so reaches another member.
     let events = events.take_until(member.shutdown_requested());
     Ok(Sse::new(events).keep_alive(KeepAlive::default()))
@@ -128,18 +129,22 @@ async fn set_tenants(
 ) -> Response<String> {
     let specs = names.iter().map(|name| ChildSpec::new::<Tenant>(name, name));
     let specs = specs.collect::<Result<Vec<_>, _>>().map_err(status(StatusCode::BAD_REQUEST))?;
+
     let report = member.apply_set("tenants", revision, specs).await;
     let report = report.map_err(status(StatusCode::CONFLICT))?;
+
     Ok(format!("{} created, {} stopped\n", report.created.len(), report.stopped.len()))
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init();
+
     let backend =
         env::var("POGO_BACKEND").or(Err("set POGO_BACKEND, for example to memory://chat"))?;
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
+
     let mut settings = Settings::default();
     settings.tokens.all = Token::find(None)?;
 
@@ -150,6 +155,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .start()
         .await?;
     let shutdown = member.shutdown_requested();
+
     let app = Router::new()
         .route("/rooms/{name}", get(history).post(post).layer(DefaultBodyLimit::max(1024)))
         .route("/rooms/{name}/live", get(live))
@@ -158,6 +164,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .with_state(member.clone())
         .into_make_service_with_connect_info::<SocketAddr>();
     tracing::info!("listening on http://{}", listener.local_addr()?);
+
     let (accepting, closed) = oneshot::channel::<()>();
     let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
     let server = tokio::spawn(server.into_future());
@@ -166,7 +173,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
     drop(accepting);
     drop(timeout(Duration::from_secs(5), server).await);
+
     let report = member.leave().await;
-    tracing::info!(moved = report.map(|it| it.children.moved.len()), "left the cluster");
+    tracing::info!(moved = report.map(|report| report.children.moved.len()), "left the cluster");
     Ok(())
 }

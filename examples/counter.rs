@@ -25,6 +25,7 @@ impl Child for Counter {
         let mut count = cx.inherited()?.unwrap_or(0);
         println!("counting on {} from {count}", cx.member());
         cx.ready();
+
         // The loop ends once the child has been asked to stop and has finished its mailbox.
         while let Some((add, reply)) = cx.next_request::<Self>().await {
             count += add;
@@ -44,6 +45,7 @@ impl Callable for Counter {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     const USAGE: &str = "usage: counter BACKEND_URL [singleton|quorum|strict]";
     tracing_subscriber::fmt().init();
+
     let url = env::args().nth(1).ok_or(USAGE)?;
     let mode = match env::args().nth(2).as_deref() {
         None => Exclusivity::Available,
@@ -52,10 +54,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Some("singleton") => Exclusivity::Singleton,
         Some(_) => return Err(USAGE.into()),
     };
+
     let spec = ChildSpec::new::<Counter>("visits", &())?;
     let id = spec.id.clone();
-    let member = Supervisor::builder("counters").backend(url).exclusivity(mode).kind(Counter);
-    let member = member.declare("counters", [spec]).start().await?;
+    let builder = Supervisor::builder("counters").backend(url).exclusivity(mode).kind(Counter);
+    let member = builder.declare("counters", [spec]).start().await?;
     println!("joined as {}", member.me().await?.id.name);
 
     let visits = member.child_ref::<Counter>(id);
@@ -70,6 +73,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             },
         }
     }
+
     member.leave().await;
     Ok(())
 }

@@ -64,9 +64,11 @@ impl Feed {
         let entries = store.log(scope, self.position).await?;
 
         for entry in entries {
+            // A gap means that the store has discarded entries that this feed has not read.
             if entry.revision != self.position + 1 {
                 return self.read_snapshot().await;
             }
+
             self.queue(decode(&entry.value)?);
             self.position = entry.revision;
         }
@@ -92,7 +94,11 @@ impl Feed {
 
         self.position = revision;
         self.pending.push_back(Event::Reset { rolled_back: false });
-        if changes.iter().any(|it| matches!(it, Change::Up(info) if info.id == self.lease.me)) {
+
+        let is_still_member = changes
+            .iter()
+            .any(|change| matches!(change, Change::Up(info) if info.id == self.lease.me));
+        if is_still_member {
             self.queue(changes);
             self.pending.push_back(Event::Synced);
         } else {
@@ -104,7 +110,7 @@ impl Feed {
     fn queue(&mut self, changes: Vec<Change>) {
         let me = &self.lease.me;
         for change in changes {
-            self.pending.push_back(match change {
+            let event = match change {
                 Change::Owned(id, _) | Change::Down(id, DownReason::Left) if id == *me => continue,
                 Change::Down(id, _) if id == *me => Event::Evicted,
                 Change::Down(id, reason) => Event::MemberDown(id, reason),
@@ -113,7 +119,8 @@ impl Feed {
                 Change::Shared(key, record) => Event::Shared(vec![(key, record)]),
                 Change::Collected(key) => Event::SharedGone(vec![key]),
                 Change::ClaimFree(key) => Event::ClaimFree(vec![key]),
-            });
+            };
+            self.pending.push_back(event);
         }
     }
 }

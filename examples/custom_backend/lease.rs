@@ -97,8 +97,12 @@ impl Lease {
 
     pub(crate) async fn end(&self) -> Result<()> {
         let _writing = self.writing.lock().await;
-        while !remove(&self.table, self.read(&[]).await?, &self.me, DownReason::Left).await? {}
-        Ok(())
+        loop {
+            let transaction = self.read(&[]).await?;
+            if remove(&self.table, transaction, &self.me, DownReason::Left).await? {
+                return Ok(());
+            }
+        }
     }
 }
 
@@ -133,6 +137,8 @@ async fn expire(table: &Table, before: &FirstSeen) -> Result<FirstSeen> {
         let MemberInfo { id, .. } = decode(&row.value)?;
         let key = member_key(&id.name);
         let transaction = table.begin(vec![key.clone()]).await?;
+
+        // The member may have renewed its lease since the list was read.
         if transaction.revision(&key) == Some(row.revision) {
             remove(table, transaction, &id, DownReason::Failed).await?;
         }
@@ -161,5 +167,6 @@ pub(crate) async fn remove(
             transaction.log(Change::ClaimFree(key));
         }
     }
+
     Ok(table.commit(transaction).await?.is_some())
 }

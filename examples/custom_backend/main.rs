@@ -90,12 +90,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ids.push(spec.id.clone());
         left.start_child(spec).await?;
     }
+
     println!("left calls every counter: {:?}", increment_all(&left, &ids).await?);
     println!("right calls every counter: {:?}", increment_all(&right, &ids).await?);
 
     println!("one member leaves, and the other takes over its children");
     left.leave().await;
     println!("right calls every counter: {:?}", increment_all(&right, &ids).await?);
+
     right.shutdown().await;
     Ok(())
 }

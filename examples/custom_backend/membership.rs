@@ -60,8 +60,10 @@ impl Membership for StoreMembership {
         // Bind the port first, so that a failure leaves no member behind.
         let endpoint = self.calls.open(self.calls_config.as_ref(), &join.cluster, &[]).await?;
 
+        // The length keeps the scope unambiguous, whatever characters the names contain.
         let scope = format!("{}:{}/{}", join.cluster.as_str().len(), join.cluster, join.scope);
         let table = Table { store: Arc::clone(&self.store), scope };
+
         let mut taken = Vec::new();
         let lease = loop {
             let name = join.name.choose(|name| taken.contains(name))?;
@@ -94,6 +96,7 @@ async fn register(table: &Table, join: &Join, name: &MemberName) -> Result<Optio
             if !is_own && is_renewed(table, &key, transaction.revision(&key)).await? {
                 return Ok(None);
             }
+
             let reason = if is_own { DownReason::Replaced } else { DownReason::Failed };
             remove(table, transaction, &holder, reason).await?;
             continue;
@@ -101,8 +104,8 @@ async fn register(table: &Table, join: &Join, name: &MemberName) -> Result<Optio
 
         let now = join.clock.now();
         let last: Incarnation = transaction.get(&incarnation_key)?.unwrap_or_default();
-        let me =
-            MemberId { name: name.clone(), incarnation: last.at_start(now.wall), boot: join.boot };
+        let incarnation = last.at_start(now.wall);
+        let me = MemberId { name: name.clone(), incarnation, boot: join.boot };
         let metadata = Arc::new(join.metadata.clone());
         let info = MemberInfo { id: me.clone(), status: MemberStatus::Joining, metadata };
 

@@ -105,7 +105,7 @@ impl SharedRecords for Lease {
 
         let write = self.write(&rows, |transaction| {
             for ((key, stamp), row) in batch.iter().zip(&rows) {
-                if transaction.get::<Record>(row)?.is_some_and(|it| it.stamp == *stamp) {
+                if transaction.get::<Record>(row)?.is_some_and(|stored| stored.stamp == *stamp) {
                     transaction.delete(row);
                     transaction.log(Change::Collected(key.clone()));
                 }
@@ -144,6 +144,7 @@ impl Claims for Lease {
         let (holders, committed) = write.await?;
 
         let outcome = |holder: Option<(MemberId, Revision)>| {
+            // A claim that was free now belongs to this session, and this commit's revision is its token.
             let (owner, granted) = holder.unwrap_or_else(|| (self.me.clone(), committed));
             let token = FencingToken::new(granted.unsigned_abs());
             if owner == self.me {

@@ -53,6 +53,7 @@ impl Sqlite {
     ) -> Result<T, Box<dyn Error + Send + Sync>> {
         let connection = Arc::clone(&self.0);
         let scope = scope.to_owned();
+
         let task = spawn_blocking(move || {
             let mut connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
             let transaction = connection.transaction_with_behavior(locking)?;
@@ -77,7 +78,8 @@ impl Store for Sqlite {
         let prefix = prefix.to_owned();
         let request = self.run(scope, Deferred, move |db, scope| {
             let mut list = db.prepare(LIST)?;
-            let rows = list.query_map((scope, prefix), |it| Ok((it.get(2)?, row(it)?)))?;
+            let rows =
+                list.query_map((scope, prefix), |columns| Ok((columns.get(2)?, row(columns)?)))?;
             Ok((latest(db, scope)?, rows.collect::<Result<_, _>>()?))
         });
         request.await.map_err(unavailable)
@@ -86,7 +88,9 @@ impl Store for Sqlite {
     async fn commit(&self, scope: &str, commit: Commit) -> Result<Option<Revision>> {
         let request = self.run(scope, Immediate, move |db, scope| {
             for (key, expected) in commit.checks {
-                if db.query_row(GET, (scope, key), |it| it.get(0)).optional()? != expected {
+                let current: Option<Revision> =
+                    db.query_row(GET, (scope, key), |columns| columns.get(0)).optional()?;
+                if current != expected {
                     return Ok(None);
                 }
             }
@@ -115,7 +119,7 @@ impl Store for Sqlite {
 }
 
 fn latest(db: &Connection, scope: &str) -> rusqlite::Result<Revision> {
-    db.query_row(LATEST, [scope], |it| it.get(0))
+    db.query_row(LATEST, [scope], |columns| columns.get(0))
 }
 
 fn row(columns: &rusqlite::Row<'_>) -> rusqlite::Result<Row> {

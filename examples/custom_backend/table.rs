@@ -71,8 +71,9 @@ impl Table {
     /// Returns the revision of the commit, or `None` after a conflict.
     pub(crate) async fn commit(&self, transaction: Transaction) -> Result<Option<Revision>> {
         let Transaction { read, written, changes } = transaction;
+        let checks = read.into_iter().map(|(key, row)| (key, row.map(|row| row.revision)));
         let commit = Commit {
-            checks: read.into_iter().map(|(key, row)| (key, row.map(|it| it.revision))).collect(),
+            checks: checks.collect(),
             writes: written.into_iter().collect(),
             entry: encode(&changes)?,
         };
@@ -89,6 +90,7 @@ impl Table {
 
 impl Transaction {
     pub(crate) fn get<'a, T: Deserialize<'a>>(&'a self, key: &str) -> Result<Option<T>> {
+        // A transaction reads its own writes.
         let value = match self.written.get(key) {
             Some(value) => value.as_ref(),
             None => self.row(key).map(|row| &row.value),

@@ -30,6 +30,7 @@ impl Backends for WithSqlite {
             file.ok_or_else(|| BackendError::setting(NAME, "expected `sqlite://?file=PATH`"))?;
         let store =
             Sqlite::open(file.as_ref()).map_err(|error| BackendError::setting(NAME, &error))?;
+
         let membership = Arc::new(StoreMembership::new(Arc::new(store), calls));
         Ok(Backend { membership, cluster: None, name, naming })
     }

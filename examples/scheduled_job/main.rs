@@ -18,6 +18,7 @@ use self::report::Report;
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::fmt().init();
     let url = std::env::args().nth(1).unwrap_or_else(|| "memory://jobs".into());
+
     let (outbox, mut sent) = tokio::sync::mpsc::unbounded_channel();
     let member = Supervisor::builder("jobs")
         .backend(url)
@@ -25,12 +26,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .declare("jobs", [ChildSpec::new::<Report>("sales", &())?])
         .start()
         .await?;
+
     tokio::spawn(async move {
         while let Some(due) = sent.recv().await {
-            println!(
-                "sent the report for Unix time {:?}",
-                due.duration_since(UNIX_EPOCH).unwrap_or_default()
-            );
+            let unix_time = due.duration_since(UNIX_EPOCH).unwrap_or_default();
+            println!("sent the report for Unix time {unix_time:?}");
         }
     });
 

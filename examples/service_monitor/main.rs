@@ -47,6 +47,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let given: Vec<String> = std::env::args().skip(1).collect();
     let urls = if given.is_empty() { vec!["memory://example".to_owned()] } else { given };
+
     let mut members = Vec::new();
     for (name, url) in MEMBERS.iter().zip(urls.iter().cycle()) {
         let member = Supervisor::builder("monitors")
@@ -57,6 +58,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .await?;
         members.push(member);
     }
+
     for member in &members {
         member.ready().await?;
     }
@@ -79,6 +81,7 @@ async fn start_on_all_members(members: &[Supervisor]) -> Result<Vec<ChildId>, Bo
         try_join_all(members.iter().map(|member| member.start_child(spec.clone()))).await?;
         ids.push(spec.id);
     }
+
     for member in members {
         for id in &ids {
             member.wait_running(id, TIMEOUT).await?;
@@ -97,6 +100,7 @@ async fn list(members: &[Supervisor], ids: &[ChildId]) -> Result<(), Box<dyn Err
         check(everywhere.len() == ids.len(), "a member does not list all of them")?;
         local += here.len();
     }
+
     check(local == ids.len(), "a monitor runs nowhere, or twice")?;
     Ok(())
 }
@@ -107,6 +111,7 @@ async fn terminate_from_elsewhere(
 ) -> Result<(), Box<dyn Error>> {
     println!("terminated from a member that does not run it:");
     let [id, ..] = ids else { return Err("there are no monitors".into()) };
+
     for (name, member) in MEMBERS.iter().zip(members) {
         let child = member.lookup(id).await?.ok_or("the monitor is not listed")?;
         let holder = child.member.ok_or("the monitor is not running")?;
@@ -116,6 +121,7 @@ async fn terminate_from_elsewhere(
             break;
         }
     }
+
     for member in members {
         member.wait_gone(id, TIMEOUT).await?;
         check(member.count_children().await? == ids.len() - 1, "another monitor was removed too")?;

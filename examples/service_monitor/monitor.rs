@@ -25,9 +25,11 @@ impl Child for ServiceMonitor {
             tick.tick().await;
             (self.probe)(ip).await
         };
+
         let status = if is_up().await { "up" } else { "down" };
         println!("  {ip} is {status}, says {}", cx.member());
         cx.ready();
+
         loop {
             tokio::select! {
                 biased;

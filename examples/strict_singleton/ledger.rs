@@ -35,18 +35,20 @@ impl Ledger {
     /// Appends an entry, unless the ledger has seen a higher token.
     pub(crate) fn write(&mut self, token: FencingToken, writer: &str) -> rusqlite::Result<Written> {
         let token = token.get().cast_signed();
-        let change = self.0.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        let passed =
-            change.execute("UPDATE fence SET token = ?1 WHERE token <= ?1", params![token])?;
-        if passed == 0 {
+        let transaction = self.0.transaction_with_behavior(TransactionBehavior::Immediate)?;
+
+        let updated_rows =
+            transaction.execute("UPDATE fence SET token = ?1 WHERE token <= ?1", params![token])?;
+        if updated_rows == 0 {
             return Ok(Written::Stale);
         }
-        change.execute(
+
+        transaction.execute(
             "INSERT INTO entries (token, writer) VALUES (?1, ?2)",
             params![token, writer],
         )?;
-        let number = change.last_insert_rowid();
-        change.commit()?;
+        let number = transaction.last_insert_rowid();
+        transaction.commit()?;
         Ok(Written::Entry(number))
     }
 
@@ -58,7 +60,8 @@ impl Ledger {
 
     /// Returns whether the entries' tokens never decrease.
     pub(crate) fn is_in_order(&self) -> rusqlite::Result<bool> {
-        let back = "SELECT count(*) FROM entries a JOIN entries b ON b.number = a.number + 1 WHERE b.token < a.token";
-        self.0.query_row(back, [], |row| row.get(0)).map(|count: i64| count == 0)
+        let query = "SELECT count(*) FROM entries a JOIN entries b ON b.number = a.number + 1 WHERE b.token < a.token";
+        let decreases: i64 = self.0.query_row(query, [], |row| row.get(0))?;
+        Ok(decreases == 0)
     }
 }

@@ -54,10 +54,12 @@ impl Child for Writer {
 
     async fn run(&self, (): (), cx: ChildContext<()>) -> Exit {
         let token = cx.token().ok_or("the strict child has no fencing token")?;
+
         // Pogo cannot abort a separate thread at the lease deadline, so only the token protects the
         // database from its writes.
         let thread = Thread::spawn(self.database.clone(), cx.member().to_string(), token);
         cx.ready();
+
         let mut tick = interval(PAUSE);
         loop {
             tokio::select! {
@@ -152,6 +154,7 @@ async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dy
     let writer = ChildSpec::new::<Writer>("one", &())?;
     let member = start(builder(url, name, database).children([writer])).await?;
     println!("{name} takes part");
+
     member.run_until_shutdown().await?;
     Ok(())
 }
@@ -160,6 +163,7 @@ async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dy
 async fn wait_for_entry(database: &Path, token: FencingToken) -> Result<(), Box<dyn Error>> {
     let ledger = Ledger::open(database)?;
     let mut tick = interval(PAUSE);
+
     let polling = async {
         while !ledger.has_entry_of(token)? {
             tick.tick().await;
@@ -174,6 +178,7 @@ async fn both_in_one_process() -> Result<(), Box<dyn Error>> {
     let database = directory.path().join("ledger.db");
     let ash = start(builder("memory://singleton", "ash", &database)).await?;
     let birch = start(builder("memory://singleton", "birch", &database)).await?;
+
     ash.start_child(ChildSpec::new::<Writer>("one", &())?).await?;
     let id = ChildId::new("writer/one")?;
 
@@ -181,9 +186,11 @@ async fn both_in_one_process() -> Result<(), Box<dyn Error>> {
     let token = first.token.ok_or("the strict child has no fencing token")?;
     let holder = first.member.ok_or("the writer is not running")?;
     wait_for_entry(&database, token).await?;
+
     println!("{holder} holds token {token}, and leaves");
     let (leaver, stayer) = if holder.as_str() == "ash" { (&ash, &birch) } else { (&birch, &ash) };
     leaver.shutdown().await;
+
     let second = stayer.wait_running(&id, TIMEOUT).await?;
     let next = second.token.ok_or("the strict child has no fencing token")?;
     println!("{} holds token {next}", second.member.ok_or("the writer is not running")?);
@@ -197,6 +204,7 @@ async fn both_in_one_process() -> Result<(), Box<dyn Error>> {
         return Err("the ledger accepted a stale token".into());
     }
     println!("a write with the old token is refused");
+
     stayer.shutdown().await;
     if !ledger.is_in_order()? {
         return Err("an entry with an older token follows one with a newer token".into());

@@ -66,7 +66,9 @@ impl Database for Files {
     ) -> Result<(Subscription, i64)> {
         // If a release cannot decode the state, this error returns the worker to an older member.
         let Progress { offset } = cx.inherited()?.unwrap_or_default();
-        Ok((Subscription { cx: cx.clone(), _slot: self.lock(tenant).await? }, offset))
+
+        let subscription = Subscription { cx: cx.clone(), _slot: self.lock(tenant).await? };
+        Ok((subscription, offset))
     }
 
     /// Pretends that there are always enough events.

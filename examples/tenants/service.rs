@@ -24,9 +24,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run<D: Database>(database: D) -> Exit {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
+
     let url = env::args().nth(1).ok_or("give a backend URL, such as memory://tenants")?;
     let listener =
         TcpListener::bind(env::var("LISTEN").as_deref().unwrap_or("127.0.0.1:3000")).await?;
+
     let mut settings = Settings::default();
     settings.tokens.all = Token::find(None)?;
 
@@ -46,6 +48,7 @@ pub(crate) async fn run<D: Database>(database: D) -> Exit {
         .nest_service("/pogo", pogo::http::router(&member, settings))
         .with_state(member.clone())
         .into_make_service_with_connect_info::<SocketAddr>();
+
     let (accepting, closed) = oneshot::channel::<()>();
     let server = axum::serve(listener, app).with_graceful_shutdown(async { _ = closed.await });
     let server = tokio::spawn(server.into_future());
@@ -54,6 +57,7 @@ pub(crate) async fn run<D: Database>(database: D) -> Exit {
     // Requests in flight still need the member. The wait is limited, because a dashboard never disconnects.
     drop(accepting);
     drop(timeout(Duration::from_secs(5), server).await);
+
     member.leave().await;
     Ok(())
 }

@@ -31,7 +31,9 @@ const USAGE: &str =
 /// Runs one command. A write is applied once, even if the wallet's member crashes meanwhile.
 async fn execute(member: &Supervisor, line: &str) -> Result<String, Box<dyn Error>> {
     let wallet = |name| Wallet::named(member, name);
-    Ok(match line.split_whitespace().collect::<Vec<_>>()[..] {
+    let words: Vec<&str> = line.split_whitespace().collect();
+
+    let reply = match words[..] {
         ["deposit", name, cents] => {
             let balance = wallet(name)?.deposit(cents.parse()?).await?;
             format!("{name} has {balance}")
@@ -45,10 +47,12 @@ async fn execute(member: &Supervisor, line: &str) -> Result<String, Box<dyn Erro
             format!("{from} has sent {cents}, and gets it back if {to} refuses it")
         }
         ["balance", name] => {
-            format!("{name} has {}", wallet(name)?.balance().await?)
+            let balance = wallet(name)?.balance().await?;
+            format!("{name} has {balance}")
         }
         _ => USAGE.to_owned(),
-    })
+    };
+    Ok(reply)
 }
 
 #[tokio::main]
@@ -57,15 +61,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let url = env::args().nth(1).unwrap_or_else(|| "memory://bank".into());
     let member = Supervisor::builder("bank").backend(url).kind(Wallet::kind()).start().await?;
 
+    // Reading the standard input blocks, so it gets its own thread.
     let (sender, mut lines) = mpsc::unbounded_channel();
     thread::spawn(move || {
-        io::stdin().lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+        io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
     });
+
     let shutdown = member.shutdown_requested();
     writeln!(io::stdout(), "{USAGE}")?;
+
     let serve = async {
         while let Some(line) = lines.recv().await {
-            let reply = execute(&member, &line).await.unwrap_or_else(|it| format!("error: {it}"));
+            let reply =
+                execute(&member, &line).await.unwrap_or_else(|error| format!("error: {error}"));
             writeln!(io::stdout(), "{reply}")?;
         }
         io::Result::Ok(())
@@ -74,6 +82,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         served = serve => served?,
         requested = shutdown => requested?,
     }
+
     member.leave().await;
     Ok(())
 }

@@ -69,6 +69,7 @@ mod tests {
         assert!(cx.run_effect::<Outcome>(effect).await.is_err());
         cx.advance(DAY / 2);
         let outcome: Outcome = cx.run_effect(effect).await.unwrap();
+
         cx.handle_result(&mut endpoint, effect, outcome).await.unwrap();
         let expected = Outcome::GivenUp("example.com/hook is down".to_owned());
         assert_eq!(endpoint.last(), Some(("paid".to_owned(), expected)));
