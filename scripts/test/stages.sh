@@ -74,13 +74,23 @@ snapshot_repository() (
 )
 
 stage_package() {
-    local repository=$TARGET/test-package crate name
+    local repository=$TARGET/test-package crate name manifest licence
     USER_PROJECT=$(mktemp -d)
     trap 'rm -rf "$USER_PROJECT"' EXIT
     rm -f "$TARGET"/package/*.crate
     cargo fetch --locked --quiet
     # Verification would build each package from scratch. In the soak tier, the project below builds those that users need.
     cargo package "${WORKSPACE[@]}" --offline --quiet --no-verify --allow-dirty --no-metadata
+    for manifest in pogo*/Cargo.toml; do
+        crate=$(echo "$TARGET/package/${manifest%/*}"-[0-9]*.crate)
+        # Compares the content, because a checkout without symbolic links has only the target's path in these files.
+        for licence in LICENSE-{APACHE,MIT}; do
+            if ! tar -xzOf "$crate" "$(basename "$crate" .crate)/$licence" | cmp -s - "$licence"; then
+                echo "$crate lacks the text of $licence"
+                return 1
+            fi
+        done
+    done
 
     write_user_project "$USER_PROJECT" 'version = "*"'
     {
