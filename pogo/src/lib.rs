@@ -7,9 +7,22 @@
 #![doc = "[tasks]: Child"]
 #![doc = "[urls]: backend::AllBackends"]
 #![doc = "[watch]: entity::Watch"]
+// If a feature is off, the API index links its items to the section that names the feature.
+#![cfg_attr(
+    not(feature = "http"),
+    doc = "[`http::EntityRoutes`]: #next-steps",
+    doc = "[`http::router`]: #next-steps",
+    doc = "[`http::serve`]: #next-steps"
+)]
+#![cfg_attr(
+    not(feature = "schedule"),
+    doc = "[`schedule::BuilderExt::cron`]: #next-steps",
+    doc = "[`schedule::Schedule::run`]: #next-steps"
+)]
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 #![doc = include_str!("api_index.md")]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod backends;
 #[cfg(feature = "http")]
