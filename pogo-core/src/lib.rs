@@ -1,5 +1,7 @@
 //! The core of Pogo: shared types, placement, the sans-IO node, and the tokio supervisor.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 #[cfg(feature = "runtime")]
 pub mod backend;
 #[doc(hidden)]

@@ -16,6 +16,8 @@
 //! * *Owned records* are written by one peer and disappear with it.
 //! * *Shared records* can be written by any peer and outlive their writer.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 mod block_alloc;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]

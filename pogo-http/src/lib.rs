@@ -8,6 +8,8 @@
 //! `code`. An id in a path is a single percent-encoded segment. Requests are authorized before they
 //! are processed, and their size and concurrency are limited.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 #[doc(hidden)]
 pub mod client;
 pub mod clock;

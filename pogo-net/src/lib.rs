@@ -4,6 +4,8 @@
 //! direct [`calls`] between members. The other modules are internal and hidden from the
 //! documentation.
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
 #[doc(hidden)]
 pub mod accept;
 pub mod calls;

@@ -1,6 +1,7 @@
 //! A deterministic simulator that runs a whole Pogo cluster on one thread in virtual time.
 //!
-//! To test your own children, use `kit::SimCluster`. The other modules test Pogo itself:
+//! To test your own children, use `kit::FaultTest` or `kit::SimCluster`. Their API also has types from
+//! [`plan`], [`invariant`] and [`trace_event`]. The rest of the crate is internal, and tests Pogo itself:
 //!
 //! * [`plan::Plan`] is a schedule of client requests and faults. [`scenario`] generates plans.
 //! * [`world`] runs a plan against real nodes and a simulated backend.
@@ -19,26 +20,41 @@
 //! # Ok::<(), pogo_sim::plan::PlanError>(())
 //! ```
 
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "most matches need only a few kinds of event, operation or output"
 )]
 
+// Only docs.rs hides the internals, so that `cargo doc` and the semver check still cover them.
+// The modules whose types appear in the API of `kit` stay visible.
+
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod coverage;
 pub mod invariant;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod keyed_random;
 #[cfg(feature = "kit")]
 pub mod kit;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod observation;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod observed_state;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod oracle;
 pub mod plan;
 mod queue;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod report;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod runner;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod scenario;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod shrink;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod steady_state;
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod store;
 pub mod trace_event;
 mod transfer;
@@ -46,6 +62,7 @@ mod transfer;
     not(feature = "kit"),
     expect(dead_code, unused_imports, reason = "only the test kit runs real children")
 )]
+#[cfg_attr(docsrs, doc(hidden))]
 pub mod world;
 
 // Module paths from 0.1.0.
