@@ -293,10 +293,20 @@ impl SendQueue {
         writes.map(|it| it.put.key.clone()).collect()
     }
 
-    /// Drops the unsent background writes of collected records. With the tombstone gone, they would create the child
-    /// again (R19).
+    /// Drops the background writes of collected records. With the tombstone gone, they would create the child again (R19).
+    ///
+    /// A write in flight belongs to an ended session, so only its repetition could be applied.
     pub(in crate::node) fn cancel_background_writes(&mut self, keys: &BTreeSet<Key>) {
-        self.retain_unsent(|it| it.purpose != Purpose::Fact || !keys.contains(&it.put.key));
+        let is_outdated =
+            |write: &Write| write.purpose == Purpose::Fact && keys.contains(&write.put.key);
+        self.retain_unsent(|write| !is_outdated(write));
+
+        for open in self.open.values_mut() {
+            let Open::Put(writes) = open else { continue };
+            for write in writes.iter_mut().filter(|write| is_outdated(write)) {
+                write.purpose = Purpose::Withdrawn;
+            }
+        }
     }
 
     /// Iterates over the children whose forwarded state is not acknowledged yet (R9).

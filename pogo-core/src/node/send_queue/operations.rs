@@ -80,6 +80,8 @@ pub(in crate::node) enum Purpose {
     Fact,
     /// A spec record that the store has lost (R15).
     WriteBack,
+    /// A background write in flight that must not be repeated, because its record has been collected (R19).
+    Withdrawn,
 }
 
 /// What a child's `state` machine writes.
@@ -125,7 +127,7 @@ impl Purpose {
     pub(in crate::node) const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
-            Self::Child(..) | Self::Fact | Self::WriteBack => None,
+            Self::Child(..) | Self::Fact | Self::WriteBack | Self::Withdrawn => None,
         }
     }
 }

@@ -126,7 +126,7 @@ impl Node {
                 responses::on_state_failed(view, *sequence, error, may_have_applied)
             });
         }
-        self.is_awaited(purpose.request())
+        *purpose != Purpose::Withdrawn && self.is_awaited(purpose.request())
     }
 
     /// Merges a record from a response, and keeps it even if a snapshot in progress lacks it (R15).
@@ -143,7 +143,7 @@ impl Node {
             Purpose::Child(id, write) => {
                 self.with_child(&id, |view| responses::on_written(view, write, record));
             }
-            Purpose::Fact | Purpose::WriteBack => {}
+            Purpose::Fact | Purpose::WriteBack | Purpose::Withdrawn => {}
         }
     }
 
@@ -159,7 +159,7 @@ impl Node {
             Purpose::Fact if put.expect != Expect::Newer && found < Some(put.record.stamp) => {
                 self.send_queue.put_in_background(put.key.clone(), put.record.clone());
             }
-            Purpose::Fact | Purpose::WriteBack => {}
+            Purpose::Fact | Purpose::WriteBack | Purpose::Withdrawn => {}
         }
     }
 
@@ -238,6 +238,7 @@ impl Node {
             Purpose::Child(id, write @ (ChildWrite::State { .. } | ChildWrite::AlarmCopy)) => {
                 self.with_child(&id, |view| responses::on_refused(view, write, stamp, error));
             }
+            Purpose::Withdrawn => {}
             Purpose::Child(..) | Purpose::Fact | Purpose::WriteBack => {
                 let what = format!("the backend rejected an internal record: {error}");
                 self.emit_event(Event::Bug { what });
