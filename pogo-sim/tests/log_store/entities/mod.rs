@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, join_all};
 use pogo_core::{
-    runtime::{MemoryOnly, Supervisor, internal::start_in_virtual_time},
+    runtime::{MemoryOnly, StateChoice, Supervisor, internal::start_in_virtual_time},
     spec::Exclusivity,
 };
 use pogo_entity::{Context, Entity, EntityError, Handlers, Reply};
@@ -180,6 +180,28 @@ impl Run {
         !self.server.state().history.losses.is_empty()
     }
 
+    /// Acts as the operator if the store has lost a checkpoint that no member can write back.
+    ///
+    /// A strict run stops with its session, and discards a write whose outcome it does not know. A peer that has seen that
+    /// write cannot tell it from an acknowledged one, so the entity waits.
+    async fn accept_loss_of_unknown_write(&self, entity: usize) {
+        let is_unknown = |call: &Call| call.pushed.is_some() && call.response.is_none();
+        let has_unknown_write = self.histories[entity].borrow().iter().any(is_unknown);
+        if !(self.is_strict && self.has_lost_data() && has_unknown_write) {
+            return;
+        }
+
+        let result = self.call(0, entity, false, TTL * 6).await;
+        if result.is_err_and(|error| error.to_string().contains("its checkpoint is missing")) {
+            let member = self.members[0].borrow().clone().unwrap();
+            let id = List::named(&member, entity).unwrap().id().clone();
+
+            let has_older = member.child_state(&id).await.unwrap().current.is_some();
+            let choice = if has_older { StateChoice::Current } else { StateChoice::Empty };
+            member.choose_state(&id, choice).await.unwrap();
+        }
+    }
+
     /// Returns the tick at which the cluster had recovered.
     async fn scenario(&self) -> u32 {
         let faults = async {
@@ -190,6 +212,10 @@ impl Run {
         };
         let clients = (0..MEMBERS.len() * 2).map(|client| self.run_client(client / 2));
         tokio::join!(faults, join_all(clients));
+
+        for entity in 0..ENTITIES {
+            self.accept_loss_of_unknown_write(entity).await;
+        }
 
         let recovered = self.tick();
         for entity in 0..ENTITIES {
