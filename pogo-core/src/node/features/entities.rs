@@ -6,12 +6,14 @@ use std::{
 };
 
 #[cfg(feature = "runtime")]
-use crate::{history::Entry, node::EntityMode, record::Record};
+use crate::{
+    history::Entry,
+    node::{EntityMode, register::Desired},
+    record::Record,
+};
 use crate::{
     id::{ChildId, Kind},
-    node::{
-        Config, Inspect, Node, child::Child, cluster::Session, register::Desired, takeover::Voters,
-    },
+    node::{Config, Inspect, Node, child::Child, cluster::Session, takeover::Voters},
     spec::{ChildSpec, Exclusivity, Resolution},
 };
 

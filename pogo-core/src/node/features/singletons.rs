@@ -3,9 +3,11 @@
 //! A spec keeps the setting, and has the resolved mode beside it. Only `mode_changes` changes the mode of a live child.
 
 use super::entities::cluster_quorum;
+#[cfg(feature = "runtime")]
+use crate::node::Inspect;
 use crate::{
     membership::{Capabilities, Guarantee},
-    node::{Inspect, Node, StartChildError, child::Child, cluster::Members},
+    node::{Node, StartChildError, child::Child, cluster::Members},
     spec::{ChildSpec, Exclusivity, Resolution},
 };
 
