@@ -6,8 +6,8 @@
 //! cargo run -p pogo-examples --example wallet -- 'gossip://127.0.0.1:7948?name=c&quorum=2&seeds=127.0.0.1:7946'
 //! ```
 //!
-//! Run each in its own terminal; a request needs two running members. A wallet holds at most 1,000,000 cents. To see a
-//! refund, enter `deposit ada 100`, `deposit bob 1000000`, `transfer ada bob 30` and `balance ada`.
+//! Run each in its own terminal; a request needs two running members. A wallet refuses a transfer that would take it above
+//! 1,000,000 cents. To see a refund, enter `deposit ada 100`, `deposit bob 1000000`, `transfer ada bob 30` and `balance ada`.
 //!
 //! Without `quorum=2`, both sides of a network partition could spend the same money, so the member refuses to start.
 
